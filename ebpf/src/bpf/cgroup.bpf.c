@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Creation and removal of cgroups. Runtimes create the cgroup of a container before they start its first process, so
- * user space can request the metadata of the container early.
+ * Creation and removal of cgroups. Runtimes create the cgroup of a container before they start its
+ * first process, so user space can request the metadata of the container early.
  */
 #include "ring_buffer.h"
 
@@ -15,8 +15,8 @@ static __always_inline int record_cgroup(u64 *ctx, u32 made)
 	if (!scratch || !in_scope())
 		return 0;
 	/*
-	 * Arguments are (cgroup, path). The path is not used: it is relative to the root of the hierarchy, which may be
-	 * below the real root.
+	 * Arguments are (cgroup, path). The path is not used: it is relative to the root of the
+	 * hierarchy, which may be below the real root.
 	 */
 	bpf_probe_read_kernel(&cgroup, sizeof(cgroup), &ctx[0]);
 	directory = BPF_CORE_READ(cgroup, kn);

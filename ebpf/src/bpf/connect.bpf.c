@@ -6,9 +6,9 @@
 #define TCP_SYN_SENT 2
 
 /*
- * Returns whether the current thread is in connect(2), whose end removes the socket from the map. Requests of io_uring
- * have their own socket and no end of a system call. Kernels before 5.15 do not provide the registers; there the
- * descriptor is used.
+ * Returns whether the current thread is in connect(2), whose end removes the socket from the map.
+ * Requests of io_uring have their own socket and no end of a system call. Kernels before 5.15 do
+ * not provide the registers; there the descriptor is used.
  */
 static __always_inline bool is_in_connect(void)
 {

@@ -5,8 +5,8 @@
 #include "kernel.h"
 
 /*
- * Since 5.11 the kernel provides the current task with its type, so that members are plain loads instead of helper
- * calls.
+ * Since 5.11 the kernel provides the current task with its type, so that members are plain loads
+ * instead of helper calls.
  */
 #ifdef DIRECT_READS
 #define TASK_IS_TYPED true

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* The descriptors of the current process. A short command has exited before user space could read them. */
+/*
+ * The descriptors of the current process. A short command has exited before user space could read
+ * them.
+ */
 #pragma once
 
 #include "user_memory.h"
@@ -7,7 +10,8 @@
 /* Descriptors are counted up to 4096, as in Falco. */
 #define DESCRIPTOR_WORDS_MAX 64
 
-static __always_inline void fill_descriptor(struct file_object *out, struct socket_object *socket, struct file *file)
+static __always_inline void fill_descriptor(struct file_object *out, struct socket_object *socket,
+					    struct file *file)
 {
 	if (file && is_socket(file))
 		fill_socket(socket, file);
@@ -56,14 +60,16 @@ __noinline u32 append_descriptor_type(s32 number)
 	if (!scratch || !file)
 		return 0;
 	out = &scratch->inherited;
-	*out = (struct inherited_descriptor){ .number = number, .mode = BPF_CORE_READ(file, f_inode, i_mode) };
+	*out = (struct inherited_descriptor){ .number = number,
+					      .mode = BPF_CORE_READ(file, f_inode, i_mode) };
 	if ((out->mode & S_IFMT) == S_IFSOCK) {
 		socket = BPF_CORE_READ(file, private_data);
 		out->family = BPF_CORE_READ(socket, sk, __sk_common.skc_family);
 	} else {
 		dentry = BPF_CORE_READ(file, f_path.dentry);
 		if (BPF_CORE_READ(dentry, d_parent) == dentry)
-			bpf_probe_read_kernel_str(out->name, sizeof(out->name), BPF_CORE_READ(dentry, d_name.name));
+			bpf_probe_read_kernel_str(out->name, sizeof(out->name),
+						  BPF_CORE_READ(dentry, d_name.name));
 	}
 	return append_kernel_bytes(out, sizeof(*out));
 }
@@ -96,6 +102,6 @@ static __always_inline void fill_descriptors(struct descriptors *out)
 /* Returns whether the call has replaced a standard stream, and the rules need to know. */
 static __always_inline bool changes_streams(struct scratch *scratch)
 {
-	return scratch->call.plan.flags & PLAN_DESCRIPTORS && (u64)scratch->call.result < STANDARD_STREAMS &&
-	       !is_ring_request(scratch);
+	return scratch->call.plan.flags & PLAN_DESCRIPTORS &&
+	       (u64)scratch->call.result < STANDARD_STREAMS && !is_ring_request(scratch);
 }

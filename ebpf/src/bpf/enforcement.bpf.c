@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Denies access to the agent with BPF LSM. With `self_protection.enforce`, this object replaces the one it includes.
+ * Denies access to the agent with BPF LSM. With `self_protection.enforce`, this object replaces the
+ * one it includes.
  *
  * The links are not pinned: nothing is denied after the agent has exited.
  */
@@ -23,8 +24,8 @@
 #define DEPTH_MAX 4
 
 /*
- * The agent's descriptor of each protected file, by the address of its inode, which is valid while the descriptor is
- * open. Inode numbers would not do: they repeat in the subvolumes of btrfs.
+ * The agent's descriptor of each protected file, by the address of its inode, which is valid while
+ * the descriptor is open. Inode numbers would not do: they repeat in the subvolumes of btrfs.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -45,21 +46,27 @@ __noinline int report_denied(u32 action, u32 detail, u32 object)
 	return report_access(action, detail, -EACCES, (struct own_object){ .id = object });
 }
 
-/* Signals of the kernel, such as those of the OOM killer and of terminals, do not pass this hook. */
+/* Signals of the kernel, such as those of the OOM killer and of terminals, do not pass this hook.
+ */
 SEC("lsm/task_kill")
 int BPF_PROG(deny_signal, struct task_struct *target, void *info, int signal)
 {
-	if ((u32)target->tgid != config_own_pid || !signal || is_harmless(signal) || is_agent_or_manager())
+	if ((u32)target->tgid != config_own_pid || !signal || is_harmless(signal) ||
+	    is_agent_or_manager())
 		return 0;
 	report_denied(TAMPER_SIGNAL, signal, 0);
 	return -EACCES;
 }
 
-/* Covers debuggers, the memory and the descriptors. `on_call` reports the failed calls, except opens in /proc. */
+/*
+ * Covers debuggers, the memory and the descriptors. `on_call` reports the failed calls, except
+ * opens in /proc.
+ */
 SEC("lsm/ptrace_access_check")
 int BPF_PROG(deny_trace, struct task_struct *target, unsigned int mode)
 {
-	if ((u32)target->tgid != config_own_pid || !(mode & PTRACE_MODE_ATTACH) || is_agent_or_manager())
+	if ((u32)target->tgid != config_own_pid || !(mode & PTRACE_MODE_ATTACH) ||
+	    is_agent_or_manager())
 		return 0;
 	if (mode & PTRACE_MODE_FSCREDS)
 		report_denied(TAMPER_PROC_FILE, 0, 0);
@@ -67,8 +74,8 @@ int BPF_PROG(deny_trace, struct task_struct *target, unsigned int mode)
 }
 
 /*
- * Even a read-only descriptor lets a process load a program that writes the map. Tools that list all maps stop at any
- * error except ENOENT. `on_call` reports the failed call.
+ * Even a read-only descriptor lets a process load a program that writes the map. Tools that list
+ * all maps stop at any error except ENOENT. `on_call` reports the failed call.
  */
 SEC("lsm/bpf_map")
 int BPF_PROG(deny_map, struct bpf_map *map)
@@ -106,13 +113,19 @@ static __always_inline bool is_protected(struct dentry *dentry, bool reports)
 	return true;
 }
 
-/* Covers opens for writing, truncation, and all changes of the entries of a directory. access(2) only asks. */
+/*
+ * Covers opens for writing, truncation, and all changes of the entries of a directory. access(2)
+ * only asks.
+ */
 SEC("lsm/inode_permission")
 int BPF_PROG(deny_write, struct inode *inode, int mask)
 {
 	if (!(mask & MAY_WRITE))
 		return 0;
-	return is_protected(dentry_of_alias(BPF_CORE_READ(inode, i_dentry.first)), !(mask & MAY_ACCESS)) ? -EACCES : 0;
+	return is_protected(dentry_of_alias(BPF_CORE_READ(inode, i_dentry.first)),
+			    !(mask & MAY_ACCESS))
+		       ? -EACCES
+		       : 0;
 }
 
 SEC("lsm/inode_unlink")
@@ -135,12 +148,16 @@ int BPF_PROG(deny_link, struct dentry *source)
 }
 
 SEC("lsm/inode_rename")
-int BPF_PROG(deny_rename, struct inode *from, struct dentry *source, struct inode *to, struct dentry *target)
+int BPF_PROG(deny_rename, struct inode *from, struct dentry *source, struct inode *to,
+	     struct dentry *target)
 {
 	return is_protected(source, true) || is_protected(target, true) ? -EACCES : 0;
 }
 
-/* Success is an error too, which the kernel would not return itself: it proves that the kernel runs these programs. */
+/*
+ * Success is an error too, which the kernel would not return itself: it proves that the kernel runs
+ * these programs.
+ */
 SEC("lsm/file_fcntl")
 int BPF_PROG(protect_file, struct file *file, unsigned int command, unsigned long argument)
 {
@@ -149,5 +166,6 @@ int BPF_PROG(protect_file, struct file *file, unsigned int command, unsigned lon
 
 	if (command != F_PROTECT || current_pid() != config_own_pid)
 		return 0;
-	return bpf_map_update_elem(&protected_files, &inode, &descriptor, BPF_ANY) ? -ENOSPC : -EALREADY;
+	return bpf_map_update_elem(&protected_files, &inode, &descriptor, BPF_ANY) ? -ENOSPC
+										   : -EALREADY;
 }

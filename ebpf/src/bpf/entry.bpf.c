@@ -1,19 +1,21 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Paths at the start of a system call. Records are written at the end of the call from user memory, while the kernel
- * copied the path at some time in between. A path that has changed by then is an attempt to falsify the record, so it
- * is recorded as an event of its own.
+ * Paths at the start of a system call. Records are written at the end of the call from user memory,
+ * while the kernel copied the path at some time in between. A path that has changed by then is an
+ * attempt to falsify the record, so it is recorded as an event of its own.
  */
 #include "entry.h"
 
 static __always_inline struct span append_entered(struct scratch *scratch, s8 position)
 {
-	return position < 0 ? span_of(0) : span_of(append_user_text(argument_of(scratch, position)));
+	return position < 0 ? span_of(0)
+			    : span_of(append_user_text(argument_of(scratch, position)));
 }
 
 static __always_inline void keep_paths(struct scratch *scratch, const struct call_plan *plan)
 {
-	struct entered *entered = (struct entered *)&scratch->bytes[FIXED_BYTES_MAX - ENTERED_HEAD_BYTES];
+	struct entered *entered =
+		(struct entered *)&scratch->bytes[FIXED_BYTES_MAX - ENTERED_HEAD_BYTES];
 	u64 id = bpf_get_current_pid_tgid();
 	s8 first = plan->first_path, second = plan->second_path;
 

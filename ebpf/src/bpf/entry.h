@@ -22,8 +22,8 @@ struct {
 } entered_calls SEC(".maps");
 
 /*
- * Compares bytes of the tail with the bytes from the start of the call. Noinline, so that the verifier checks the loop
- * only once.
+ * Compares bytes of the tail with the bytes from the start of the call. Noinline, so that the
+ * verifier checks the loop only once.
  */
 __noinline int pieces_differ(u32 now, u32 then, u32 length)
 {
@@ -50,7 +50,10 @@ __noinline int pieces_differ(u32 now, u32 then, u32 length)
 	return left != right;
 }
 
-/* A text that could not be read at either time does not count as changed: its page may have been swapped out. */
+/*
+ * A text that could not be read at either time does not count as changed: its page may have been
+ * swapped out.
+ */
 static __always_inline bool differs(struct span now, struct span then)
 {
 	if (!(now.length & ~SPAN_CUT) || !(then.length & ~SPAN_CUT))
@@ -69,7 +72,8 @@ static __always_inline struct span append_then(struct entered *entered, struct s
 	return span_of(append_kernel_bytes(&entered->texts[offset], length));
 }
 
-static __always_inline void record_changed(struct scratch *scratch, struct entered *entered, struct span *now)
+static __always_inline void record_changed(struct scratch *scratch, struct entered *entered,
+					   struct span *now)
 {
 	struct path_change_record *record = FIXED_PART(path_change_record, scratch);
 	u32 tail_bytes = scratch->tail_bytes;

@@ -5,7 +5,8 @@
 #define EXECVE 59
 #define CAP_DAC_OVERRIDE 1
 /*
- * Maximum number of supplementary groups that are compared. Processes in more groups may lack the flag EXEC_WRITABLE.
+ * Maximum number of supplementary groups that are compared. Processes in more groups may lack the
+ * flag EXEC_WRITABLE.
  */
 #define GROUPS_MAX 32
 #define S_IWUSR 0200
@@ -64,10 +65,13 @@ static __always_inline u64 modified_ns(struct inode *inode)
 	struct inode___plain_times *plain = (void *)inode;
 
 	if (bpf_core_field_exists(inode->i_mtime_sec))
-		return nanoseconds(BPF_CORE_READ(inode, i_mtime_sec), BPF_CORE_READ(inode, i_mtime_nsec));
+		return nanoseconds(BPF_CORE_READ(inode, i_mtime_sec),
+				   BPF_CORE_READ(inode, i_mtime_nsec));
 	if (bpf_core_field_exists(underscored->__i_mtime))
-		return nanoseconds(BPF_CORE_READ(underscored, __i_mtime.tv_sec), BPF_CORE_READ(underscored, __i_mtime.tv_nsec));
-	return nanoseconds(BPF_CORE_READ(plain, i_mtime.tv_sec), BPF_CORE_READ(plain, i_mtime.tv_nsec));
+		return nanoseconds(BPF_CORE_READ(underscored, __i_mtime.tv_sec),
+				   BPF_CORE_READ(underscored, __i_mtime.tv_nsec));
+	return nanoseconds(BPF_CORE_READ(plain, i_mtime.tv_sec),
+			   BPF_CORE_READ(plain, i_mtime.tv_nsec));
 }
 
 static __always_inline u64 changed_ns(struct inode *inode)
@@ -76,18 +80,23 @@ static __always_inline u64 changed_ns(struct inode *inode)
 	struct inode___plain_times *plain = (void *)inode;
 
 	if (bpf_core_field_exists(inode->i_ctime_sec))
-		return nanoseconds(BPF_CORE_READ(inode, i_ctime_sec), BPF_CORE_READ(inode, i_ctime_nsec));
+		return nanoseconds(BPF_CORE_READ(inode, i_ctime_sec),
+				   BPF_CORE_READ(inode, i_ctime_nsec));
 	if (bpf_core_field_exists(underscored->__i_ctime))
-		return nanoseconds(BPF_CORE_READ(underscored, __i_ctime.tv_sec), BPF_CORE_READ(underscored, __i_ctime.tv_nsec));
-	return nanoseconds(BPF_CORE_READ(plain, i_ctime.tv_sec), BPF_CORE_READ(plain, i_ctime.tv_nsec));
+		return nanoseconds(BPF_CORE_READ(underscored, __i_ctime.tv_sec),
+				   BPF_CORE_READ(underscored, __i_ctime.tv_nsec));
+	return nanoseconds(BPF_CORE_READ(plain, i_ctime.tv_sec),
+			   BPF_CORE_READ(plain, i_ctime.tv_nsec));
 }
 
 static __always_inline bool is_memfd(struct file *file)
 {
 	char name[8] = {};
 
-	bpf_probe_read_kernel_str(name, sizeof(name), BPF_CORE_READ(file, f_path.dentry, d_name.name));
-	return name[0] == 'm' && name[1] == 'e' && name[2] == 'm' && name[3] == 'f' && name[4] == 'd' && name[5] == ':';
+	bpf_probe_read_kernel_str(name, sizeof(name),
+				  BPF_CORE_READ(file, f_path.dentry, d_name.name));
+	return name[0] == 'm' && name[1] == 'e' && name[2] == 'm' && name[3] == 'f' &&
+	       name[4] == 'd' && name[5] == ':';
 }
 
 static __always_inline void fill_executable(struct exec_record *record, struct task_struct *task)
@@ -106,10 +115,11 @@ static __always_inline void fill_executable(struct exec_record *record, struct t
 }
 
 /*
- * Returns whether the process gained privileges from the file. Without setuid and setgid bits, a root process was root
- * before.
+ * Returns whether the process gained privileges from the file. Without setuid and setgid bits, a
+ * root process was root before.
  */
-static __always_inline bool is_privileged(struct linux_binprm *binprm, const struct exec_record *record)
+static __always_inline bool is_privileged(struct linux_binprm *binprm,
+					  const struct exec_record *record)
 {
 	if (!BPF_CORE_READ_BITFIELD_PROBED(binprm, secureexec))
 		return false;
@@ -120,14 +130,16 @@ static __always_inline void fill_command_line(struct exec_record *record, struct
 {
 	struct mm_struct *mm = BPF_CORE_READ(task, mm);
 	u64 arguments = BPF_CORE_READ(mm, arg_start), arguments_end = BPF_CORE_READ(mm, arg_end);
-	u64 environment = BPF_CORE_READ(mm, env_start), environment_end = BPF_CORE_READ(mm, env_end);
+	u64 environment = BPF_CORE_READ(mm, env_start),
+	    environment_end = BPF_CORE_READ(mm, env_end);
 	u32 zero = 0;
 	u16 *is_needed;
 
 	record->arguments = span_of(append_user_bytes(arguments, arguments_end - arguments));
 	is_needed = bpf_map_lookup_elem(&with_environment, &zero);
 	if (is_needed && *is_needed)
-		record->environment = span_of(append_user_bytes(environment, environment_end - environment));
+		record->environment =
+			span_of(append_user_bytes(environment, environment_end - environment));
 }
 
 static __always_inline int record_exec(struct linux_binprm *binprm)
@@ -147,7 +159,8 @@ static __always_inline int record_exec(struct linux_binprm *binprm)
 	fill_executable(record, task);
 	if (is_privileged(binprm, record))
 		record->flags |= EXEC_PRIVILEGED;
-	record->cwd = span_of(append_path((u64)BPF_CORE_READ(fs, pwd.dentry), (u64)BPF_CORE_READ(fs, pwd.mnt)));
+	record->cwd = span_of(
+		append_path((u64)BPF_CORE_READ(fs, pwd.dentry), (u64)BPF_CORE_READ(fs, pwd.mnt)));
 	record->inherited = span_of(append_inherited());
 	fill_descriptors(&record->descriptors);
 	emit(sizeof(*record), CLASS_CRITICAL);
@@ -175,9 +188,11 @@ __noinline int record_failed_exec(void)
 	if (!scratch || !scratch->call.result)
 		return 0;
 	record = START_RECORD(exec_record, scratch);
-	fill_header(&record->header, RECORD_EXEC, scratch->call.plan.class, scratch->call.plan.number, scratch->call.result);
+	fill_header(&record->header, RECORD_EXEC, scratch->call.plan.class,
+		    scratch->call.plan.number, scratch->call.result);
 	record->header.flags = scratch->call.header_flags;
 	fill_task(&record->task, current_task());
-	record->filename = span_of(append_user_text(scratch->call.arguments[scratch->call.plan.first_path & 7]));
+	record->filename = span_of(
+		append_user_text(scratch->call.arguments[scratch->call.plan.first_path & 7]));
 	return emit(sizeof(*record), scratch->call.plan.class);
 }

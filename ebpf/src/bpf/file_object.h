@@ -23,8 +23,8 @@ static __always_inline bool only_writes(struct file *file)
 }
 
 /*
- * Appends the identity of the file in the overlay's layer: it can have other names outside the overlay. Adds the layer
- * to `path_flags`. The kernel stacks at most two overlays.
+ * Appends the identity of the file in the overlay's layer: it can have other names outside the
+ * overlay. Adds the layer to `path_flags`. The kernel stacks at most two overlays.
  */
 __noinline u32 append_layer(u64 inode_address, u32 writes)
 {
@@ -52,15 +52,17 @@ __noinline u32 append_layer(u64 inode_address, u32 writes)
 }
 
 /*
- * Returns what tells a file from deleted ones that had its inode number. An overlay has none of its own; the upper
- * layer's counts, because that is the same for the process that writes the file and for the one that runs it.
+ * Returns what tells a file from deleted ones that had its inode number. An overlay has none of its
+ * own; the upper layer's counts, because that is the same for the process that writes the file and
+ * for the one that runs it.
  */
 __noinline u32 generation_of(u64 inode_address)
 {
 	struct inode *inode = (void *)inode_address;
 	struct layers layers = {};
 
-	for (u32 depth = 0; depth < 2 && BPF_CORE_READ(inode, i_sb, s_magic) == OVERLAYFS_MAGIC; depth++) {
+	for (u32 depth = 0; depth < 2 && BPF_CORE_READ(inode, i_sb, s_magic) == OVERLAYFS_MAGIC;
+	     depth++) {
 		read_layers(&layers, inode);
 		inode = layer_inode(&layers, layers.upper);
 	}
@@ -68,8 +70,8 @@ __noinline u32 generation_of(u64 inode_address)
 }
 
 /* `file` is null for a directory that is not open. */
-static __always_inline void fill_file(struct file_object *out, const struct path *path, struct inode *inode,
-				      struct file *file)
+static __always_inline void fill_file(struct file_object *out, const struct path *path,
+				      struct inode *inode, struct file *file)
 {
 	struct scratch *scratch = scratch_of_cpu();
 	struct super_block *super;
@@ -131,7 +133,8 @@ __noinline u32 append_unix_address(u64 unix_sock_address)
 		return span_value(0, 0, true);
 	KEEP_BOUND(start);
 	KEEP_BOUND(length);
-	if (bpf_probe_read_kernel(&scratch->bytes[FIXED_BYTES_MAX + start], length, &address->name[0]))
+	if (bpf_probe_read_kernel(&scratch->bytes[FIXED_BYTES_MAX + start], length,
+				  &address->name[0]))
 		return span_value(0, 0, true);
 	scratch->tail_bytes = start + length;
 	return span_value(start, length, false);
@@ -147,8 +150,10 @@ static __always_inline void fill_inet(struct socket_object *out, struct sock *so
 		BPF_CORE_READ_INTO((u32 *)out->local_address, sock, __sk_common.skc_rcv_saddr);
 		BPF_CORE_READ_INTO((u32 *)out->remote_address, sock, __sk_common.skc_daddr);
 	} else if (bpf_core_field_exists(sock->__sk_common.skc_v6_daddr)) {
-		BPF_CORE_READ_INTO(&out->local_address, sock, __sk_common.skc_v6_rcv_saddr.in6_u.u6_addr8);
-		BPF_CORE_READ_INTO(&out->remote_address, sock, __sk_common.skc_v6_daddr.in6_u.u6_addr8);
+		BPF_CORE_READ_INTO(&out->local_address, sock,
+				   __sk_common.skc_v6_rcv_saddr.in6_u.u6_addr8);
+		BPF_CORE_READ_INTO(&out->remote_address, sock,
+				   __sk_common.skc_v6_daddr.in6_u.u6_addr8);
 	}
 	out->local_port = BPF_CORE_READ(sock, __sk_common.skc_num);
 	out->remote_port = __builtin_bswap16(BPF_CORE_READ(sock, __sk_common.skc_dport));

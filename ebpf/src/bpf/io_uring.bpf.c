@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Requests of io_uring, which need no system call. Each is recorded as the equivalent system call: the arguments are
- * copied at submission, from the kernel's copies, and the record is written at completion.
+ * Requests of io_uring, which need no system call. Each is recorded as the equivalent system call:
+ * the arguments are copied at submission, from the kernel's copies, and the record is written at
+ * completion.
  */
 #include "io_uring.h"
 
@@ -65,7 +66,8 @@ static __always_inline void remove_request(struct request *kept, u64 address)
 }
 
 /* Stores the files of a completed request as the kernel has them now. */
-static __always_inline void fill_files(struct scratch *scratch, struct io_kiocb *request, struct io_ring_ctx *ring)
+static __always_inline void fill_files(struct scratch *scratch, struct io_kiocb *request,
+				       struct io_ring_ctx *ring)
 {
 	struct file *file = BPF_CORE_READ(request, file);
 
@@ -96,15 +98,17 @@ __noinline int finish(u64 address, s64 result, u32 outcome)
 }
 
 /*
- * Records the request that has just completed before the next request of the batch starts: the next one may close the
- * file that this one opened, and the kernel reports both only at the end of the batch.
+ * Records the request that has just completed before the next request of the batch starts: the next
+ * one may close the file that this one opened, and the kernel reports both only at the end of the
+ * batch.
  */
 static __always_inline void record_ended(struct io_ring_ctx *ring)
 {
 	struct io_wq_work_node *last;
 	struct io_kiocb *request;
 
-	if (!bpf_core_field_exists(ring->submit_state.compl_reqs) || !bpf_core_field_exists(struct io_kiocb, comp_list))
+	if (!bpf_core_field_exists(ring->submit_state.compl_reqs) ||
+	    !bpf_core_field_exists(struct io_kiocb, comp_list))
 		return;
 	/* If the list is empty, its `last` pointer belongs to an earlier batch. */
 	if (!BPF_CORE_READ(ring, submit_state.compl_reqs.first))
@@ -114,7 +118,8 @@ static __always_inline void record_ended(struct io_ring_ctx *ring)
 	finish((u64)request, BPF_CORE_READ(request, cqe.res), OUTCOME_LAST);
 }
 
-/* Returns the file that a request will use: the kernel looks it up only when the request is issued. */
+/* Returns the file that a request will use: the kernel looks it up only when the request is issued.
+ */
 static __always_inline struct file *file_of_request(struct io_kiocb *request)
 {
 	s32 fd = BPF_CORE_READ(request, cqe.fd);
@@ -205,8 +210,8 @@ static __always_inline int record_submission(u64 *ctx)
 		return 0;
 	address = (u64)request;
 	/*
-	 * The kernel reuses the memory of requests: if this address is still stored, its request completed without a
-	 * report.
+	 * The kernel reuses the memory of requests: if this address is still stored, its request
+	 * completed without a report.
 	 */
 	finish(address, 0, OUTCOME_UNKNOWN);
 	scratch->call.plan = row->plan;
@@ -234,7 +239,10 @@ int raw_ring_submit(u64 *ctx)
 	return record_submission(ctx);
 }
 
-/* Records a result that is reported with the program's identifier only. Returns false if the request is not known. */
+/*
+ * Records a result that is reported with the program's identifier only. Returns false if the
+ * request is not known.
+ */
 static __always_inline bool finish_named(u64 ring, u64 user_data, s32 result)
 {
 	struct request_name name = { .ring = ring, .user_data = user_data };
@@ -257,10 +265,16 @@ static __always_inline int record_completion(u64 *ctx)
 		finish(arguments[1], BPF_CORE_READ(request, cqe.res), OUTCOME_LAST);
 		return 0;
 	}
-	/* One of several results: identifier and result are arguments, or the third argument is the address of both. */
+	/*
+	 * One of several results: identifier and result are arguments, or the third argument is the
+	 * address of both.
+	 */
 	if (finish_named(arguments[0], arguments[2], arguments[3]))
 		return 0;
-	/* If the read fails, the argument was an identifier; the zeros in `completion` must not be used as one. */
+	/*
+	 * If the read fails, the argument was an identifier; the zeros in `completion` must not be
+	 * used as one.
+	 */
 	if (!bpf_probe_read_kernel(completion, sizeof(completion), (void *)arguments[2]))
 		finish_named(arguments[0], completion[0], completion[1]);
 	return 0;

@@ -39,7 +39,7 @@ enum ring_operation {
 /* The descriptor is an index into the registered files of the ring (IOSQE_FIXED_FILE). */
 #define REQUEST_USES_SLOT (1U << 0)
 /* IORING_FILE_INDEX_ALLOC: the kernel selects the index and returns it as the result. */
-#define SLOT_CHOSEN_BY_KERNEL ((u32)-1)
+#define SLOT_CHOSEN_BY_KERNEL ((u32) - 1)
 #define SETUP_SQPOLL (1U << 1)
 /* Set by the kernel for every open without O_PATH. */
 #define O_LARGEFILE 0100000
@@ -48,7 +48,10 @@ enum ring_operation {
 /* The low bits of an entry in the table of registered files are flags. */
 #define FILE_SLOT_MASK (~7UL)
 
-/* The native number of the equivalent system call for each operation, or COMPAT_NONE if it is not captured. */
+/*
+ * The native number of the equivalent system call for each operation, or COMPAT_NONE if it is not
+ * captured.
+ */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, RING_OPERATIONS_MAX);
@@ -71,8 +74,8 @@ struct request {
 };
 
 /*
- * The program's own identifier of a request. Some tracepoints provide nothing else. It is not reliable: the program may
- * use it for several requests, and post results with any identifier.
+ * The program's own identifier of a request. Some tracepoints provide nothing else. It is not
+ * reliable: the program may use it for several requests, and post results with any identifier.
  */
 struct request_name {
 	u64 ring;
@@ -80,8 +83,8 @@ struct request_name {
 };
 
 /*
- * Pending requests by address. If the map is full, a request is recorded immediately as successful: the event is kept,
- * only its result is unknown.
+ * Pending requests by address. If the map is full, a request is recorded immediately as successful:
+ * the event is kept, only its result is unknown.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -120,10 +123,11 @@ struct {
 } request_scratch SEC(".maps");
 
 /* Returns the address of the kernel's copy of a path in a request. */
-#define NAME_TEXT(type, request, member)                                                                               \
-	(bpf_core_type_exists(struct delayed_filename) ?                                                               \
-		 (u64)BPF_CORE_READ((struct type##___delayed *)(request), member.__incomplete_filename, name) :        \
-		 (u64)BPF_CORE_READ(request, member, name))
+#define NAME_TEXT(type, request, member)                                    \
+	(bpf_core_type_exists(struct delayed_filename)                      \
+		 ? (u64)BPF_CORE_READ((struct type##___delayed *)(request), \
+				      member.__incomplete_filename, name)   \
+		 : (u64)BPF_CORE_READ(request, member, name))
 
 static __always_inline void read_open(struct call *call, struct io_open *open)
 {
@@ -200,7 +204,8 @@ static __always_inline void read_connect(struct call *call, struct io_connect *c
 	call->arguments[2] = BPF_CORE_READ(connect, addr_len);
 }
 
-static __always_inline void read_attribute(struct call *call, struct io_xattr *attribute, u8 operation)
+static __always_inline void read_attribute(struct call *call, struct io_xattr *attribute,
+					   u8 operation)
 {
 	if (operation == RING_SETXATTR)
 		call->arguments[0] = NAME_TEXT(io_xattr, attribute, filename);
@@ -306,7 +311,8 @@ __noinline int read_request(u64 request_address)
 }
 
 /*
- * Reads the address from user memory. As with the system call, the program may change it before the kernel copies it.
+ * Reads the address from user memory. As with the system call, the program may change it before the
+ * kernel copies it.
  */
 static __always_inline u32 append_uncopied_address(u64 request_address)
 {

@@ -2,8 +2,8 @@
 /*
  * The kernel types that the programs read, with only the members that are used.
  *
- * Offsets in this file are irrelevant: the loader relocates every access against the BTF of the running kernel. A
- * suffix of three underscores marks another version of the same kernel type.
+ * Offsets in this file are irrelevant: the loader relocates every access against the BTF of the
+ * running kernel. A suffix of three underscores marks another version of the same kernel type.
  */
 #pragma once
 
@@ -217,7 +217,10 @@ struct pid {
 	struct upid numbers[1];
 };
 
-/* Two 32-bit halves up to 6.2, one u64 since then; the bytes are the same on little-endian machines. */
+/*
+ * Two 32-bit halves up to 6.2, one u64 since then; the bytes are the same on little-endian
+ * machines.
+ */
 typedef struct {
 	u64 val;
 } kernel_cap_t;
@@ -429,7 +432,10 @@ struct io_ring_ctx___slots {
 	struct io_file_table___slots file_table;
 };
 
-/* A request of io_uring. The arguments of its operation are at its head, as one of the structures below. */
+/*
+ * A request of io_uring. The arguments of its operation are at its head, as one of the structures
+ * below.
+ */
 struct io_kiocb {
 	struct file *file;
 	u8 opcode;
@@ -554,7 +560,8 @@ struct io_sr_msg {
 	int len, msg_flags;
 };
 
-/* Kernels that copy the destination address only when the request is issued keep its user address. */
+/* Kernels that copy the destination address only when the request is issued keep its user address.
+ */
 struct io_sr_msg___addressed {
 	unsigned short addr_len;
 	void *addr;
@@ -578,15 +585,20 @@ struct io_async_msghdr {
 
 #ifdef DIRECT_READS
 /*
- * Since 6.2, bpf_rdonly_cast lets a program read any kernel address with a plain load, which returns 0 if the address
- * is invalid. That is about ten times as fast as a helper call. The verifier removes the call itself.
+ * Since 6.2, bpf_rdonly_cast lets a program read any kernel address with a plain load, which
+ * returns 0 if the address is invalid. That is about ten times as fast as a helper call. The
+ * verifier removes the call itself.
  *
  * aya cannot link kernel functions, so lib.rs replaces the calls of this number.
  */
 static void *(*const rdonly_cast)(u64 address, u32 type) = (void *)0x7ca57ca5;
 
-/* Any structure that starts with a 64-bit number will do: the result is then a number, as with the helper. */
-#define LOAD(type, address) (*(volatile type *)rdonly_cast((u64)(address), bpf_core_type_id_kernel(struct timespec64)))
+/*
+ * Any structure that starts with a 64-bit number will do: the result is then a number, as with the
+ * helper.
+ */
+#define LOAD(type, address) \
+	(*(volatile type *)rdonly_cast((u64)(address), bpf_core_type_id_kernel(struct timespec64)))
 
 /* Copies kernel memory of a constant size. */
 static __always_inline void read_kernel(void *target, u32 size, const void *address)
@@ -605,7 +617,8 @@ static __always_inline void read_kernel(void *target, u32 size, const void *addr
 
 /* BPF_CORE_READ uses this macro for each step. */
 #undef bpf_core_read
-#define bpf_core_read(target, size, member) read_kernel(target, size, (const void *)__builtin_preserve_access_index(member))
+#define bpf_core_read(target, size, member) \
+	read_kernel(target, size, (const void *)__builtin_preserve_access_index(member))
 #else
 #define read_kernel bpf_probe_read_kernel
 #endif
@@ -613,7 +626,8 @@ static __always_inline void read_kernel(void *target, u32 size, const void *addr
 static __always_inline struct dentry *dentry_of_alias(struct hlist_node *alias)
 {
 	if (bpf_core_field_exists(struct dentry___named_union, d_u))
-		return (void *)alias - bpf_core_field_offset(struct dentry___named_union, d_u.d_alias);
+		return (void *)alias -
+		       bpf_core_field_offset(struct dentry___named_union, d_u.d_alias);
 	return (void *)alias - bpf_core_field_offset(struct dentry, d_alias);
 }
 
@@ -622,8 +636,9 @@ static __always_inline struct dentry *dentry_of_alias(struct hlist_node *alias)
 #define PIDTYPE_SID 3
 
 /*
- * Converts open flags between the values of this architecture and those of x86-64, which records and filters use. On Arm,
- * O_DIRECTORY and O_NOFOLLOW have changed places with O_DIRECT and O_LARGEFILE.
+ * Converts open flags between the values of this architecture and those of x86-64, which records
+ * and filters use. On Arm, O_DIRECTORY and O_NOFOLLOW have changed places with O_DIRECT and
+ * O_LARGEFILE.
  */
 static __always_inline u64 converted_open_flags(u64 flags)
 {

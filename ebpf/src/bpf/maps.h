@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Configuration, the system call table, the ring buffers, and the buffers in which records are built. */
+/*
+ * Configuration, the system call table, the ring buffers, and the buffers in which records are
+ * built.
+ */
 #pragma once
 
 #include "records.h"
@@ -20,8 +23,8 @@ const volatile u32 config_host_mounts = 0;
 /* Pending bytes in the bulk ring above which the rate limit per cgroup applies. */
 const volatile u32 config_fair_bytes = 0;
 /*
- * Interval at which a cgroup earns one bulk record, and how far it may exceed its rate in a burst. An interval of 0
- * disables the limit.
+ * Interval at which a cgroup earns one bulk record, and how far it may exceed its rate in a burst.
+ * An interval of 0 disables the limit.
  */
 const volatile u64 config_fair_interval_ns = 0;
 const volatile u64 config_fair_burst_ns = 0;
@@ -32,8 +35,8 @@ enum class {
 	CLASS_BULK = 2,
 	CLASS_COUNT = 3,
 	/*
-	 * Frequent events that should not be lost: forks, exits, credential changes. `emit` writes them to the critical
-	 * ring while their part of it lasts, then to the normal ring.
+	 * Frequent events that should not be lost: forks, exits, credential changes. `emit` writes
+	 * them to the critical ring while their part of it lasts, then to the normal ring.
 	 */
 	CLASS_PROCESS = 3,
 };
@@ -67,7 +70,8 @@ enum filter {
 
 /* The record contains the identity of the task after the call. */
 #define PLAN_TASK 1
-/* The call receives data: it returns its length, and the length of the address is behind a pointer. */
+/* The call receives data: it returns its length, and the length of the address is behind a pointer.
+ */
 #define PLAN_RECEIVES 2
 /* The socket is that of the returned descriptor. */
 #define PLAN_RESULT_SOCKET 4
@@ -79,7 +83,10 @@ enum filter {
 #define PLAN_JOINS_HOST 32
 /* The call connects the socket of its descriptor. */
 #define PLAN_CONNECTS 64
-/* If the call replaces a standard stream, it is not filtered, and its record contains the descriptors. */
+/*
+ * If the call replaces a standard stream, it is not filtered, and its record contains the
+ * descriptors.
+ */
 #define PLAN_DESCRIPTORS 128
 
 /* How a system call is recorded: the positions of its arguments. */
@@ -148,8 +155,8 @@ struct {
 } with_environment SEC(".maps");
 
 /*
- * PIDs in scope, maintained at fork and exit. If the map is full, a new process is not captured and is counted as
- * untracked.
+ * PIDs in scope, maintained at fork and exit. If the map is full, a new process is not captured and
+ * is counted as untracked.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -167,7 +174,10 @@ struct {
 	__type(value, u64);
 } scope_exited SEC(".maps");
 
-/* One ring per class, so that a flood in one class cannot displace the others. The sizes are set before loading. */
+/*
+ * One ring per class, so that a flood in one class cannot displace the others. The sizes are set
+ * before loading.
+ */
 struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);
 	__uint(max_entries, 1 << 20);
@@ -218,7 +228,10 @@ struct cgroup_account {
 	u64 dropped[CLASS_COUNT];
 };
 
-/* The counters and the rate limit of an evicted cgroup start again; the counters above remain exact. */
+/*
+ * The counters and the rate limit of an evicted cgroup start again; the counters above remain
+ * exact.
+ */
 #define ACCOUNTS_MAX 1024
 
 /* Written only while a ring is full or nearly full, so that it costs nothing otherwise. */
@@ -233,7 +246,10 @@ struct {
 #define FIXED_BYTES_MAX 512
 /* Maximum size of a text: PATH_MAX, and what Falco keeps of arguments and environment. */
 #define TEXT_BYTES_MAX 4096
-/* Maximum start of a text. exec has six texts: file name, path, current directory, arguments, environment, cgroup. */
+/*
+ * Maximum start of a text. exec has six texts: file name, path, current directory, arguments,
+ * environment, cgroup.
+ */
 #define TAIL_START_MAX (6 * TEXT_BYTES_MAX)
 #define TAIL_BYTES_MAX (TAIL_START_MAX + TEXT_BYTES_MAX)
 
@@ -242,8 +258,8 @@ struct submission {
 	u64 started_boot_ns;
 	u32 pid, tid, uid, gid;
 	/*
-	 * The open file that the request uses and the one that it created: addresses of `struct file`, set at
-	 * completion.
+	 * The open file that the request uses and the one that it created: addresses of `struct
+	 * file`, set at completion.
 	 */
 	u64 file, made_file;
 	u64 resolve;
@@ -275,7 +291,8 @@ struct call {
 };
 
 /*
- * The first bytes of a kernel object, read with one helper call: most of the members that are used are near its start.
+ * The first bytes of a kernel object, read with one helper call: most of the members that are used
+ * are near its start.
  */
 #define HEAD_BYTES 96
 
@@ -284,24 +301,32 @@ struct head {
 };
 
 /*
- * Buffer in which a record is built. The fixed part ends at FIXED_BYTES_MAX, whatever its size, and the tail follows,
- * so that the record is contiguous. The bytes after the tail are unused; they let the verifier prove the bounds.
+ * Buffer in which a record is built. The fixed part ends at FIXED_BYTES_MAX, whatever its size, and
+ * the tail follows, so that the record is contiguous. The bytes after the tail are unused; they let
+ * the verifier prove the bounds.
  *
- * One buffer per CPU is enough, because tracing programs run with preemption disabled and do not interrupt each other.
+ * One buffer per CPU is enough, because tracing programs run with preemption disabled and do not
+ * interrupt each other.
  */
 struct scratch {
 	struct call call;
-	/* A copy of `struct pt_regs` (168 bytes on x86-64, 336 on arm64), only used if the kernel does not provide its type. */
+	/*
+	 * A copy of `struct pt_regs` (168 bytes on x86-64, 336 on arm64), only used if the kernel
+	 * does not provide its type.
+	 */
 	u64 registers[48];
 	u32 tail_bytes;
 	/* FILE_* flags of the path that was appended last. */
 	u32 path_flags;
 	/*
-	 * A dentry or an inode. Not on the stack, because kernels before 6.13 limit the stack of all nested calls to
-	 * 512 bytes.
+	 * A dentry or an inode. Not on the stack, because kernels before 6.13 limit the stack of
+	 * all nested calls to 512 bytes.
 	 */
 	struct head head;
-	/* Of the file that was stored last: its file system, its mount, and for an overlay the file in its layer. */
+	/*
+	 * Of the file that was stored last: its file system, its mount, and for an overlay the file
+	 * in its layer.
+	 */
 	struct super_block *super;
 	struct vfsmount *mount;
 	struct file_identity in_layer;
@@ -309,7 +334,10 @@ struct scratch {
 	struct file_object stream_file;
 	struct socket_object stream_socket;
 	struct inherited_descriptor inherited;
-	/* Uses no memory. Compilers emit BTF only for types that a map refers to, and a test compares these types. */
+	/*
+	 * Uses no memory. Compilers emit BTF only for types that a map refers to, and a test
+	 * compares these types.
+	 */
 	union every_record layouts[0];
 	u8 bytes[FIXED_BYTES_MAX + TAIL_BYTES_MAX + FIXED_BYTES_MAX] __attribute__((aligned(8)));
 };
@@ -342,14 +370,17 @@ static __always_inline struct pt_regs *copied_registers(u64 address)
 }
 
 /* The fixed part of a record that ends where the tail begins. */
-#define FIXED_PART(type, scratch) ((struct type *)&(scratch)->bytes[FIXED_BYTES_MAX - sizeof(struct type)])
+#define FIXED_PART(type, scratch) \
+	((struct type *)&(scratch)->bytes[FIXED_BYTES_MAX - sizeof(struct type)])
 
 /* Starts a record with a zeroed fixed part and an empty tail. */
-#define START_RECORD(type, scratch)                                                                                    \
-	({                                                                                                             \
-		_Static_assert(sizeof(struct type) % 8 == 0 && sizeof(struct type) <= FIXED_BYTES_MAX, "fixed part");    \
-		struct type *record_ = FIXED_PART(type, scratch);                                                      \
-		__builtin_memset(record_, 0, sizeof(*record_));                                                        \
-		(scratch)->tail_bytes = 0;                                                                             \
-		record_;                                                                                               \
+#define START_RECORD(type, scratch)                                            \
+	({                                                                     \
+		_Static_assert(sizeof(struct type) % 8 == 0 &&                 \
+				       sizeof(struct type) <= FIXED_BYTES_MAX, \
+			       "fixed part");                                  \
+		struct type *record_ = FIXED_PART(type, scratch);              \
+		__builtin_memset(record_, 0, sizeof(*record_));                \
+		(scratch)->tail_bytes = 0;                                     \
+		record_;                                                       \
 	})

@@ -87,15 +87,19 @@ static __always_inline void read_arguments(struct message *out, struct scratch *
 	if (plan->message < 0)
 		return;
 	if (scratch->call.header_flags & HEADER_COMPAT)
-		read_compat_message_header(out, argument_of(scratch, plan->message) + index * COMPAT_MMSGHDR_BYTES);
+		read_compat_message_header(out, argument_of(scratch, plan->message) +
+							index * COMPAT_MMSGHDR_BYTES);
 	else
-		read_message_header(out, argument_of(scratch, plan->message) + index * MMSGHDR_BYTES);
+		read_message_header(out,
+				    argument_of(scratch, plan->message) + index * MMSGHDR_BYTES);
 }
 
-/* Returns the number of transferred bytes of one message, which the kernel stores after its header. */
+/* Returns the number of transferred bytes of one message, which the kernel stores after its header.
+ */
 static __always_inline u32 bytes_of_message(struct scratch *scratch)
 {
-	u64 at = argument_of(scratch, scratch->call.plan.message), index = scratch->call.message_index;
+	u64 at = argument_of(scratch, scratch->call.plan.message),
+	    index = scratch->call.message_index;
 	u32 length = 0;
 
 	if (scratch->call.header_flags & HEADER_COMPAT)
@@ -121,7 +125,8 @@ static __always_inline void fill_message(struct network_record *record, struct s
 	if (is_ring_request(scratch) && scratch->call.submission.address.length)
 		record->given = scratch->call.submission.address;
 	else if (message.address)
-		record->given = span_of(append_user_bytes(message.address, at_most(message.address_length, ADDRESS_BYTES_MAX)));
+		record->given = span_of(append_user_bytes(
+			message.address, at_most(message.address_length, ADDRESS_BYTES_MAX)));
 	/* A failed receive leaves the buffer unchanged. */
 	if (result < 0 && (scratch->call.plan.flags & PLAN_RECEIVES))
 		return;
@@ -129,7 +134,8 @@ static __always_inline void fill_message(struct network_record *record, struct s
 		result = bytes_of_message(scratch);
 	length = result >= 0 ? at_most(message.data_length, result) : message.data_length;
 	if (message.data)
-		record->data = span_of(append_user_bytes(message.data, at_most(length, DATA_BYTES_MAX)));
+		record->data =
+			span_of(append_user_bytes(message.data, at_most(length, DATA_BYTES_MAX)));
 }
 
 /* Returns the open file of the socket. */

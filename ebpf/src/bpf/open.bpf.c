@@ -15,7 +15,8 @@ static __always_inline void fill_open_flags(struct open_record *record, struct s
 	struct user_open_how how = {};
 
 	if (plan->open_how >= 0) {
-		bpf_probe_read_user(&how, sizeof(how), (void *)argument_of(scratch, plan->open_how));
+		bpf_probe_read_user(&how, sizeof(how),
+				    (void *)argument_of(scratch, plan->open_how));
 		record->resolve = how.resolve;
 	} else {
 		if (plan->open_flags >= 0)
@@ -36,7 +37,10 @@ static __always_inline bool shares_descriptors(void)
 	return BPF_CORE_READ(current_task(), files, count.counter) > 1;
 }
 
-/* A new file has one reference. One that another thread has put in its place has more, one that it has closed none. */
+/*
+ * A new file has one reference. One that another thread has put in its place has more, one that it
+ * has closed none.
+ */
 static __always_inline bool has_one_reference(struct file *file)
 {
 	if (bpf_core_field_exists(file->f_ref))
@@ -72,7 +76,10 @@ __noinline int record_open(void)
 	fill_open_flags(record, scratch);
 	record->generation = file ? generation_of((u64)BPF_CORE_READ(file, f_inode)) : 0;
 	record->created = file && BPF_CORE_READ(file, f_mode) & FMODE_CREATED;
-	/* Below the level at which the rate limit of the cgroup starts, because other CPUs write meanwhile. */
+	/*
+	 * Below the level at which the rate limit of the cgroup starts, because other CPUs write
+	 * meanwhile.
+	 */
 	if (file && holds_more(&bulk, config_fair_bytes / 8 * 7))
 		return emit(sizeof(*record), reserved_class((u64)file));
 	return emit(sizeof(*record), scratch->call.plan.class);

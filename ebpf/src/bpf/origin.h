@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * The origin of an opened file: its own path in the root file system of the process, if it was opened through a hard
- * link, a bind mount or an overlay. It is read from the dentry cache, so it needs no list of each container's files.
+ * The origin of an opened file: its own path in the root file system of the process, if it was
+ * opened through a hard link, a bind mount or an overlay. It is read from the dentry cache, so it
+ * needs no list of each container's files.
  */
 #pragma once
 
@@ -19,7 +20,10 @@ static __always_inline struct vfsmount *root_mount(void)
 	return BPF_CORE_READ(current_task(), fs, root.mnt);
 }
 
-/* Returns the dentry of a file that was cached first, other than `except`. A link is newer than its source. */
+/*
+ * Returns the dentry of a file that was cached first, other than `except`. A link is newer than its
+ * source.
+ */
 __noinline u64 oldest_name(u64 inode_address, u64 except)
 {
 	struct hlist_node *alias = BPF_CORE_READ((struct inode *)inode_address, i_dentry.first);
@@ -36,7 +40,8 @@ __noinline u64 oldest_name(u64 inode_address, u64 except)
 }
 
 /* Follows overlays down to a file system. Returns null if the file is on another one. */
-static __always_inline struct inode *inode_on(struct super_block *wanted, struct inode *inode, bool writes)
+static __always_inline struct inode *inode_on(struct super_block *wanted, struct inode *inode,
+					      bool writes)
 {
 	struct layers layers = {};
 
@@ -74,8 +79,9 @@ __noinline int append_names_below(u64 dentry_address, u64 directory)
 }
 
 /*
- * The names of a hard link in an overlay can have separate inodes, which share only the file in the upper layer.
- * Appends its oldest name within that layer, and returns the root of the overlay. Returns all other files unchanged.
+ * The names of a hard link in an overlay can have separate inodes, which share only the file in the
+ * upper layer. Appends its oldest name within that layer, and returns the root of the overlay.
+ * Returns all other files unchanged.
  */
 static __always_inline struct inode *append_upper_link(struct inode *inode)
 {
@@ -112,7 +118,8 @@ __noinline u32 append_origin(u64 file_address)
 	inode = inode_on(BPF_CORE_READ(root, mnt_sb), inode, only_writes(file));
 	if (!inode)
 		return 0;
-	name = oldest_name((u64)inode, scratch->mount == root ? (u64)BPF_CORE_READ(file, f_path.dentry) : 0);
+	name = oldest_name((u64)inode,
+			   scratch->mount == root ? (u64)BPF_CORE_READ(file, f_path.dentry) : 0);
 	if (!name || span_of(append_path(name, (u64)root)).length & SPAN_CUT || scratch->path_flags)
 		return 0;
 	return span_value(start, scratch->tail_bytes - start, false);
@@ -128,5 +135,6 @@ static __always_inline bool may_have_origin(struct scratch *scratch, const struc
 	root = root_mount();
 	if (scratch->mount == root)
 		return file->links > 1;
-	return file->filesystem_magic == OVERLAYFS_MAGIC || scratch->super == BPF_CORE_READ(root, mnt_sb);
+	return file->filesystem_magic == OVERLAYFS_MAGIC ||
+	       scratch->super == BPF_CORE_READ(root, mnt_sb);
 }

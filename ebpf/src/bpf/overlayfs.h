@@ -9,12 +9,15 @@
 #define LAYERS_MAX 500
 
 /*
- * The members of `struct ovl_inode` from `__upperdentry` on. Most distributions build overlayfs as a module, whose
- * types the loader does not know, so the layouts are told apart by their values.
+ * The members of `struct ovl_inode` from `__upperdentry` on. Most distributions build overlayfs as
+ * a module, whose types the loader does not know, so the layouts are told apart by their values.
  */
 struct layers {
 	struct dentry *upper;
-	/* Up to 5.18 the inode, up to 6.4 the layer and the dentry, since then a `struct lower_stack`. */
+	/*
+	 * Up to 5.18 the inode, up to 6.4 the layer and the dentry, since then a `struct
+	 * lower_stack`.
+	 */
 	void *lower[2];
 };
 
@@ -50,7 +53,10 @@ static __always_inline struct inode *lower_inode(const struct layers *layers)
 	read_kernel(&first, sizeof(first), stack);
 	if (!first)
 		return NULL;
-	/* A stack starts with a small number, a layer with a kernel address, an inode with its mode. */
+	/*
+	 * A stack starts with a small number, a layer with a kernel address, an inode with its
+	 * mode.
+	 */
 	if (first <= LAYERS_MAX)
 		read_kernel(&dentry, sizeof(dentry), &stack->paths[first - 1].dentry);
 	else if (first >> 56 != 0xff)
@@ -59,8 +65,9 @@ static __always_inline struct inode *lower_inode(const struct layers *layers)
 }
 
 /*
- * Returns the inode that an overlay file stands for. chmod, rename and link copy a file to the upper layer: a process
- * that reads the copy still gets the content of the lower file, but one that writes does not change it.
+ * Returns the inode that an overlay file stands for. chmod, rename and link copy a file to the
+ * upper layer: a process that reads the copy still gets the content of the lower file, but one that
+ * writes does not change it.
  */
 static __always_inline struct inode *layer_inode(const struct layers *layers, bool writes)
 {

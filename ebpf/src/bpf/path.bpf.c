@@ -2,7 +2,10 @@
 /* Calls with one or two paths. */
 #include "entry.h"
 
-/* Stores the file of the plan: that of a descriptor, or the current directory or root directory after the call. */
+/*
+ * Stores the file of the plan: that of a descriptor, or the current directory or root directory
+ * after the call.
+ */
 __noinline int fill_planned_file(u64 file_part_offset)
 {
 	struct scratch *scratch = scratch_of_cpu();

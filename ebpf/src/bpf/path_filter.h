@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Filters opens by the names of the file. Each text that rules search for in a path is represented by two sequences of
- * three of its bytes (trigrams). A path can only match the alternatives of which it contains both.
+ * Filters opens by the names of the file. Each text that rules search for in a path is represented
+ * by two sequences of three of its bytes (trigrams). A path can only match the alternatives of
+ * which it contains both.
  *
- * A trigram never spans two components. So paths written from the leaf to the root contain the same ones, and a path
- * gains none when user space makes it absolute and normalises it.
+ * A trigram never spans two components. So paths written from the leaf to the root contain the same
+ * ones, and a path gains none when user space makes it absolute and normalises it.
  */
 #pragma once
 
@@ -29,8 +30,8 @@ struct {
 } path_trigrams SEC(".maps");
 
 /*
- * Files that rules name. They can be opened by any other name. Entries with device 0 are hashes of the paths in rules,
- * which also apply to containers and to new files.
+ * Files that rules name. They can be opened by any other name. Entries with device 0 are hashes of
+ * the paths in rules, which also apply to containers and to new files.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -83,23 +84,30 @@ static __always_inline bool is_named(struct scratch *scratch, const struct file_
 	       (file->layer.length && bpf_map_lookup_elem(&named_files, &scratch->in_layer));
 }
 
-/* Returns whether the tail contains every name by which user space may know the file, each followed by a zero. */
+/*
+ * Returns whether the tail contains every name by which user space may know the file, each followed
+ * by a zero.
+ */
 static __always_inline bool has_all_names(struct scratch *scratch, const struct open_record *record)
 {
 	const struct file_object *file = &record->file;
 
-	if ((record->path.given.length | record->path.directory.length | file->path.length) & SPAN_CUT)
+	if ((record->path.given.length | record->path.directory.length | file->path.length) &
+	    SPAN_CUT)
 		return false;
 	if (!(file->flags & FILE_PRESENT))
 		return scratch->call.result < 0;
 	/* The layer precedes the origin, and does not end with a zero. */
-	if (record->uncertain || file->flags & FILE_ROOTLESS || (file->layer.length && record->origin.length))
+	if (record->uncertain || file->flags & FILE_ROOTLESS ||
+	    (file->layer.length && record->origin.length))
 		return false;
 	return (file->mode & S_IFMT) != S_IFREG || (file->links <= 1 && !is_named(scratch, file));
 }
 
-/* Returns whether no rule can match the names of the opened file, and counts the event as filtered. */
-static __always_inline bool is_filtered_by_path(struct scratch *scratch, const struct open_record *record)
+/* Returns whether no rule can match the names of the opened file, and counts the event as filtered.
+ */
+static __always_inline bool is_filtered_by_path(struct scratch *scratch,
+						const struct open_record *record)
 {
 	u32 left = scratch->call.alternatives;
 	struct value_filter *filter;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * The socket that a connect(2) works on. While the call waits, another thread can replace the file behind its
- * descriptor.
+ * The socket that a connect(2) works on. While the call waits, another thread can replace the file
+ * behind its descriptor.
  */
 #pragma once
 
@@ -18,8 +18,8 @@ struct {
 } connecting SEC(".maps");
 
 /*
- * Returns the socket that the current thread connects and removes it from the map. Called at the end of the system
- * call, when the file of the socket still exists.
+ * Returns the socket that the current thread connects and removes it from the map. Called at the
+ * end of the system call, when the file of the socket still exists.
  */
 static __always_inline u64 take_connecting(void)
 {

@@ -19,10 +19,12 @@ static __always_inline u32 left_by_port(const struct value_filter *filter, u16 p
 }
 
 /*
- * Returns whether no rule can match the ports of the socket, and counts the event as filtered. After a failed call the
- * socket does not have the given ports, except while a connection is in progress.
+ * Returns whether no rule can match the ports of the socket, and counts the event as filtered.
+ * After a failed call the socket does not have the given ports, except while a connection is in
+ * progress.
  */
-static __always_inline bool is_filtered_by_ports(struct scratch *scratch, const struct socket_object *socket)
+static __always_inline bool is_filtered_by_ports(struct scratch *scratch,
+						 const struct socket_object *socket)
 {
 	struct value_filter *filter;
 	u32 left;
@@ -36,7 +38,8 @@ static __always_inline bool is_filtered_by_ports(struct scratch *scratch, const 
 		return false;
 	left = filter->without_port;
 	if (socket->family == AF_INET || socket->family == AF_INET6)
-		left |= left_by_port(filter, socket->local_port) | left_by_port(filter, socket->remote_port);
+		left |= left_by_port(filter, socket->local_port) |
+			left_by_port(filter, socket->remote_port);
 	if (left & scratch->call.alternatives)
 		return false;
 	count_filtered(FILTERED_VALUES);

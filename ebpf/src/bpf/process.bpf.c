@@ -9,7 +9,8 @@
 
 static __always_inline bool starts_in_scope_cgroup(struct task_struct *child)
 {
-	return config_scope_cgroup && BPF_CORE_READ(child, cgroups, dfl_cgrp, kn, id) == config_scope_cgroup;
+	return config_scope_cgroup &&
+	       BPF_CORE_READ(child, cgroups, dfl_cgrp, kn, id) == config_scope_cgroup;
 }
 
 static __always_inline void inherit_scope(u32 child_pid)
@@ -25,7 +26,10 @@ static __always_inline void inherit_scope(u32 child_pid)
 		counter->untracked++;
 }
 
-/* Numbers of the calls that create tasks: on x86-64 and as reported, on i386 and 32-bit Arm, and on arm64. */
+/*
+ * Numbers of the calls that create tasks: on x86-64 and as reported, on i386 and 32-bit Arm, and on
+ * arm64.
+ */
 #define CLONE 56
 #define FORK 57
 #define VFORK 58
@@ -40,7 +44,10 @@ static __always_inline u16 reported_fork(u32 number, bool compat)
 	if (number == CLONE3)
 		return CLONE3;
 	if (compat)
-		return number == COMPAT_FORK ? FORK : number == COMPAT_CLONE ? CLONE : number == COMPAT_VFORK ? VFORK : 0;
+		return number == COMPAT_FORK    ? FORK
+		       : number == COMPAT_CLONE ? CLONE
+		       : number == COMPAT_VFORK ? VFORK
+						: 0;
 #if defined(__TARGET_ARCH_x86)
 	return number == CLONE || number == FORK || number == VFORK ? number : 0;
 #else
@@ -48,7 +55,10 @@ static __always_inline u16 reported_fork(u32 number, bool compat)
 #endif
 }
 
-/* Stores the call that creates the task: 0 for kernel threads, and for kernels before 5.15, which do not provide it. */
+/*
+ * Stores the call that creates the task: 0 for kernel threads, and for kernels before 5.15, which
+ * do not provide it.
+ */
 static __always_inline void fill_forking_call(struct record_header *header)
 {
 	struct pt_regs *regs;
@@ -68,9 +78,13 @@ static __always_inline int record_fork(u64 *ctx)
 	struct fork_record *record;
 	struct task_struct *child = NULL;
 
-	/* Arguments are (parent, child). The pointer is read as bytes, because global functions accept only numbers. */
+	/*
+	 * Arguments are (parent, child). The pointer is read as bytes, because global functions
+	 * accept only numbers.
+	 */
 	bpf_probe_read_kernel(&child, sizeof(child), &ctx[1]);
-	if (!scratch || (!in_scope() && !(current_pid() != config_own_pid && starts_in_scope_cgroup(child))))
+	if (!scratch ||
+	    (!in_scope() && !(current_pid() != config_own_pid && starts_in_scope_cgroup(child))))
 		return 0;
 	record = START_RECORD(fork_record, scratch);
 	fill_header(&record->header, RECORD_FORK, CLASS_PROCESS, 0, 0);
@@ -97,7 +111,10 @@ int raw_fork(u64 *ctx)
 	return record_fork(ctx);
 }
 
-/* Returns the process that adopts the children: the nearest subreaper, otherwise the init of the PID namespace. */
+/*
+ * Returns the process that adopts the children: the nearest subreaper, otherwise the init of the
+ * PID namespace.
+ */
 __noinline int reaper_of(u64 task_address)
 {
 	struct task_struct *task = (void *)task_address;
@@ -119,7 +136,10 @@ __noinline int reaper_of(u64 task_address)
 	return BPF_CORE_READ(init, tgid);
 }
 
-/* A thread can reach the tracepoint after the last thread of its process, which has removed the process from the scope. */
+/*
+ * A thread can reach the tracepoint after the last thread of its process, which has removed the
+ * process from the scope.
+ */
 static __always_inline bool has_left_scope(struct task_struct *task, u32 pid)
 {
 	u64 *started = config_scope_tree ? bpf_map_lookup_elem(&scope_exited, &pid) : NULL;
@@ -140,7 +160,10 @@ static __always_inline int record_exit(void)
 	fill_header(&record->header, RECORD_EXIT, CLASS_PROCESS, 0, 0);
 	record->code = BPF_CORE_READ(task, exit_code);
 	record->reaper_pid = reaper_of((u64)task);
-	/* The kernel has just decremented the counter. If two threads exit at the same time, both may read zero. */
+	/*
+	 * The kernel has just decremented the counter. If two threads exit at the same time, both
+	 * may read zero.
+	 */
 	record->last_thread = BPF_CORE_READ(task, signal, live.counter) == 0;
 	if (config_scope_tree && record->last_thread) {
 		bpf_map_update_elem(&scope_exited, &pid, &record->header.started_boot_ns, BPF_ANY);

@@ -29,7 +29,10 @@ int process_iter(struct bpf_iter__task *context)
 	/* The kernel calls the program once more at the end, without a task. */
 	if (!task || task->pid != task->tgid || task->flags & PF_KTHREAD)
 		return 0;
-	/* The thread group leader may exit before other threads. If no thread is alive, the process is a zombie. */
+	/*
+	 * The thread group leader may exit before other threads. If no thread is alive, the process
+	 * is a zombie.
+	 */
 	if (!BPF_CORE_READ(task, signal, live.counter))
 		return 0;
 	process.pid = task->tgid;

@@ -4,7 +4,10 @@
 
 #include "kernel.h"
 
-/* Returns whether the rate is exceeded, and otherwise charges one interval. Two CPUs may both get the last one. */
+/*
+ * Returns whether the rate is exceeded, and otherwise charges one interval. Two CPUs may both get
+ * the last one.
+ */
 static __always_inline bool exceeds_rate(u64 *used_until_ns, u64 interval_ns, u64 burst_ns)
 {
 	u64 now = bpf_ktime_get_boot_ns();
@@ -19,7 +22,8 @@ static __always_inline bool exceeds_rate(u64 *used_until_ns, u64 interval_ns, u6
 }
 
 /* The same for a key in a map of such states. */
-static __always_inline bool key_exceeds_rate(void *map, const void *key, u64 interval_ns, u64 burst_ns)
+static __always_inline bool key_exceeds_rate(void *map, const void *key, u64 interval_ns,
+					     u64 burst_ns)
 {
 	u64 *used_until_ns = bpf_map_lookup_elem(map, key), unused = 0;
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Records that the programs write, mirrored field by field in abi.rs. A test compares both through the BTF of the
- * object.
+ * Records that the programs write, mirrored field by field in abi.rs. A test compares both through
+ * the BTF of the object.
  *
  * A record is a fixed part followed by a tail of bytes. A span refers to a part of the tail.
  */
@@ -78,7 +78,10 @@ struct task_identity {
 #define FILE_PRESENT 1
 /* The file was deleted. */
 #define FILE_DELETED 2
-/* The file belongs to no directory tree (pipe, memfd, anonymous inode): the path is a single name without a slash. */
+/*
+ * The file belongs to no directory tree (pipe, memfd, anonymous inode): the path is a single name
+ * without a slash.
+ */
 #define FILE_ROOTLESS 4
 #define FILE_UPPER_LAYER 8
 #define FILE_LOWER_LAYER 16

@@ -72,8 +72,8 @@ static __always_inline u32 call_number(struct pt_regs *regs)
 	u32 number = regs->syscallno;
 
 	/*
-	 * An exec that starts a 32-bit program ends with its 64-bit number, which then means another call. It has cleared
-	 * r7, in which a 32-bit program passes the number.
+	 * An exec that starts a 32-bit program ends with its 64-bit number, which then means
+	 * another call. It has cleared r7, in which a 32-bit program passes the number.
 	 */
 	if ((number == ARM64_EXECVE || number == ARM64_EXECVEAT) && !regs->regs[7] && is_compat())
 		return -1;

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Keeps a flood of opens from hiding other opens of the same cgroup. While the bulk ring is nearly full, the first
- * opens of each file use a reserve: in the critical ring if a rule names the file, otherwise in the normal ring.
+ * Keeps a flood of opens from hiding other opens of the same cgroup. While the bulk ring is nearly
+ * full, the first opens of each file use a reserve: in the critical ring if a rule names the file,
+ * otherwise in the normal ring.
  */
 #pragma once
 
@@ -29,7 +30,10 @@ struct {
 	__type(value, u64);
 } reserve_rates SEC(".maps");
 
-/* Returns whether a path in the tail is in a rule. The hash is that of `path_identity` in the agent. */
+/*
+ * Returns whether a path in the tail is in a rule. The hash is that of `path_identity` in the
+ * agent.
+ */
 __noinline int is_named_path(u32 path)
 {
 	struct scratch *scratch = scratch_of_cpu();
@@ -62,8 +66,9 @@ static __always_inline bool is_repeated(const struct open_record *record, struct
 }
 
 /*
- * Returns the class for the open record of a file. Named files may fill more of the critical ring than forks and failed
- * calls, but leave an eighth for execs. Other files get a quarter of the normal ring.
+ * Returns the class for the open record of a file. Named files may fill more of the critical ring
+ * than forks and failed calls, but leave an eighth for execs. Other files get a quarter of the
+ * normal ring.
  */
 __noinline u32 reserved_class(u64 file_address)
 {

@@ -8,14 +8,15 @@
 
 static __always_inline bool is_in_scope_cgroup(void)
 {
-	if (TASK_IS_TYPED && bpf_get_current_task_btf()->cgroups->dfl_cgrp->kn->id == config_scope_cgroup)
+	if (TASK_IS_TYPED &&
+	    bpf_get_current_task_btf()->cgroups->dfl_cgrp->kn->id == config_scope_cgroup)
 		return true;
 	return bpf_get_current_ancestor_cgroup_id(config_scope_level) == config_scope_cgroup;
 }
 
 /*
- * Returns whether events of the current task are captured. Events of the agent itself are not: each would cause the
- * next one.
+ * Returns whether events of the current task are captured. Events of the agent itself are not: each
+ * would cause the next one.
  */
 static __always_inline bool in_scope(void)
 {
@@ -48,7 +49,8 @@ static __always_inline void fill_actor(struct record_header *header)
 	}
 }
 
-static __always_inline void fill_header(struct record_header *header, u16 kind, u8 class, u16 number, s64 result)
+static __always_inline void fill_header(struct record_header *header, u16 kind, u8 class,
+					u16 number, s64 result)
 {
 	u64 id = bpf_get_current_pid_tgid();
 
@@ -63,13 +65,19 @@ static __always_inline void fill_header(struct record_header *header, u16 kind, 
 	fill_actor(header);
 }
 
-/* A wake-up costs the process several microseconds. Each ring may cause 16 at once, and 250 in a second. */
+/*
+ * A wake-up costs the process several microseconds. Each ring may cause 16 at once, and 250 in a
+ * second.
+ */
 #define WAKE_INTERVAL_NS 4000000ULL
 #define WAKE_BURST_NS (16 * WAKE_INTERVAL_NS)
 
 u64 wake_used_until_ns[CLASS_COUNT] = {};
 
-/* A ring above this rate causes none until it pauses: the reader polls it at its shortest interval anyway. */
+/*
+ * A ring above this rate causes none until it pauses: the reader polls it at its shortest interval
+ * anyway.
+ */
 static __always_inline bool may_wake(u32 class)
 {
 	if (!exceeds_rate(&wake_used_until_ns[class], WAKE_INTERVAL_NS, WAKE_BURST_NS))
@@ -79,8 +87,9 @@ static __always_inline bool may_wake(u32 class)
 }
 
 /*
- * Wakes the reader for the first record in an empty ring, and for the one that takes the pending bytes across the
- * threshold. If two CPUs write at the same time, both may miss that; the reader also polls on a timer.
+ * Wakes the reader for the first record in an empty ring, and for the one that takes the pending
+ * bytes across the threshold. If two CPUs write at the same time, both may miss that; the reader
+ * also polls on a timer.
  */
 static __always_inline u64 wake_flags(void *ring, u32 class, u32 size)
 {
@@ -96,7 +105,8 @@ static __always_inline u64 wake_flags(void *ring, u32 class, u32 size)
 	return BPF_RB_NO_WAKEUP;
 }
 
-#define OUTPUT(ring, class, data, size) bpf_ringbuf_output(&(ring), data, size, wake_flags(&(ring), class, size))
+#define OUTPUT(ring, class, data, size) \
+	bpf_ringbuf_output(&(ring), data, size, wake_flags(&(ring), class, size))
 
 static __always_inline bool holds_more(void *ring, u32 bytes)
 {
@@ -104,9 +114,10 @@ static __always_inline bool holds_more(void *ring, u32 bytes)
 }
 
 /*
- * Selects the ring for CLASS_PROCESS: critical, then normal. If both are full, the record counts as dropped from the
- * critical ring. Failed critical calls are limited in the same way, because any process can make them in a loop without
- * privileges. They may use half as much space again, so that a fork storm does not hide them.
+ * Selects the ring for CLASS_PROCESS: critical, then normal. If both are full, the record counts as
+ * dropped from the critical ring. Failed critical calls are limited in the same way, because any
+ * process can make them in a loop without privileges. They may use half as much space again, so
+ * that a fork storm does not hide them.
  */
 static __always_inline u32 resolve_class(u32 class, s64 result, bool *full)
 {
@@ -137,8 +148,8 @@ static __always_inline struct cgroup_account *account_of_current(void)
 }
 
 /*
- * Returns whether the cgroup has exceeded its rate limit on the nearly full bulk ring, and otherwise charges one record
- * to it.
+ * Returns whether the cgroup has exceeded its rate limit on the nearly full bulk ring, and
+ * otherwise charges one record to it.
  */
 static __always_inline bool exceeds_share(void)
 {
@@ -147,7 +158,8 @@ static __always_inline bool exceeds_share(void)
 	if (!config_fair_interval_ns || !holds_more(&bulk, config_fair_bytes))
 		return false;
 	account = account_of_current();
-	if (!account || !exceeds_rate(&account->used_until_ns, config_fair_interval_ns, config_fair_burst_ns))
+	if (!account ||
+	    !exceeds_rate(&account->used_until_ns, config_fair_interval_ns, config_fair_burst_ns))
 		return false;
 	__sync_fetch_and_add(&account->rate_limited, 1);
 	return true;
@@ -174,8 +186,8 @@ static __always_inline long output(u32 class, struct record_header *header, u32 
 }
 
 /*
- * Assigns a sequence number to the finished record and writes it to the ring of its class, or counts it as dropped or
- * rate-limited.
+ * Assigns a sequence number to the finished record and writes it to the ring of its class, or
+ * counts it as dropped or rate-limited.
  */
 __noinline int emit(u32 fixed_bytes, u32 class)
 {

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Detects access to the agent: signals, debuggers, its memory and descriptors, its BPF programs and maps.
+ * Detects access to the agent: signals, debuggers, its memory and descriptors, its BPF programs and
+ * maps.
  *
- * A separate object with its own ring buffer, so that it does not depend on the rules, and a flood of captured events
- * cannot displace its events.
+ * A separate object with its own ring buffer, so that it does not depend on the rules, and a flood
+ * of captured events cannot displace its events.
  */
 #include "self_protection.h"
 #include "rate.h"
@@ -65,8 +66,8 @@ struct {
 const struct file_operations *memory_operations = NULL;
 
 /*
- * The process that last executed a program, by PID. A process that has exited has no entry in /proc when user space
- * receives the event.
+ * The process that last executed a program, by PID. A process that has exited has no entry in /proc
+ * when user space receives the event.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
@@ -76,8 +77,8 @@ struct {
 } executed SEC(".maps");
 
 /*
- * The last signal that could terminate the agent. If the map is pinned, it outlives the agent and shows which process
- * killed it.
+ * The last signal that could terminate the agent. If the map is pinned, it outlives the agent and
+ * shows which process killed it.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
@@ -107,7 +108,8 @@ static __always_inline void describe_current(struct actor *out)
 {
 	struct task_struct *task = current_task();
 	struct task_struct *parent = BPF_CORE_READ(task, real_parent);
-	const unsigned char *program = BPF_CORE_READ(task, mm, exe_file, f_path.dentry, d_name.name);
+	const unsigned char *program = BPF_CORE_READ(task, mm, exe_file, f_path.dentry,
+						     d_name.name);
 
 	__builtin_memset(out, 0, sizeof(*out));
 	out->started_boot_ns = BPF_CORE_READ(task, group_leader, start_boottime);
@@ -115,14 +117,16 @@ static __always_inline void describe_current(struct actor *out)
 	out->pid = current_pid();
 	out->parent_pid = BPF_CORE_READ(parent, tgid);
 	out->uid = BPF_CORE_READ(task, cred, euid.val);
-	out->login_uid = bpf_core_field_exists(task->loginuid) ? BPF_CORE_READ(task, loginuid.val) : (u32)-1;
+	out->login_uid = bpf_core_field_exists(task->loginuid) ? BPF_CORE_READ(task, loginuid.val)
+							       : (u32)-1;
 	BPF_CORE_READ_INTO(&out->name, task, group_leader, comm);
 	BPF_CORE_READ_INTO(&out->parent_name, parent, comm);
 	bpf_probe_read_kernel_str(out->program, sizeof(out->program), program);
 	describe_arguments(out, task);
 }
 
-static __always_inline void fill_event(struct tamper_event *event, u32 action, u32 detail, s64 result)
+static __always_inline void fill_event(struct tamper_event *event, u32 action, u32 detail,
+				       s64 result)
 {
 	__builtin_memset(event, 0, sizeof(*event));
 	event->boot_ns = bpf_ktime_get_boot_ns();
@@ -140,20 +144,25 @@ static __always_inline void count_unreported(u32 reason)
 		__sync_fetch_and_add(count, 1);
 }
 
-/* Returns how far an event may fill the ring buffer, so that many minor events leave space for a serious one. */
+/*
+ * Returns how far an event may fill the ring buffer, so that many minor events leave space for a
+ * serious one.
+ */
 static __always_inline u32 share_of(const struct tamper_event *event)
 {
 	u32 command = event->detail;
 
 	if (event->action == TAMPER_BPF &&
-	    (command == BPF_PROG_GET_FD_BY_ID || command == BPF_MAP_GET_FD_BY_ID || command == BPF_LINK_GET_FD_BY_ID))
+	    (command == BPF_PROG_GET_FD_BY_ID || command == BPF_MAP_GET_FD_BY_ID ||
+	     command == BPF_LINK_GET_FD_BY_ID))
 		return RING_BYTES / 4;
 	return event->result < 0 ? RING_BYTES / 2 : RING_BYTES;
 }
 
 static __always_inline void report(struct tamper_event *event)
 {
-	struct repeated_event key = { event->actor.pid, event->action, event->detail, event->result < 0 };
+	struct repeated_event key = { event->actor.pid, event->action, event->detail,
+				      event->result < 0 };
 
 	if (key_exceeds_rate(&event_rates, &key, REPEAT_INTERVAL_NS, REPEAT_BURST_NS))
 		count_unreported(UNREPORTED_REPEATED);
@@ -162,7 +171,8 @@ static __always_inline void report(struct tamper_event *event)
 		count_unreported(UNREPORTED_DROPPED);
 }
 
-static __always_inline int report_access(u32 action, u32 detail, s64 result, struct own_object object)
+static __always_inline int report_access(u32 action, u32 detail, s64 result,
+					 struct own_object object)
 {
 	struct tamper_event event;
 
@@ -181,7 +191,10 @@ static __always_inline int report_access(u32 action, u32 detail, s64 result, str
 #define SIGURG 23
 #define SIGWINCH 28
 
-/* SIGHUP and SIGUSR1 are requests that the agent handles; the other signals neither terminate nor stop it. */
+/*
+ * SIGHUP and SIGUSR1 are requests that the agent handles; the other signals neither terminate nor
+ * stop it.
+ */
 static __always_inline bool is_harmless(int signal)
 {
 	switch (signal) {
@@ -198,7 +211,10 @@ static __always_inline bool is_harmless(int signal)
 	}
 }
 
-/* `info` is 0 for a signal that the kernel sends on behalf of a process, and 1 for a signal of the kernel itself. */
+/*
+ * `info` is 0 for a signal that the kernel sends on behalf of a process, and 1 for a signal of the
+ * kernel itself.
+ */
 static __always_inline bool is_from_kernel(u64 info)
 {
 	if (info <= 1)
@@ -332,7 +348,8 @@ static __always_inline enum watched_call compat_call(u32 number)
 }
 
 /*
- * Most calls are in neither table, so the number is compared before the task is read to find out which table applies.
+ * Most calls are in neither table, so the number is compared before the task is read to find out
+ * which table applies.
  */
 static __always_inline bool is_watched_somewhere(u32 number)
 {
@@ -373,13 +390,17 @@ static __always_inline int store_memory_operations(s64 result)
 
 	if (memory_operations || BPF_CORE_READ(file, f_inode, i_sb, s_magic) != PROC_SUPER_MAGIC)
 		return 0;
-	bpf_probe_read_kernel_str(name, sizeof(name), BPF_CORE_READ(file, f_path.dentry, d_name.name));
+	bpf_probe_read_kernel_str(name, sizeof(name),
+				  BPF_CORE_READ(file, f_path.dentry, d_name.name));
 	if (!__builtin_memcmp(name, "mem", 4))
 		memory_operations = BPF_CORE_READ(file, f_op);
 	return 0;
 }
 
-/* Every process may read what ps shows. No process may read the memory, and none may write to any file. */
+/*
+ * Every process may read what ps shows. No process may read the memory, and none may write to any
+ * file.
+ */
 static __always_inline int check_open(s64 result, bool reads)
 {
 	struct file *file = file_of_fd(result);
@@ -398,7 +419,8 @@ static __always_inline int check_open(s64 result, bool reads)
 	if (!is_agent(BPF_CORE_READ(entry, pid)))
 		return 0;
 	writes = BPF_CORE_READ(file, f_mode) & FMODE_WRITE;
-	bpf_probe_read_kernel_str(name, sizeof(name), BPF_CORE_READ(file, f_path.dentry, d_name.name));
+	bpf_probe_read_kernel_str(name, sizeof(name),
+				  BPF_CORE_READ(file, f_path.dentry, d_name.name));
 	if (!writes && __builtin_memcmp(name, "mem", 4))
 		return 0;
 	fill_event(&event, TAMPER_PROC_FILE, writes, result);
@@ -410,12 +432,16 @@ static __always_inline int check_open(s64 result, bool reads)
 #define PTRACE_ATTACH 16
 #define PTRACE_SEIZE 0x4206
 
-/* The newest tracee is at the head of the list. Its PID is the global one, whatever the namespace of the tracer is. */
+/*
+ * The newest tracee is at the head of the list. Its PID is the global one, whatever the namespace
+ * of the tracer is.
+ */
 static __always_inline u32 newest_tracee(void)
 {
 	struct task_struct___traced *tracer = (void *)current_task();
 	u64 entry = (u64)BPF_CORE_READ(tracer, ptraced.next);
-	struct task_struct *tracee = (void *)(entry - bpf_core_field_offset(struct task_struct___traced, ptrace_entry));
+	struct task_struct *tracee =
+		(void *)(entry - bpf_core_field_offset(struct task_struct___traced, ptrace_entry));
 
 	return BPF_CORE_READ(tracee, tgid);
 }
@@ -449,9 +475,11 @@ static __always_inline int check_descriptor(const u64 *arguments, s64 result)
 	struct file *pidfd = file_of_fd(arguments[0]);
 
 	/* The inode refers to the PID since 6.9, the file did before. */
-	if (!is_agent(BPF_CORE_READ(pidfd, private_data)) && !is_agent(BPF_CORE_READ(pidfd, f_inode, i_private)))
+	if (!is_agent(BPF_CORE_READ(pidfd, private_data)) &&
+	    !is_agent(BPF_CORE_READ(pidfd, f_inode, i_private)))
 		return 0;
-	return report_access(TAMPER_DESCRIPTOR, 0, result, (struct own_object){ .id = arguments[1] });
+	return report_access(TAMPER_DESCRIPTOR, 0, result,
+			     (struct own_object){ .id = arguments[1] });
 }
 
 /* Positions of an object's descriptor or ID in the attributes of bpf(2), in 32-bit words. */
@@ -475,13 +503,15 @@ static __always_inline u32 map_id(u64 attributes, u32 word)
 
 static __always_inline u32 link_id(u64 attributes)
 {
-	struct bpf_link *link = BPF_CORE_READ(file_of_fd(word_of(attributes, WORD_FIRST)), private_data);
+	struct bpf_link *link = BPF_CORE_READ(file_of_fd(word_of(attributes, WORD_FIRST)),
+					      private_data);
 
 	return BPF_CORE_READ(link, id);
 }
 
 /*
- * Returns the object that a command requests by ID or changes. Reading through a descriptor requires one by ID first.
+ * Returns the object that a command requests by ID or changes. Reading through a descriptor
+ * requires one by ID first.
  */
 static __always_inline struct own_object object_of(u32 command, u64 attributes)
 {

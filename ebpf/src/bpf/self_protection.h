@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Events that the self-protection programs write, mirrored field by field in self_protection.rs, and the kernel types
- * that only these programs read.
+ * Events that the self-protection programs write, mirrored field by field in self_protection.rs,
+ * and the kernel types that only these programs read.
  */
 #pragma once
 
@@ -17,11 +17,15 @@ enum tamper_action {
 	TAMPER_MEMORY = 3,
 	/* `object` is the descriptor that the caller requested. */
 	TAMPER_DESCRIPTOR = 4,
-	/* A file of /proc/<agent>: `detail` is 1 if it was opened for writing, `file` is its name, if known. */
+	/*
+	 * A file of /proc/<agent>: `detail` is 1 if it was opened for writing, `file` is its name,
+	 * if known.
+	 */
 	TAMPER_PROC_FILE = 5,
 	/* `detail` is the command, `object` the ID and `kind` the type of the object. */
 	TAMPER_BPF = 6,
-	/* A denied change of a file: `object` is the agent's descriptor of it, or of its directory. */
+	/* A denied change of a file: `object` is the agent's descriptor of it, or of its directory.
+	 */
 	TAMPER_FILE = 7,
 	/* A resource limit was set: `detail` is the resource. */
 	TAMPER_LIMIT = 8,

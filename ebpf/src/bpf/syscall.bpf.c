@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Runs at the end of every system call. The first lookup decides whether the call is captured; the rest runs only for
- * captured calls. The saved registers still contain the arguments.
+ * Runs at the end of every system call. The first lookup decides whether the call is captured; the
+ * rest runs only for captured calls. The saved registers still contain the arguments.
  */
 #include "descriptors.h"
 #include "pending_connect.h"
@@ -13,7 +13,10 @@
 #define PR_SET_NAME 15
 #define PR_SET_CHILD_SUBREAPER 36
 
-/* Replaces the two arguments of socketcall with those of the multiplexed call. Returns its native row. */
+/*
+ * Replaces the two arguments of socketcall with those of the multiplexed call. Returns its native
+ * row.
+ */
 static __always_inline u16 unfold_socketcall(u64 *arguments)
 {
 	u32 which = arguments[0], raw[6] = {};
@@ -64,7 +67,8 @@ static __always_inline int record(u8 handler, u8 plan_flags)
 }
 
 /* Returns the plan of a call from the 32-bit table. */
-static __always_inline struct call_row *compat_row(struct call_row *row, struct call *call, struct pt_regs *regs)
+static __always_inline struct call_row *compat_row(struct call_row *row, struct call *call,
+						   struct pt_regs *regs)
 {
 	u32 native = row->compat;
 
@@ -97,7 +101,8 @@ static __always_inline int record_call(struct pt_regs *regs, long result)
 	scratch->call.plan = row->plan;
 	scratch->call.result = result;
 	scratch->call.connecting = row->plan.flags & PLAN_CONNECTS ? take_connecting() : 0;
-	if (!passes(&scratch->call) || (!changes_streams(scratch) && is_filtered_by_values(scratch)))
+	if (!passes(&scratch->call) ||
+	    (!changes_streams(scratch) && is_filtered_by_values(scratch)))
 		return 0;
 	if (scratch->call.plan.flags & PLAN_JOINS_HOST && result >= 0)
 		mark_joined_host(current_pid());
@@ -105,8 +110,9 @@ static __always_inline int record_call(struct pt_regs *regs, long result)
 }
 
 /*
- * Contains the program `on_call` of self_protection.bpf.c while self-protection is enabled. A tail call costs almost
- * nothing, while a second program on this tracepoint would cost each system call more than the first one.
+ * Contains the program `on_call` of self_protection.bpf.c while self-protection is enabled. A tail
+ * call costs almost nothing, while a second program on this tracepoint would cost each system call
+ * more than the first one.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);

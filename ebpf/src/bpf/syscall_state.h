@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Decides whether the current process certainly runs on the host and not in a container. A process with its own mount
- * or PID namespace may be in a container. A process in the namespaces of the host is not, unless it joined them from a
- * container (setns). Such processes and their descendants are kept in `joined_host`.
+ * Decides whether the current process certainly runs on the host and not in a container. A process
+ * with its own mount or PID namespace may be in a container. A process in the namespaces of the
+ * host is not, unless it joined them from a container (setns). Such processes and their descendants
+ * are kept in `joined_host`.
  */
 #pragma once
 
@@ -40,7 +41,8 @@ static __always_inline struct joined_host_state *joined_host_state(void)
 
 static __always_inline bool has_host_namespaces(struct task_struct *task)
 {
-	return config_host_mounts && BPF_CORE_READ(task, nsproxy, mnt_ns, ns.inum) == config_host_mounts &&
+	return config_host_mounts &&
+	       BPF_CORE_READ(task, nsproxy, mnt_ns, ns.inum) == config_host_mounts &&
 	       !BPF_CORE_READ(task, thread_pid, level);
 }
 
@@ -52,7 +54,8 @@ static __always_inline bool is_in_host_namespaces(void)
 	if (!TASK_IS_TYPED)
 		return has_host_namespaces(current_task());
 	task = bpf_get_current_task_btf();
-	return config_host_mounts && task->nsproxy->mnt_ns->ns.inum == config_host_mounts && !task->thread_pid->level;
+	return config_host_mounts && task->nsproxy->mnt_ns->ns.inum == config_host_mounts &&
+	       !task->thread_pid->level;
 }
 
 static __always_inline bool is_certainly_on_host(void)
@@ -80,7 +83,10 @@ static __always_inline void mark_joined_host(u32 pid)
 	state->any = 1;
 }
 
-/* A child is marked if its parent is, or if the child is in the namespaces of the host and its parent is not. */
+/*
+ * A child is marked if its parent is, or if the child is in the namespaces of the host and its
+ * parent is not.
+ */
 static __always_inline void inherit_joined_host(struct task_struct *child, u32 child_pid)
 {
 	if (config_host_mounts && !is_certainly_on_host() && has_host_namespaces(child))

@@ -71,7 +71,8 @@ static __always_inline void fill_task(struct task_identity *out, struct task_str
 	out->parent_pid = BPF_CORE_READ(parent, tgid);
 	out->parent_started_boot_ns = BPF_CORE_READ(parent, group_leader, start_boottime);
 	out->tty = terminal_of(task);
-	out->login_uid = bpf_core_field_exists(task->loginuid) ? BPF_CORE_READ(task, loginuid.val) : (u32)-1;
+	out->login_uid = bpf_core_field_exists(task->loginuid) ? BPF_CORE_READ(task, loginuid.val)
+							       : (u32)-1;
 	out->mount_namespace = BPF_CORE_READ(task, nsproxy, mnt_ns, ns.inum);
 	out->net_namespace = BPF_CORE_READ(task, nsproxy, net_ns, ns.inum);
 	out->cgroup = span_of(append_cgroup(cgroup_directory((u64)task)));

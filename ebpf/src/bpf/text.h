@@ -2,8 +2,9 @@
 /*
  * Strings and paths in the tail of a record.
  *
- * The functions are global (noinline), so that the verifier checks each of them once and not at every call. Addresses
- * are passed as numbers, because every kernel version accepts them in global functions.
+ * The functions are global (noinline), so that the verifier checks each of them once and not at
+ * every call. Addresses are passed as numbers, because every kernel version accepts them in global
+ * functions.
  */
 #pragma once
 
@@ -19,9 +20,10 @@
 #define SUBSYSTEMS_MAX 16
 
 /*
- * Hides a value from the optimiser after a bounds check. Otherwise clang merges two comparisons into a subtraction, or
- * saves the value on the stack before the check and loads it after; verifiers before 6.8 then lose the bound. Values
- * have 64 bits, because before 5.16 only those keep their bounds on the stack.
+ * Hides a value from the optimiser after a bounds check. Otherwise clang merges two comparisons
+ * into a subtraction, or saves the value on the stack before the check and loads it after;
+ * verifiers before 6.8 then lose the bound. Values have 64 bits, because before 5.16 only those
+ * keep their bounds on the stack.
  */
 #define KEEP_BOUND(value) asm volatile("" : "+r"(value))
 
@@ -46,18 +48,18 @@ static __always_inline u32 span_number(struct span span)
 #else
 #define READ_HEAD(head, object) bpf_probe_read_kernel(head, sizeof(*(head)), object)
 /*
- * Returns a member from the copied head of an object, or reads it from the object if this kernel has it beyond the
- * head.
+ * Returns a member from the copied head of an object, or reads it from the object if this kernel
+ * has it beyond the head.
  */
-#define HEAD_MEMBER(head, object, type, member)                                                                        \
-	({                                                                                                             \
-		typeof(((type *)0)->member) value_;                                                                    \
-		u32 offset_ = bpf_core_field_offset(type, member);                                                     \
-		if (offset_ <= HEAD_BYTES - sizeof(value_))                                                            \
-			value_ = *(typeof(value_) *)((u8 *)(head) + offset_);                                          \
-		else                                                                                                   \
-			value_ = BPF_CORE_READ(object, member);                                                        \
-		value_;                                                                                                \
+#define HEAD_MEMBER(head, object, type, member)                               \
+	({                                                                    \
+		typeof(((type *)0)->member) value_;                           \
+		u32 offset_ = bpf_core_field_offset(type, member);            \
+		if (offset_ <= HEAD_BYTES - sizeof(value_))                   \
+			value_ = *(typeof(value_) *)((u8 *)(head) + offset_); \
+		else                                                          \
+			value_ = BPF_CORE_READ(object, member);               \
+		value_;                                                       \
 	})
 #endif
 
@@ -130,8 +132,9 @@ static __always_inline u32 append_kernel_bytes(const void *address, u32 length)
 	return span_value(start, length, false);
 }
 
-#define fits_name(start, used)                                                                                         \
-	((used) <= TAIL_BYTES_MAX - NAME_BYTES_MAX && (used) - (start) <= TEXT_BYTES_MAX - NAME_BYTES_MAX)
+#define fits_name(start, used)                        \
+	((used) <= TAIL_BYTES_MAX - NAME_BYTES_MAX && \
+	 (used) - (start) <= TEXT_BYTES_MAX - NAME_BYTES_MAX)
 
 /* Appends one path component with its terminating zero. Returns false if it does not fit. */
 static __always_inline bool append_name(struct scratch *scratch, u32 start, const void *name)
@@ -141,16 +144,20 @@ static __always_inline bool append_name(struct scratch *scratch, u32 start, cons
 
 	if (!fits_name(start, used))
 		return false;
-	read = bpf_probe_read_kernel_str(&scratch->bytes[FIXED_BYTES_MAX + used], NAME_BYTES_MAX, name);
+	read = bpf_probe_read_kernel_str(&scratch->bytes[FIXED_BYTES_MAX + used], NAME_BYTES_MAX,
+					 name);
 	if (read <= 0)
 		return false;
 	scratch->tail_bytes = used + read;
 	return true;
 }
 
-/* The same without a helper call, for a name that is stored within its dentry. Returns false for all others. */
-static __always_inline bool append_short_name(struct scratch *scratch, u32 start, struct dentry *dentry,
-					      const void *name)
+/*
+ * The same without a helper call, for a name that is stored within its dentry. Returns false for
+ * all others.
+ */
+static __always_inline bool append_short_name(struct scratch *scratch, u32 start,
+					      struct dentry *dentry, const void *name)
 {
 #ifdef DIRECT_READS
 	u64 length = BPF_CORE_READ(dentry, d_name.len), used = scratch->tail_bytes;
@@ -171,8 +178,10 @@ static __always_inline bool append_short_name(struct scratch *scratch, u32 start
 #endif
 }
 
-/* Pipes, sockets, memfds and anonymous inodes: their dentry is its own parent and is not named "/". */
-static __always_inline bool append_rootless_name(struct scratch *scratch, u32 start, const unsigned char *name)
+/* Pipes, sockets, memfds and anonymous inodes: their dentry is its own parent and is not named "/".
+ */
+static __always_inline bool append_rootless_name(struct scratch *scratch, u32 start,
+						 const unsigned char *name)
 {
 	char first = 0;
 
@@ -190,8 +199,9 @@ static __always_inline bool is_unlinked(struct dentry *dentry)
 }
 
 /*
- * Appends the path of a dentry as names from the leaf to the root, across mount points up to the root of the mount
- * namespace. The names come from the dentry tree, so links, "..", /proc/self/root and bind mounts are resolved.
+ * Appends the path of a dentry as names from the leaf to the root, across mount points up to the
+ * root of the mount namespace. The names come from the dentry tree, so links, "..", /proc/self/root
+ * and bind mounts are resolved.
  */
 __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 {
@@ -236,7 +246,8 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 			cut = !append_rootless_name(scratch, start, name);
 			break;
 		}
-		if (!append_short_name(scratch, start, dentry, name) && !append_name(scratch, start, name))
+		if (!append_short_name(scratch, start, dentry, name) &&
+		    !append_name(scratch, start, name))
 			break;
 		dentry = parent;
 	}
@@ -253,8 +264,8 @@ static __always_inline struct kernfs_node *kernfs_parent(struct kernfs_node *nod
 }
 
 /*
- * Returns the cgroup directory of the task in the unified hierarchy. If that is the root, returns the first other
- * hierarchy in which the task has a directory.
+ * Returns the cgroup directory of the task in the unified hierarchy. If that is the root, returns
+ * the first other hierarchy in which the task has a directory.
  */
 __noinline u64 cgroup_directory(u64 task_address)
 {

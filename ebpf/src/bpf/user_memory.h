@@ -42,14 +42,19 @@ static __always_inline bool is_ring_request(struct scratch *scratch)
 	return scratch->call.header_flags & HEADER_IO_URING;
 }
 
-/* The text of a system call is in user memory. The text of an io_uring request was already copied by the kernel. */
+/*
+ * The text of a system call is in user memory. The text of an io_uring request was already copied
+ * by the kernel.
+ */
 static __always_inline struct span append_given_text(struct scratch *scratch, u64 address)
 {
-	return span_of(is_ring_request(scratch) ? append_kernel_text(address) : append_text(address, false));
+	return span_of(is_ring_request(scratch) ? append_kernel_text(address)
+						: append_text(address, false));
 }
 
 /* Copies one path from its argument positions. */
-static __always_inline void copy_given(struct given_path *out, struct scratch *scratch, s8 directory, s8 path)
+static __always_inline void copy_given(struct given_path *out, struct scratch *scratch,
+				       s8 directory, s8 path)
 {
 	out->directory_fd = directory >= 0 ? (s32)argument_of(scratch, directory) : AT_FDCWD;
 	if (path < 0)
@@ -67,7 +72,8 @@ static __always_inline void fill_first_path(struct given_path *out, struct scrat
 	if (is_ring_request(scratch))
 		*out = scratch->call.submission.paths[0];
 	else
-		copy_given(out, scratch, scratch->call.plan.first_directory, scratch->call.plan.first_path);
+		copy_given(out, scratch, scratch->call.plan.first_directory,
+			   scratch->call.plan.first_path);
 }
 
 static __always_inline void fill_second_path(struct given_path *out, struct scratch *scratch)
@@ -75,7 +81,8 @@ static __always_inline void fill_second_path(struct given_path *out, struct scra
 	if (is_ring_request(scratch))
 		*out = scratch->call.submission.paths[1];
 	else
-		copy_given(out, scratch, scratch->call.plan.second_directory, scratch->call.plan.second_path);
+		copy_given(out, scratch, scratch->call.plan.second_directory,
+			   scratch->call.plan.second_path);
 }
 
 /* Copies the text argument. */
@@ -91,18 +98,20 @@ static __always_inline struct span fill_text(struct scratch *scratch)
 /* Returns the open file of a descriptor argument. */
 static __always_inline struct file *file_of_argument(struct scratch *scratch, s32 fd)
 {
-	return is_ring_request(scratch) ? (struct file *)scratch->call.submission.file : file_of_fd(fd);
+	return is_ring_request(scratch) ? (struct file *)scratch->call.submission.file
+					: file_of_fd(fd);
 }
 
 /* Returns the open file of the descriptor that the system call returned. */
 static __always_inline struct file *file_made(struct scratch *scratch)
 {
-	return is_ring_request(scratch) ? (struct file *)scratch->call.submission.made_file :
-					  file_of_fd(scratch->call.result);
+	return is_ring_request(scratch) ? (struct file *)scratch->call.submission.made_file
+					: file_of_fd(scratch->call.result);
 }
 
 /* An io_uring request can complete in any task. It is attributed to the task that submitted it. */
-static __always_inline void fill_submitter(struct record_header *header, const struct submission *submission)
+static __always_inline void fill_submitter(struct record_header *header,
+					   const struct submission *submission)
 {
 	header->started_boot_ns = submission->started_boot_ns;
 	header->pid = submission->pid;
@@ -111,9 +120,11 @@ static __always_inline void fill_submitter(struct record_header *header, const s
 	header->gid = submission->gid;
 }
 
-static __always_inline void fill_call_header(struct record_header *header, struct scratch *scratch, u16 kind)
+static __always_inline void fill_call_header(struct record_header *header, struct scratch *scratch,
+					     u16 kind)
 {
-	fill_header(header, kind, scratch->call.plan.class, scratch->call.plan.number, scratch->call.result);
+	fill_header(header, kind, scratch->call.plan.class, scratch->call.plan.number,
+		    scratch->call.result);
 	header->flags = scratch->call.header_flags;
 	if (!is_ring_request(scratch))
 		return;

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Filters system calls that no rule can match. A filter has alternatives, as bits; a rule can match only if one of
- * them holds. A table row for each value of a call contains the alternatives that are still possible. If none is left,
- * the call is not recorded.
+ * Filters system calls that no rule can match. A filter has alternatives, as bits; a rule can match
+ * only if one of them holds. A table row for each value of a call contains the alternatives that
+ * are still possible. If none is left, the call is not recorded.
  */
 #pragma once
 
@@ -14,7 +14,8 @@
 #define CHOICES_MAX 64
 /* Instead of an argument position: the result of the call. */
 #define CHOICE_RESULT 6
-/* Instead of an argument position: the user address of the message's destination, 0 if it has none. */
+/* Instead of an argument position: the user address of the message's destination, 0 if it has none.
+ */
 #define CHOICE_MESSAGE_ADDRESS 7
 #define BIT_TESTS_MAX 4
 #define PORT_RANGES_MAX 16
@@ -70,7 +71,8 @@ static __always_inline struct value_filter *filter_of(struct scratch *scratch)
 #define ACCESS_BITS 0xf
 #define BIT_NO_DIRECTORY (1U << 4)
 
-/* Returns the argument whose bits are tested. For opens it also contains the access mode as a bit. */
+/* Returns the argument whose bits are tested. For opens it also contains the access mode as a bit.
+ */
 static __always_inline u32 word_of_bits(struct scratch *scratch, s8 position)
 {
 	u32 flags = argument_of(scratch, position), word;
@@ -114,14 +116,18 @@ static __always_inline u64 chosen_value(const struct value_filter *filter, struc
 	}
 }
 
-static __always_inline u32 left_by_choice(const struct value_filter *filter, struct scratch *scratch)
+static __always_inline u32 left_by_choice(const struct value_filter *filter,
+					  struct scratch *scratch)
 {
 	u64 value = chosen_value(filter, scratch);
 
 	return filter->by_choice[value < CHOICES_MAX - 1 ? value : CHOICES_MAX - 1];
 }
 
-/* Returns the alternatives that are possible, from the values that are known before the record is built. */
+/*
+ * Returns the alternatives that are possible, from the values that are known before the record is
+ * built.
+ */
 static __always_inline int possible_alternatives(struct scratch *scratch)
 {
 	struct value_filter *filter = filter_of(scratch);

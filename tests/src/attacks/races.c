@@ -43,7 +43,8 @@ int main(int count, char **arguments)
 	close(next = dup(decoy));
 	for (int i = 0; i < (other_count ? 4 : 1); i++)
 		pthread_create(&thread, NULL, interfere, NULL);
-	for (time_t start = time(NULL); rounds < ROUNDS_BEFORE && time(NULL) - start < SECONDS_BEFORE_MAX;)
+	for (time_t start = time(NULL);
+	     rounds < ROUNDS_BEFORE && time(NULL) - start < SECONDS_BEFORE_MAX;)
 		usleep(1000);
 	for (int i = atoi(arguments[2]); i > 0; i--) {
 		int fd = open(arguments[3], O_RDONLY);
