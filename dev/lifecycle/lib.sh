@@ -33,8 +33,8 @@ stop() { # stop NAME: sends SIGTERM and waits
 }
 
 kill_node() { # kill_node NUMBER: sends SIGKILL and waits
-  printf '\n$ kill -KILL %s   # aggregator-%s\n' "${running[aggregator - $1]}" "$1"
-  kill -KILL "${running[aggregator - $1]}"
+  printf '\n$ kill -KILL %s   # aggregator-%s\n' "${running["aggregator-$1"]}" "$1"
+  kill -KILL "${running["aggregator-$1"]}"
   wait_for_exit "aggregator-$1" 137
 }
 

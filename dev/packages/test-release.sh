@@ -11,8 +11,8 @@ source deploy/packages/common.sh
 readonly root=$PWD release=$PWD/target/dist
 readonly REGISTRY=127.0.0.1:5000/tiercel
 declare -rA machines=([amd64]=x86_64 [arm64]=aarch64) elf_machines=([amd64]='Advanced Micro Devices X86-64' [arm64]=AArch64)
-declare -rA packaged=([tiercel - agent]=tiercel-agent [tiercel - aggregator]=tiercel-aggregator [tiercelctl]='tiercel-certs tiercelctl')
-declare -rA in_image=([tiercel - agent]='tiercel-agent tiercelctl' [tiercel - aggregator]='tiercel-aggregator tiercel-certs tiercelctl')
+declare -rA packaged=(['tiercel-agent']=tiercel-agent ['tiercel-aggregator']=tiercel-aggregator ['tiercelctl']='tiercel-certs tiercelctl')
+declare -rA in_image=(['tiercel-agent']='tiercel-agent tiercelctl' ['tiercel-aggregator']='tiercel-aggregator tiercel-certs tiercelctl')
 
 same() { [ "$2" = "$3" ] || fail "$1: expected '$2', found '$3'"; } # same SUBJECT EXPECTED FOUND
 contains() { grep -qF -- "$2" "$1" || fail "$1 does not contain '$2'"; }
