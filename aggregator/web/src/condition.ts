@@ -44,7 +44,8 @@ const PROPERTIES = new Set([
   "incident",
   "tactic",
 ]);
-const PATTERN = /(\s+)|("(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?)|(!=|<=|>=|[=<>])|([(),])|([^\s"'(),=<>!]+|!)/g;
+const PATTERN =
+  /(\s+)|("(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?)|(!=|<=|>=|[=<>])|([(),])|([^\s"'(),=<>!]+|!)/g;
 
 export function tokenize(text: string): Token[] {
   const tokens: Token[] = [];
@@ -85,26 +86,43 @@ export function completionAt(text: string, caret: number): Completion {
   const isWord = last !== undefined && last.kind !== "space" && !/^[(),=<>!]/.test(last.text);
   const prefix = isWord ? last.text : "";
   const from = caret - prefix.length;
-  const earlier = before.filter((token) => token.kind !== "space").slice(0, isWord ? -1 : undefined);
+  const earlier = before
+    .filter((token) => token.kind !== "space")
+    .slice(0, isWord ? -1 : undefined);
   const previous = earlier.at(-1);
   const field = earlier.findLast((token) => token.kind === "field")?.text ?? "";
   if (previous?.kind === "field") return { kind: "operator", from, prefix, field };
   const isInList =
-    previous !== undefined && /^[(,]$/.test(previous.text) && /\bin\s*\([^)]*$/.test(text.slice(0, from));
+    previous !== undefined &&
+    /^[(,]$/.test(previous.text) &&
+    /\bin\s*\([^)]*$/.test(text.slice(0, from));
   const isCompared = previous?.kind === "operator" && !/^([(),]|exists)$/.test(previous.text);
   if (field && (isCompared || isInList)) return { kind: "value", from, prefix, field };
-  const isComplete = previous?.kind === "value" || previous?.text === ")" || previous?.text === "exists";
+  const isComplete =
+    previous?.kind === "value" || previous?.text === ")" || previous?.text === "exists";
   return { kind: isComplete ? "keyword" : "field", from, prefix, field };
 }
 
 export const operatorsFor = (type: string): string[] =>
   type === "number" || type === "priority"
     ? ["=", "!=", "<", "<=", ">", ">=", "in", "exists"]
-    : ["=", "!=", "in", "contains", "icontains", "startswith", "endswith", "regex", "glob", "exists"];
+    : [
+        "=",
+        "!=",
+        "in",
+        "contains",
+        "icontains",
+        "startswith",
+        "endswith",
+        "regex",
+        "glob",
+        "exists",
+      ];
 
 /** Quotes a value unless it is a plain word. */
 export function quote(value: string): string {
-  const isPlain = /^[\w./:-]+$/.test(value) && !KEYWORDS.includes(value) && !OPERATORS.includes(value);
+  const isPlain =
+    /^[\w./:-]+$/.test(value) && !KEYWORDS.includes(value) && !OPERATORS.includes(value);
   return isPlain ? value : `"${value.replaceAll("\\", "\\\\").replaceAll('"', '\\"')}"`;
 }
 
@@ -113,11 +131,13 @@ export function withTerm(condition: string, term: string): string {
   const existing = condition.trim();
   if (!existing) return term;
   const tokens = tokenize(existing);
-  if (tokens.some(({ kind, text }) => kind === "keyword" && text === "or")) return `(${existing}) and ${term}`;
+  if (tokens.some(({ kind, text }) => kind === "keyword" && text === "or"))
+    return `(${existing}) and ${term}`;
   if (existing === term || existing.endsWith(` and ${term}`)) return existing;
   // Words are searched as texts only as long as nothing looks like a condition.
   const hasSyntax = /[=<>"(]|^'/.test(existing) || tokens.some(({ kind }) => kind === "keyword");
-  if (hasSyntax || (tokens[0]?.kind === "field" && tokens[2]?.kind === "operator")) return `${existing} and ${term}`;
+  if (hasSyntax || (tokens[0]?.kind === "field" && tokens[2]?.kind === "operator"))
+    return `${existing} and ${term}`;
   return [...existing.split(/\s+/).map((word) => JSON.stringify(word)), term].join(" and ");
 }
 

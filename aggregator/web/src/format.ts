@@ -113,7 +113,9 @@ export function visible(text: string): string {
   return text
     .replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}\u115f\u1160\u3164]/gu, codePoint)
     .replace(/[\p{L}\p{M}]+/gu, (word) =>
-      /\p{Script=Latin}/u.test(word) ? word.replace(/[\p{Script=Cyrillic}\p{Script=Greek}]/gu, codePoint) : word,
+      /\p{Script=Latin}/u.test(word)
+        ? word.replace(/[\p{Script=Cyrillic}\p{Script=Greek}]/gu, codePoint)
+        : word,
     );
 }
 

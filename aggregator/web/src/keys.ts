@@ -33,13 +33,17 @@ let prefix = { key: "", at: 0 };
 
 export function listenForKeys(): void {
   addEventListener("keydown", (event) => {
-    const isField = (event.target as Element).matches?.("input, textarea, select, [contenteditable]");
+    const isField = (event.target as Element).matches?.(
+      "input, textarea, select, [contenteditable]",
+    );
     if (event.ctrlKey || event.metaKey || event.altKey) return;
     const isModal = document.querySelector("dialog[open]") !== null;
     if (isField || isModal || !areKeysActive.value || event.defaultPrevented) return;
     const key = event.key.length === 1 ? event.key.toLowerCase() : event.key;
     const sequence = event.timeStamp - prefix.at < SEQUENCE_MS ? `${prefix.key} ${key}` : key;
-    const handler = handlers.find(({ current }) => current[sequence]) ?? handlers.find(({ current }) => current[key]);
+    const handler =
+      handlers.find(({ current }) => current[sequence]) ??
+      handlers.find(({ current }) => current[key]);
     prefix = key === "g" ? { key, at: event.timeStamp } : { key: "", at: 0 };
     if (!handler) return;
     event.preventDefault();

@@ -43,7 +43,9 @@ function Unavailable() {
   useInterval(loadSession, RETRY_MS);
   return (
     <Message title="The aggregator does not respond">
-      <p>The page tries again every few seconds. Other members of the cluster show the same pages.</p>
+      <p>
+        The page tries again every few seconds. Other members of the cluster show the same pages.
+      </p>
     </Message>
   );
 }

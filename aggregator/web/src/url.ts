@@ -18,7 +18,9 @@ function read(): Place {
   };
 }
 
-const current = signal<Place>(typeof location === "undefined" ? { path: "/", params: new URLSearchParams() } : read());
+const current = signal<Place>(
+  typeof location === "undefined" ? { path: "/", params: new URLSearchParams() } : read(),
+);
 
 export const path = computed(() => current.value.path);
 export const params = computed(() => current.value.params);
@@ -96,11 +98,18 @@ export function redirectOf(path: string, hash: string): string | null {
   if (path === "/outbox" || path === "/notifications") return "/receivers";
   const old = new URLSearchParams(hash.slice(1));
   if (path === "/silences" && old.has("match")) {
-    return link("/silences", new URLSearchParams(old.getAll("match").map((matcher) => ["new", matcher])));
+    return link(
+      "/silences",
+      new URLSearchParams(old.getAll("match").map((matcher) => ["new", matcher])),
+    );
   }
   if (path === "/" && [...old].length > 0 && !old.has("link")) {
-    const terms = [...old].filter(([name, value]) => value && !["since", "until", "text"].includes(name));
-    const condition = terms.map(([name, value]) => `${name} = ${JSON.stringify(value)}`).join(" and ");
+    const terms = [...old].filter(
+      ([name, value]) => value && !["since", "until", "text"].includes(name),
+    );
+    const condition = terms
+      .map(([name, value]) => `${name} = ${JSON.stringify(value)}`)
+      .join(" and ");
     return link("/alerts", { q: condition || (old.get("text") ?? "") });
   }
   return null;
@@ -113,8 +122,16 @@ export function interceptLinks(): void {
   });
   document.addEventListener("click", (event) => {
     const anchor = (event.target as Element).closest?.("a");
-    const isPlain = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
-    if (!anchor || !isPlain || event.defaultPrevented || anchor.target || anchor.hasAttribute("download")) return;
+    const isPlain =
+      event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
+    if (
+      !anchor ||
+      !isPlain ||
+      event.defaultPrevented ||
+      anchor.target ||
+      anchor.hasAttribute("download")
+    )
+      return;
     const url = new URL(anchor.href);
     const isOurs = url.origin === location.origin && url.pathname.startsWith(`${basePath}/`);
     if (!isOurs || url.pathname.startsWith(`${basePath}/api/`)) return;

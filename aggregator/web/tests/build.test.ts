@@ -7,7 +7,9 @@ import { gzipSync } from "node:zlib";
 import { expect, test } from "vitest";
 
 function filesOf(directory: string): Map<string, Buffer> {
-  const files = readdirSync(directory, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
+  const files = readdirSync(directory, { recursive: true, withFileTypes: true }).filter((entry) =>
+    entry.isFile(),
+  );
   return new Map(files.map(({ name, parentPath }) => [name, readFileSync(join(parentPath, name))]));
 }
 
@@ -15,11 +17,14 @@ test("the committed build is that of the sources", async () => {
   const directory = await mkdtemp(join(tmpdir(), "tiercel-web-"));
   try {
     const env = { ...process.env, NODE_ENV: "production" };
-    execFileSync("node_modules/.bin/vite", ["build", "--logLevel", "warn", "--outDir", directory], { env });
+    execFileSync("node_modules/.bin/vite", ["build", "--logLevel", "warn", "--outDir", directory], {
+      env,
+    });
     const [built, committed] = [filesOf(directory), filesOf("dist")];
     const hint = "run `npm run build` in aggregator/web and commit dist";
     expect([...committed.keys()].sort(), hint).toEqual([...built.keys()].sort());
-    for (const [name, content] of built) expect(committed.get(name)?.equals(content), `${name}: ${hint}`).toBe(true);
+    for (const [name, content] of built)
+      expect(committed.get(name)?.equals(content), `${name}: ${hint}`).toBe(true);
   } finally {
     await rm(directory, { recursive: true });
   }
@@ -28,7 +33,9 @@ test("the committed build is that of the sources", async () => {
 test("the pages load fast on slow networks", () => {
   const files = [...filesOf("dist")];
   const size = (isIncluded: (name: string) => boolean, measure: (content: Buffer) => number) =>
-    files.filter(([name]) => isIncluded(name)).reduce((sum, [, content]) => sum + measure(content), 0);
+    files
+      .filter(([name]) => isIncluded(name))
+      .reduce((sum, [, content]) => sum + measure(content), 0);
   expect(
     size(
       (name) => name.endsWith(".woff2"),

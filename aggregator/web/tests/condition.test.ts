@@ -25,12 +25,19 @@ describe("completion", () => {
     ["proc.name in (cat) a", "keyword", "a", "proc.name"],
     ["not ", "field", "", ""],
   ])("%s", (text, kind, prefix, field) => {
-    expect(completionAt(text, text.length)).toEqual({ kind, prefix, field, from: text.length - prefix.length });
+    expect(completionAt(text, text.length)).toEqual({
+      kind,
+      prefix,
+      field,
+      from: text.length - prefix.length,
+    });
   });
 });
 
 test("a new term keeps the meaning of the condition", () => {
-  expect(withTerm("198.51.100.7 shell in", "a.b = 1")).toBe(`"198.51.100.7" and "shell" and "in" and a.b = 1`);
+  expect(withTerm("198.51.100.7 shell in", "a.b = 1")).toBe(
+    `"198.51.100.7" and "shell" and "in" and a.b = 1`,
+  );
   expect(withTerm("fd.name contains x", "a.b = 1")).toBe("fd.name contains x and a.b = 1");
   expect(withTerm("a.b = 1 or a.b = 2", "a.b = 1")).toBe("(a.b = 1 or a.b = 2) and a.b = 1");
   expect(withTerm("a.b = 10", "a.b = 1")).toBe("a.b = 10 and a.b = 1");

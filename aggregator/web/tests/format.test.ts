@@ -14,13 +14,9 @@ test("numbers are exact as long as they are compared", () => {
 
 test("durations have the precision that matters", () => {
   const [second, minute, hour] = [1000, 60_000, 3_600_000];
-  expect([40 * second, 4 * minute, 2 * hour, 2 * hour + 7 * minute, 80 * hour].map(duration)).toEqual([
-    "40 s",
-    "4 min",
-    "2 h",
-    "2 h 07",
-    "3 days",
-  ]);
+  expect(
+    [40 * second, 4 * minute, 2 * hour, 2 * hour + 7 * minute, 80 * hour].map(duration),
+  ).toEqual(["40 s", "4 min", "2 h", "2 h 07", "3 days"]);
 });
 
 test("times before today have a date", () => {

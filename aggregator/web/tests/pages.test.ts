@@ -23,12 +23,21 @@ test("a collapsed tree keeps the ancestors of the marked process, and every proc
   });
   const kept = (marked: number | null) =>
     keptOf({ processes, alerted: null, complete: true }, marked).map(Number).join("");
-  expect([kept(null), kept(8), kept(16)]).toEqual(["11000001110000011", "11111111110000011", "11000001111111111"]);
+  expect([kept(null), kept(8), kept(16)]).toEqual([
+    "11000001110000011",
+    "11111111110000011",
+    "11000001111111111",
+  ]);
 });
 
 test("lines of a process tree continue to the next sibling", () => {
   const processes = [null, 0, 1, 0].map((parent) => ({ parent }) as Process);
-  expect(railsOf({ processes, alerted: 0, complete: true })).toEqual([[], [true], [true, false], [false]]);
+  expect(railsOf({ processes, alerted: 0, complete: true })).toEqual([
+    [],
+    [true],
+    [true, false],
+    [false],
+  ]);
 });
 
 test.each([
@@ -39,7 +48,8 @@ test.each([
 ])("the label of %s is %s", (rule, label) => expect(labelOf(rule)).toBe(label));
 
 test("only connected agents count for the event rate", () => {
-  const agent = (state: string, events_per_second: number | null) => ({ state, events_per_second }) as Agent;
+  const agent = (state: string, events_per_second: number | null) =>
+    ({ state, events_per_second }) as Agent;
   const without = [agent("offline", 900), agent("connected", null)];
   expect(eventRate(without)).toBeNull();
   expect(eventRate([...without, agent("connected", 7), agent("connected", 5)])).toBe(12);
@@ -47,10 +57,16 @@ test("only connected agents count for the event rate", () => {
 
 test.each([
   [{ "container.name": "host", "k8s.ns.name": "<NA>" }, ["hostname"]],
-  [{ "container.name": "app", "k8s.ns.name": null, "proc.name": "cat" }, ["hostname", "container.name", "proc.name"]],
+  [
+    { "container.name": "app", "k8s.ns.name": null, "proc.name": "cat" },
+    ["hostname", "container.name", "proc.name"],
+  ],
   [{ "container.name": "app", "k8s.ns.name": "shop" }, ["k8s.ns.name"]],
 ])("a silence for %j covers only its place", (output_fields, names) => {
-  const matchers = silenceMatchers({ rule: "a", latest: { hostname: "db-1", output_fields } as unknown as Alert });
+  const matchers = silenceMatchers({
+    rule: "a",
+    latest: { hostname: "db-1", output_fields } as unknown as Alert,
+  });
   expect(matchers.map((matcher) => matcher.split(" ")[0])).toEqual(["rule", ...names]);
 });
 
@@ -59,7 +75,9 @@ test("URLs of earlier versions lead to the same content", () => {
     "/alerts?q=rule+%3D+%22Read+shadow%22+and+hostname+%3D+%22web-3%22",
   );
   expect(redirectOf("/silences", "#match=rule%20%3D%20x")).toBe("/silences?new=rule+%3D+x");
-  expect(redirectOf("/findings/feed", "")).toBe("/alerts?by=alert&since=30days&q=fingerprint+%3D+feed");
+  expect(redirectOf("/findings/feed", "")).toBe(
+    "/alerts?by=alert&since=30days&q=fingerprint+%3D+feed",
+  );
   expect(redirectOf("/live", "")).toBe("/alerts?by=alert&follow=1");
   expect(redirectOf("/outbox", "")).toBe("/receivers");
   expect(redirectOf("/alerts", "")).toBeNull();
@@ -67,14 +85,27 @@ test("URLs of earlier versions lead to the same content", () => {
 
 test("changed parameters keep the others", () => {
   const place = { path: "/alerts", params: new URLSearchParams("q=a&open=spool/7/1/42") };
-  expect(withParams({ q: null, new: ["x", "y"] }, place)).toBe("/alerts?open=spool/7/1/42&new=x&new=y");
+  expect(withParams({ q: null, new: ["x", "y"] }, place)).toBe(
+    "/alerts?open=spool/7/1/42&new=x&new=y",
+  );
 });
 
 test("a connected agent has the worst state of its components", () => {
   const state = (...states: string[]) => {
     const components = states.map((state) => ({ name: "detect", state }));
-    const agent = { state: "connected", components, dropped: 0, missing_hooks: [], differences: [], version: "1" };
+    const agent = {
+      state: "connected",
+      components,
+      dropped: 0,
+      missing_hooks: [],
+      differences: [],
+      version: "1",
+    };
     return stateOf(agent as unknown as Agent, "1");
   };
-  expect([state(), state("degraded"), state("degraded", "failed")]).toEqual(["healthy", "degraded", "failed"]);
+  expect([state(), state("degraded"), state("degraded", "failed")]).toEqual([
+    "healthy",
+    "degraded",
+    "failed",
+  ]);
 });

@@ -1,7 +1,16 @@
 /** What lists show of an alert: where it happened, and what was done. */
 import type { Alert, Finding } from "./types";
 
-export const PRIORITIES = ["Emergency", "Alert", "Critical", "Error", "Warning", "Notice", "Informational", "Debug"];
+export const PRIORITIES = [
+  "Emergency",
+  "Alert",
+  "Critical",
+  "Error",
+  "Warning",
+  "Notice",
+  "Informational",
+  "Debug",
+];
 
 export function field(alert: Alert | null | undefined, name: string): string {
   const value = alert?.output_fields[name];
@@ -21,7 +30,9 @@ export function stepsOf(alert: Alert): { time: string; event: string }[] {
   const steps: unknown = alert.output_fields[STEPS];
   return (Array.isArray(steps) ? steps : []).map(String).map((step) => {
     const [time = "", ...words] = step.split(" ");
-    return Number.isNaN(Date.parse(time)) ? { time: alert.time, event: step } : { time, event: words.join(" ") };
+    return Number.isNaN(Date.parse(time))
+      ? { time: alert.time, event: step }
+      : { time, event: words.join(" ") };
   });
 }
 
@@ -34,14 +45,23 @@ export function resourceOf(alert: Alert): string {
 
 /** Removes the hashes that a ReplicaSet adds to the names of its pods. */
 function workloadOf(pod: string): string {
-  return pod.replace(/-[a-f0-9]{7,10}-[a-z0-9]{5}$/, "").replace(/-(?=[a-z0-9]*\d)[a-z0-9]{5}$/, "");
+  return pod
+    .replace(/-[a-f0-9]{7,10}-[a-z0-9]{5}$/, "")
+    .replace(/-(?=[a-z0-9]*\d)[a-z0-9]{5}$/, "");
 }
 
 /** The command, or program and address of a connection, followed by the file unless the command names it. */
 export function activityOf(alert: Alert | null | undefined): string {
   if (!alert) return "";
   const command = field(alert, "proc.cmdline") || field(alert, "proc.name");
-  const file = knownField(alert, "fs.path.written", "fs.path.removed", "fd.name", "fs.path.name", "fd.sip");
+  const file = knownField(
+    alert,
+    "fs.path.written",
+    "fs.path.removed",
+    "fd.name",
+    "fs.path.name",
+    "fd.sip",
+  );
   if (!command && !file) {
     const [, text = ""] = alert.output.split(`${alert.rule} | `);
     return (text || alert.output).slice(0, 200);
@@ -56,7 +76,9 @@ export function activityOf(alert: Alert | null | undefined): string {
 /** Who was notified of an alert, or why nobody was. */
 export function outcomeOf(alert: Alert): string {
   const { outcome } = alert;
-  return outcome.kind === "notified" ? outcome.receivers.join(", ") : outcome.kind.replaceAll("_", " ");
+  return outcome.kind === "notified"
+    ? outcome.receivers.join(", ")
+    : outcome.kind.replaceAll("_", " ");
 }
 
 export function notificationOf(finding: Finding): string {

@@ -21,7 +21,12 @@ export const unavailableSince = signal<number | null>(null);
 /** Set by a response to a request without a valid session. */
 export const isSessionExpired = signal(false);
 
-export async function request<T>(method: string, path: string, body?: unknown, abort?: AbortSignal): Promise<T> {
+export async function request<T>(
+  method: string,
+  path: string,
+  body?: unknown,
+  abort?: AbortSignal,
+): Promise<T> {
   const options: RequestInit = { method, cache: "no-store", signal: abort ?? null };
   if (body !== undefined) {
     options.headers = { "Content-Type": "application/json" };
@@ -41,7 +46,12 @@ export const revision = signal(0);
 export const changeError = signal("");
 
 /** Sends a change. Returns `null` if it failed; the page then shows the reason. */
-export async function change<T>(what: string, method: string, path: string, body?: unknown): Promise<T | null> {
+export async function change<T>(
+  what: string,
+  method: string,
+  path: string,
+  body?: unknown,
+): Promise<T | null> {
   try {
     const response = await request<T>(method, path, body);
     changeError.value = "";
@@ -68,7 +78,9 @@ export async function get<T>(path: string, abort?: AbortSignal): Promise<T> {
   } catch (error) {
     if (!(error instanceof RequestError && error.code === "unavailable")) throw error;
     const stale = `${path}${path.includes("?") ? "&" : "?"}consistency=stale`;
-    const response = await request<T>("GET", stale, undefined, abort).catch(() => Promise.reject(error));
+    const response = await request<T>("GET", stale, undefined, abort).catch(() =>
+      Promise.reject(error),
+    );
     staleAt.value = Date.now();
     return response;
   }
@@ -82,7 +94,11 @@ async function send(path: string, options: RequestInit): Promise<Response> {
   } catch (error) {
     if (options.signal?.aborted) throw error;
     unavailableSince.value ??= Date.now();
-    throw new RequestError(0, "The aggregator does not respond.", "The page retries automatically.");
+    throw new RequestError(
+      0,
+      "The aggregator does not respond.",
+      "The page retries automatically.",
+    );
   }
 }
 
@@ -107,7 +123,10 @@ function errorOf(status: number, text: string): RequestError {
 }
 
 /** Builds a query. Empty parameters are left out, lists are repeated. */
-export function query(path: string, params: Record<string, string | number | boolean | string[] | undefined>): string {
+export function query(
+  path: string,
+  params: Record<string, string | number | boolean | string[] | undefined>,
+): string {
   const search = new URLSearchParams();
   for (const [name, value] of Object.entries(params)) {
     for (const item of Array.isArray(value) ? value : [value])

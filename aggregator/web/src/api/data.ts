@@ -17,7 +17,11 @@ const SHOW_LOADING_MS = 300;
 
 /** Loads `path`, or nothing if it is `null`, and again every `interval` milliseconds while the tab is visible. */
 export function useData<T>(path: string | null, interval?: number): Data<T> {
-  const [state, setState] = useState<{ path: string | null; value: T | null; error: RequestError | null }>({
+  const [state, setState] = useState<{
+    path: string | null;
+    value: T | null;
+    error: RequestError | null;
+  }>({
     path: null,
     value: null,
     error: null,

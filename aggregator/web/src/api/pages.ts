@@ -43,13 +43,16 @@ export function usePages<T, P extends Page>(
   const isLoading = useRef(false);
   const recentPath = list.path === path ? `${path}&limit=${RECENT_ROWS}` : null;
   const recent = useData<P>(recentPath, isFollowed ? FOLLOW_MS : REFRESH_MS);
-  const latest = recentPath && recent.value && recent.loadedPath === recentPath ? rowsOf(recent.value) : [];
+  const latest =
+    recentPath && recent.value && recent.loadedPath === recentPath ? rowsOf(recent.value) : [];
 
   useEffect(() => {
     if (!first.value || first.loadedPath !== `${path}&limit=${PAGE_ROWS}`) return;
     const { next_cursor } = first.value;
     const rows = rowsOf(first.value);
-    setList((old) => (old.path === path ? update(old, rows, keyOf) : { path, rows, cursor: next_cursor }));
+    setList((old) =>
+      old.path === path ? update(old, rows, keyOf) : { path, rows, cursor: next_cursor },
+    );
   }, [first.value, path]);
   useEffect(() => setList((old) => update(old, latest, keyOf)), [recent.value]);
 
@@ -73,7 +76,9 @@ export function usePages<T, P extends Page>(
       const page = await get<P>(`${path}&limit=${PAGE_ROWS}&cursor=${encodeURIComponent(cursor)}`);
       const added = rowsOf(page).filter((row) => !known.has(keyOf(row)));
       setList((old) =>
-        old.cursor === cursor ? { path, rows: [...old.rows, ...added], cursor: page.next_cursor } : old,
+        old.cursor === cursor
+          ? { path, rows: [...old.rows, ...added], cursor: page.next_cursor }
+          : old,
       );
     } catch {
       // The next scroll tries again, and a banner says that the aggregator does not respond.

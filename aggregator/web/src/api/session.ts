@@ -4,7 +4,13 @@ import { get, isSessionExpired, RequestError, request, revision } from "./client
 import type { Session } from "./types";
 
 export type Permission =
-  "silence" | "acknowledge" | "manage_notifications" | "manage_agents" | "manage_members" | "manage_rules" | "backup";
+  | "silence"
+  | "acknowledge"
+  | "manage_notifications"
+  | "manage_agents"
+  | "manage_members"
+  | "manage_rules"
+  | "backup";
 
 /** `undefined` until the aggregator has responded, `null` if nobody is logged in. */
 export const session = signal<Session | null | undefined>(undefined);
@@ -31,6 +37,8 @@ export function may(permission: Permission): boolean {
 /** Text for a disabled action: which role permits it. */
 export function missingPermission(permission: Permission): string | undefined {
   if (may(permission)) return undefined;
-  const role = ["silence", "acknowledge", "manage_notifications"].includes(permission) ? "analyst" : "admin";
+  const role = ["silence", "acknowledge", "manage_notifications"].includes(permission)
+    ? "analyst"
+    : "admin";
   return `Requires the role ${role}. You have the role ${session.value?.role ?? "viewer"}.`;
 }

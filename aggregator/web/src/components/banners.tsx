@@ -12,8 +12,8 @@ export function Banners() {
       {unavailableSince.value !== null && (
         <Notice>
           <p>
-            <b>The aggregator is not responding since {clock(unavailableSince.value)}.</b> Data shown is from that time.
-            Retrying.
+            <b>The aggregator is not responding since {clock(unavailableSince.value)}.</b> Data
+            shown is from that time. Retrying.
           </p>
           <button type="button" class="link" onClick={() => revision.value++}>
             Retry now
@@ -23,8 +23,8 @@ export function Banners() {
       {status && status.leader === null && (
         <Notice>
           <p>
-            <b>The cluster has no leader.</b> Read-only until a majority of its nodes is available: findings cannot be
-            acknowledged or silenced.
+            <b>The cluster has no leader.</b> Read-only until a majority of its nodes is available:
+            findings cannot be acknowledged or silenced.
           </p>
           <a href={href("/cluster")}>Cluster</a>
         </Notice>
@@ -32,7 +32,8 @@ export function Banners() {
       {staleAt.value !== null && status?.leader !== null && (
         <Notice>
           <p>
-            <b>The leader did not respond at {clock(staleAt.value)}.</b> Data shown may be out of date.
+            <b>The leader did not respond at {clock(staleAt.value)}.</b> Data shown may be out of
+            date.
           </p>
           <button
             type="button"

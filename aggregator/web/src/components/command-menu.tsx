@@ -94,13 +94,20 @@ function Palette() {
 
 function useCommands(): Command[] {
   const views = useData<Views>("/v1/views").value?.views ?? [];
-  const facets = useData<Facets>("/v1/facets?field=hostname&field=rule&since=7days&top=100").value?.facets ?? [];
-  const to = (kind: string, name: string, url: string): Command => ({ kind, name, run: () => navigate(url) });
+  const facets =
+    useData<Facets>("/v1/facets?field=hostname&field=rule&since=7days&top=100").value?.facets ?? [];
+  const to = (kind: string, name: string, url: string): Command => ({
+    kind,
+    name,
+    run: () => navigate(url),
+  });
   return [
     ...PAGES.map(({ name, path }) => to("page", name, path)),
     ...views.map(({ name, url }) => to("saved view", name, url)),
     ...facets.flatMap(({ field, values }) =>
-      values.map(({ value }) => to(`alerts of ${field}`, value, link("/alerts", { q: equals(field, value) }))),
+      values.map(({ value }) =>
+        to(`alerts of ${field}`, value, link("/alerts", { q: equals(field, value) })),
+      ),
     ),
     { kind: "command", name: "Switch between UTC and local time", run: toggleUtc },
     {

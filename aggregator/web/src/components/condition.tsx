@@ -66,7 +66,8 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
     if (isOpen && (event.key === "ArrowDown" || event.key === "ArrowUp")) {
       const step = event.key === "ArrowDown" ? 1 : -1;
       select((selected + step + suggestions.length) % suggestions.length);
-    } else if (isOpen && event.key === "Tab" && !event.shiftKey) accept(chosen ?? (suggestions[0] as Suggestion));
+    } else if (isOpen && event.key === "Tab" && !event.shiftKey)
+      accept(chosen ?? (suggestions[0] as Suggestion));
     else if (event.key === "Enter") {
       if (chosen) accept(chosen);
       else {
@@ -88,7 +89,11 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
         {tokenize(text).map((token) => (
           <span
             key={token.from}
-            class={error && token.from < error.to && token.from + token.text.length > error.from ? "wrong" : token.kind}
+            class={
+              error && token.from < error.to && token.from + token.text.length > error.from
+                ? "wrong"
+                : token.kind
+            }
           >
             {token.text}
           </span>
@@ -175,8 +180,17 @@ function Suggestions({
   );
 }
 
-function Problem({ error, text, setText }: { error: ConditionError; text: string; setText: (text: string) => void }) {
-  const replace = (name: string) => setText(text.slice(0, error.from) + name + text.slice(error.to));
+function Problem({
+  error,
+  text,
+  setText,
+}: {
+  error: ConditionError;
+  text: string;
+  setText: (text: string) => void;
+}) {
+  const replace = (name: string) =>
+    setText(text.slice(0, error.from) + name + text.slice(error.to));
   return (
     <p class="problem" role="alert">
       <b>{visible(error.message)}</b> {visible(error.hint)}{" "}
@@ -217,9 +231,12 @@ function useSuggestions(text: string, caret: number | null, fields: Field[]): Su
   if (completion.kind === "value") return values;
   if (completion.kind === "field" && completion.prefix.length < 2) return [];
   const all = completion.kind === "field" ? fields.map(fieldSuggestion) : words(completion, fields);
-  const matching = all.filter((item) => item.text.includes(completion.prefix) && item.text !== completion.prefix);
+  const matching = all.filter(
+    (item) => item.text.includes(completion.prefix) && item.text !== completion.prefix,
+  );
   const startsWith = (item: Suggestion) => Number(item.text.startsWith(completion.prefix));
-  const uses = ({ text }: Suggestion) => recentAlerts.filter((it) => text in it || text in it.output_fields).length;
+  const uses = ({ text }: Suggestion) =>
+    recentAlerts.filter((it) => text in it || text in it.output_fields).length;
   return matching
     .sort((left, right) => startsWith(right) - startsWith(left) || uses(right) - uses(left))
     .slice(0, SUGGESTIONS_MAX);
@@ -243,10 +260,17 @@ function useValues(completion: Completion | null): Suggestion[] {
     setValues([]);
     if (!completion) return;
     const controller = new AbortController();
-    const path = query("/v1/facets", { field: completion.field, prefix, top: SUGGESTIONS_MAX, ...timeRange() });
+    const path = query("/v1/facets", {
+      field: completion.field,
+      prefix,
+      top: SUGGESTIONS_MAX,
+      ...timeRange(),
+    });
     get<Facets>(path, controller.signal)
       .then(({ facets }) =>
-        setValues((facets[0]?.values ?? []).filter(({ value }) => value !== prefix).map(valueSuggestion)),
+        setValues(
+          (facets[0]?.values ?? []).filter(({ value }) => value !== prefix).map(valueSuggestion),
+        ),
       )
       .catch(() => undefined); // without suggestions the value is typed
     return () => controller.abort();

@@ -20,10 +20,15 @@ interface Props {
 
 export function ExceptionOffer({ rule, findings, proposals }: Props) {
   const [without, setWithout] = useState<string[]>([]);
-  const [tested, setTested] = useState<{ without: string[]; preview: ExceptionPreview } | null>(null);
+  const [tested, setTested] = useState<{ without: string[]; preview: ExceptionPreview } | null>(
+    null,
+  );
   const [error, setError] = useState("");
   useEffect(() => {
-    const proposal = { fingerprints: findings.slice(0, FINDINGS_MAX).map(({ fingerprint }) => fingerprint), without };
+    const proposal = {
+      fingerprints: findings.slice(0, FINDINGS_MAX).map(({ fingerprint }) => fingerprint),
+      without,
+    };
     const controller = new AbortController();
     // The server tests a proposal again, so one that is submitted early is not lost.
     proposals.set(rule, proposal);
@@ -50,7 +55,12 @@ export function ExceptionOffer({ rule, findings, proposals }: Props) {
     <div class="exception-offer">
       {tested?.preview.fields.map(({ name, operator, value, required }) => (
         <label key={name} class="mono">
-          <input type="checkbox" checked={!without.includes(name)} disabled={required} onChange={() => toggle(name)} />
+          <input
+            type="checkbox"
+            checked={!without.includes(name)}
+            disabled={required}
+            onChange={() => toggle(name)}
+          />
           <span>
             <span class="quiet">{`${name} ${operator}`}</span> {visible(value)}
           </span>
@@ -75,7 +85,11 @@ function Result({ condition, alerts, findings, conflicts, rejection }: Exception
       {condition && (
         <p>
           Removes{" "}
-          <a href={alertsHref(condition, new Date(0).toISOString())} target="_blank" rel="noreferrer">
+          <a
+            href={alertsHref(condition, new Date(0).toISOString())}
+            target="_blank"
+            rel="noreferrer"
+          >
             {plural(alerts, "alert")}
           </a>{" "}
           of {plural(findings, "finding")} in the history.{" "}
@@ -92,7 +106,10 @@ function Result({ condition, alerts, findings, conflicts, rejection }: Exception
           <a href={href(findingUrl(fingerprint))} target="_blank" rel="noreferrer">
             {visible(resource)}
           </a>
-          : {classification ? "resolved as attack" : (status ?? "part of an open incident or an attack")}
+          :{" "}
+          {classification
+            ? "resolved as attack"
+            : (status ?? "part of an open incident or an attack")}
         </p>
       ))}
     </>

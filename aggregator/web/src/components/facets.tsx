@@ -20,13 +20,20 @@ const TITLES: Record<string, string> = {
 const SHOWN_MAX = 5;
 
 export function Facets() {
-  const facets = useData<FacetsType>(alertsPath("/facets", { field: Object.keys(TITLES), top: 5 }), 30_000);
+  const facets = useData<FacetsType>(
+    alertsPath("/facets", { field: Object.keys(TITLES), top: 5 }),
+    30_000,
+  );
   // The condition field shows why a condition is invalid.
   if (facets.error?.status === 404 || facets.error?.status === 400) return null;
   return (
     <section class="facets" aria-label="Most frequent values">
       <Loaded data={facets} rows={12}>
-        {(value) => mostUseful(value).map((facet) => <Values key={facet.field} facet={facet} total={value.alerts} />)}
+        {(value) =>
+          mostUseful(value).map((facet) => (
+            <Values key={facet.field} facet={facet} total={value.alerts} />
+          ))
+        }
       </Loaded>
     </section>
   );
@@ -34,7 +41,8 @@ export function Facets() {
 
 /** A field whose values are all equal does not divide the result, nor does one that most alerts lack. */
 function mostUseful({ facets, alerts }: FacetsType): Facet[] {
-  const coverage = (facet: Facet) => facet.values.reduce((sum, value) => sum + value.alerts, 0) / Math.max(1, alerts);
+  const coverage = (facet: Facet) =>
+    facet.values.reduce((sum, value) => sum + value.alerts, 0) / Math.max(1, alerts);
   return facets
     .filter((facet) => facet.distinct > 1)
     .sort((left, right) => coverage(right) - coverage(left))

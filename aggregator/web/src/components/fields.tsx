@@ -12,7 +12,8 @@ const VALUE_MAX = 400;
 const FIRST = ["proc", "user", "fd", "container", "k8s"];
 
 export function Fields({ alert }: { alert: Alert }) {
-  const rank = (name: string) => (FIRST.indexOf(name.split(".")[0] ?? "") + FIRST.length + 1) % (FIRST.length + 1);
+  const rank = (name: string) =>
+    (FIRST.indexOf(name.split(".")[0] ?? "") + FIRST.length + 1) % (FIRST.length + 1);
   const names = Object.keys(alert.output_fields)
     .filter((name) => alert.output_fields[name] !== null && name !== STEPS)
     .sort((left, right) => rank(left) - rank(right) || left.localeCompare(right));
@@ -46,7 +47,11 @@ function FieldRow({ name, value }: { name: string; value: string }) {
           exclude
         </button>
         {!columns.includes(name) && (
-          <button type="button" class="link" onClick={() => setParams({ columns: [...columns, name].join(",") })}>
+          <button
+            type="button"
+            class="link"
+            onClick={() => setParams({ columns: [...columns, name].join(",") })}
+          >
             add column
           </button>
         )}

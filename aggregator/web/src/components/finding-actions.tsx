@@ -57,7 +57,11 @@ async function fingerprintsOf({ findings, largeIncidents = [] }: Subject) {
   return { all: [...new Set(all.map(({ fingerprint }) => fingerprint))], isComplete };
 }
 
-export async function setStatus(subject: Subject, status: string, more: Record<string, string> = {}) {
+export async function setStatus(
+  subject: Subject,
+  status: string,
+  more: Record<string, string> = {},
+) {
   const found = await fingerprintsOf(subject).catch((error) => {
     changeError.value = `Failed to list the findings: ${reasonOf(error)}`;
   });
@@ -66,16 +70,23 @@ export async function setStatus(subject: Subject, status: string, more: Record<s
   const what = `${{ acknowledged: "acknowledge", resolved: "resolve" }[status] ?? "reopen"} ${plural(all.length, "finding")}`;
   for (let start = 0; start < all.length; start += CHANGED_MAX) {
     // An acknowledgement lasts as long as the finding.
-    const body = { fingerprints: all.slice(start, start + CHANGED_MAX), status, idle_timeout: "30days", ...more };
+    const body = {
+      fingerprints: all.slice(start, start + CHANGED_MAX),
+      status,
+      idle_timeout: "30days",
+      ...more,
+    };
     if (!(await change(what, "POST", "/v1/findings/status", body))) return false;
   }
-  if (!isComplete) changeError.value = "Some findings may be unchanged: a part of the history was not searched.";
+  if (!isComplete)
+    changeError.value = "Some findings may be unchanged: a part of the history was not searched.";
   return true;
 }
 
 /** Returns the rule, the place and the program of a finding. Only a namespace is the same place on all hosts. */
 export function silenceMatchers({ rule, latest }: Pick<Finding, "rule" | "latest">): string[] {
-  const known = (name: string) => (["<NA>", "host"].includes(field(latest, name)) ? "" : field(latest, name));
+  const known = (name: string) =>
+    ["<NA>", "host"].includes(field(latest, name)) ? "" : field(latest, name);
   const namespace = field(latest, "k8s.ns.name") !== "<NA>" && field(latest, "k8s.ns.name");
   const place = namespace
     ? { "k8s.ns.name": namespace }
@@ -114,7 +125,12 @@ export function FindingButtons({ subject, status }: { subject: Subject; status: 
           Reopen
         </button>
       ) : (
-        <button type="button" class="main" {...permitted} onClick={() => setStatus(subject, "acknowledged")}>
+        <button
+          type="button"
+          class="main"
+          {...permitted}
+          onClick={() => setStatus(subject, "acknowledged")}
+        >
           Acknowledge <kbd>A</kbd>
         </button>
       )}
@@ -142,7 +158,11 @@ export function FindingButtons({ subject, status }: { subject: Subject; status: 
 export function FindingDialogs() {
   if (!dialog.value) return null;
   const { kind, subject } = dialog.value;
-  return kind === "resolve" ? <ResolveDialog subject={subject} /> : <NoteDialog subject={subject} />;
+  return kind === "resolve" ? (
+    <ResolveDialog subject={subject} />
+  ) : (
+    <NoteDialog subject={subject} />
+  );
 }
 
 function close() {
@@ -150,12 +170,13 @@ function close() {
 }
 
 /** After a failure the dialog stays open, with what was written. */
-const submitWith = (send: (text: string, data: FormData) => Promise<unknown>) => async (data: FormData) => {
-  if (isSending) return;
-  isSending = true;
-  if (await send(String(data.get("text")), data)) close();
-  isSending = false;
-};
+const submitWith =
+  (send: (text: string, data: FormData) => Promise<unknown>) => async (data: FormData) => {
+    if (isSending) return;
+    isSending = true;
+    if (await send(String(data.get("text")), data)) close();
+    isSending = false;
+  };
 
 function Buttons({ name }: { name: string }) {
   return (
@@ -171,7 +192,9 @@ function Buttons({ name }: { name: string }) {
 }
 
 function NoteDialog({ subject: { name, findings, incident } }: { subject: Subject }) {
-  const subjects = incident ? [["alert", incident]] : findings.map(({ fingerprint }) => ["finding", fingerprint]);
+  const subjects = incident
+    ? [["alert", incident]]
+    : findings.map(({ fingerprint }) => ["finding", fingerprint]);
   const submit = submitWith(async (text) => {
     const notes = subjects.map(([about, subject]) =>
       change("add the note", "POST", "/v1/notes", { about, subject, text }),
@@ -190,8 +213,16 @@ function NoteDialog({ subject: { name, findings, incident } }: { subject: Subjec
 }
 
 const RESOLUTIONS = [
-  ["true_positive", "As attack", "It is over. The pager's incident is closed; another alert opens it again."],
-  ["benign", "As expected", "This is normal. No more notifications here, unless it gets more severe."],
+  [
+    "true_positive",
+    "As attack",
+    "It is over. The pager's incident is closed; another alert opens it again.",
+  ],
+  [
+    "benign",
+    "As expected",
+    "This is normal. No more notifications here, unless it gets more severe.",
+  ],
 ] as const;
 
 function ResolveDialog({ subject }: { subject: Subject }) {
@@ -204,7 +235,12 @@ function ResolveDialog({ subject }: { subject: Subject }) {
     const classification = isExpected && data.has("wrong") ? "false_positive" : resolution;
     if (!(await setStatus(subject, "resolved", { classification, note }))) return false;
     for (const [rule, proposal] of proposals) {
-      if (!(await change("propose the exception", "POST", "/v1/exceptions", { ...proposal, reason: note })))
+      if (
+        !(await change("propose the exception", "POST", "/v1/exceptions", {
+          ...proposal,
+          reason: note,
+        }))
+      )
         return false;
       proposals.delete(rule);
     }
@@ -219,7 +255,8 @@ function ResolveDialog({ subject }: { subject: Subject }) {
         <legend class="vh">Resolution</legend>
         {RESOLUTIONS.map(([value, name, description]) => (
           <label key={value}>
-            <input type="radio" name="resolution" required onChange={() => choose(value)} /> <b>{name}</b>
+            <input type="radio" name="resolution" required onChange={() => choose(value)} />{" "}
+            <b>{name}</b>
             <span class="dim">{description}</span>
           </label>
         ))}
@@ -232,10 +269,16 @@ function ResolveDialog({ subject }: { subject: Subject }) {
           {[...byRule].map(([rule, findings]) => (
             <div key={rule}>
               <label class="choice-row">
-                <input type="checkbox" checked={offered.includes(rule)} onChange={() => toggle(rule)} /> Propose an
-                exception{byRule.size > 1 && ` from "${visible(rule)}"`}
+                <input
+                  type="checkbox"
+                  checked={offered.includes(rule)}
+                  onChange={() => toggle(rule)}
+                />{" "}
+                Propose an exception{byRule.size > 1 && ` from "${visible(rule)}"`}
               </label>
-              {offered.includes(rule) && <ExceptionOffer rule={rule} findings={findings} proposals={proposals} />}
+              {offered.includes(rule) && (
+                <ExceptionOffer rule={rule} findings={findings} proposals={proposals} />
+              )}
             </div>
           ))}
         </div>
@@ -243,7 +286,9 @@ function ResolveDialog({ subject }: { subject: Subject }) {
       <label class="field">
         <span>{needsReason ? "Reason" : "Note (optional)"}</span>
         <textarea name="text" rows={3} required={needsReason} maxLength={4000} />
-        <span class="dim">Everybody who sees one of the findings or a message about it can read this.</span>
+        <span class="dim">
+          Everybody who sees one of the findings or a message about it can read this.
+        </span>
       </label>
       <Buttons name="Resolve" />
     </Dialog>

@@ -27,8 +27,12 @@ export function Header() {
   }, [status]);
   const components = status?.components ?? [];
   const unhealthy = (isOfReceiver: boolean) => {
-    const found = components.filter(({ state, node }) => state !== "ok" && (node === null) === isOfReceiver);
-    const reasons = found.map(({ name, state, since, reason }) => `${name}: ${state} since ${since}: ${reason}`);
+    const found = components.filter(
+      ({ state, node }) => state !== "ok" && (node === null) === isOfReceiver,
+    );
+    const reasons = found.map(
+      ({ name, state, since, reason }) => `${name}: ${state} since ${since}: ${reason}`,
+    );
     return (
       found.length > 0 && (
         <span class="n bad" title={reasons.map(visible).join("\n")}>
@@ -62,7 +66,11 @@ export function Header() {
       </a>
       <nav ref={pages} aria-label="Pages">
         {PAGES.map((page) => (
-          <a key={page.path} href={href(pageLink(page))} aria-current={page.path === current ? "page" : undefined}>
+          <a
+            key={page.path}
+            href={href(pageLink(page))}
+            aria-current={page.path === current ? "page" : undefined}
+          >
             {page.name} {numbers[page.name]}
           </a>
         ))}
@@ -114,7 +122,12 @@ export function applyTheme(theme = localStorage.getItem("theme") ?? ""): void {
 
 function UserMenu() {
   const [theme, setTheme] = useState(localStorage.getItem("theme") ?? "");
-  const { name, display_name, role, kind } = session.value ?? { name: "", display_name: "", role: "", kind: "" };
+  const { name, display_name, role, kind } = session.value ?? {
+    name: "",
+    display_name: "",
+    role: "",
+    kind: "",
+  };
   return (
     <div class="user">
       <Menu label={visible(display_name)}>

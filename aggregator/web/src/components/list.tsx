@@ -59,7 +59,8 @@ export function List<T>(props: Props<T>) {
     const element = box.current;
     if (!element) return;
     setView({ top: element.scrollTop, height: element.clientHeight });
-    if (element.scrollHeight - element.scrollTop - element.clientHeight < 40 * rowHeight) props.onEnd();
+    if (element.scrollHeight - element.scrollTop - element.clientHeight < 40 * rowHeight)
+      props.onEnd();
   };
   useEffect(measure, [rows.length]);
   useEffect(() => {
@@ -79,7 +80,9 @@ export function List<T>(props: Props<T>) {
     const bottom = top + 2 * rowHeight - box.current.clientHeight + 26;
     if (box.current.scrollTop > top) box.current.scrollTop = top;
     else if (box.current.scrollTop < bottom) box.current.scrollTop = bottom;
-    requestAnimationFrame(() => box.current?.querySelector<HTMLElement>(`[data-index="${target}"]`)?.focus());
+    requestAnimationFrame(() =>
+      box.current?.querySelector<HTMLElement>(`[data-index="${target}"]`)?.focus(),
+    );
     if (opened) onOpen(row);
   };
   const toggle = (index: number) => {
@@ -150,7 +153,9 @@ export function List<T>(props: Props<T>) {
     );
   };
   const spacer = (count: number) =>
-    count > 0 ? <tr aria-hidden="true" class="spacer" style={{ height: `${count * rowHeight}px` }} /> : null;
+    count > 0 ? (
+      <tr aria-hidden="true" class="spacer" style={{ height: `${count * rowHeight}px` }} />
+    ) : null;
   return (
     <div class="list" ref={box} onScroll={measure}>
       <table role="grid" aria-label={props.label} aria-rowcount={rows.length + 1}>
@@ -163,7 +168,13 @@ export function List<T>(props: Props<T>) {
               <th
                 key={column.title}
                 class={column.class}
-                aria-sort={column.sort === props.sort ? (props.isAscending ? "ascending" : "descending") : undefined}
+                aria-sort={
+                  column.sort === props.sort
+                    ? props.isAscending
+                      ? "ascending"
+                      : "descending"
+                    : undefined
+                }
                 style={column.width ? { width: `${column.width}px` } : {}}
               >
                 <Title column={column} {...props} />

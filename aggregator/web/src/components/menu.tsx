@@ -3,11 +3,18 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import "./menu.css";
 
-export function Menu({ label, children }: { label: ComponentChildren; children: ComponentChildren }) {
+export function Menu({
+  label,
+  children,
+}: {
+  label: ComponentChildren;
+  children: ComponentChildren;
+}) {
   const details = useRef<HTMLDetailsElement>(null);
   useEffect(() => {
     const close = (event: Event) => {
-      const isInside = event.type === "pointerdown" && details.current?.contains(event.target as Node);
+      const isInside =
+        event.type === "pointerdown" && details.current?.contains(event.target as Node);
       const isOtherKey = event instanceof KeyboardEvent && event.key !== "Escape";
       if (!details.current?.open || isInside || isOtherKey) return;
       details.current.open = false;

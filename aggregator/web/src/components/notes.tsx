@@ -14,7 +14,8 @@ export function Notes({ data, empty }: { data: Data<List>; empty: string }) {
           {notes.length === 0 && <p class="dim">{empty}</p>}
           {notes.slice(0, SHOWN_MAX).map((note) => (
             <p key={note.id} class="note">
-              <b>{visible(note.author)}</b> <span class="dim">{moment(note.at)}</span> {visible(note.text)}
+              <b>{visible(note.author)}</b> <span class="dim">{moment(note.at)}</span>{" "}
+              {visible(note.text)}
             </p>
           ))}
         </>

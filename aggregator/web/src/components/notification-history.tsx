@@ -2,7 +2,14 @@
 import { useState } from "preact/hooks";
 import { query } from "../api/client";
 import { useData } from "../api/data";
-import type { Alert, AlertNotification, AlertNotifications, Finding, RouteTest, Step } from "../api/types";
+import type {
+  Alert,
+  AlertNotification,
+  AlertNotifications,
+  Finding,
+  RouteTest,
+  Step,
+} from "../api/types";
 import { duration, moment, plural, visible } from "../format";
 import { href } from "../url";
 import { Loaded } from "./states";
@@ -24,15 +31,24 @@ export function NotificationHistory({ alert, finding }: { alert: Alert; finding:
   return (
     <section>
       <h2>
-        {alert.outcome.kind === "notified" ? "Notification history" : `No notification: ${reason(alert)}`}
-        <button type="button" class="link" aria-pressed={isTesting} onClick={() => test(!isTesting)}>
+        {alert.outcome.kind === "notified"
+          ? "Notification history"
+          : `No notification: ${reason(alert)}`}
+        <button
+          type="button"
+          class="link"
+          aria-pressed={isTesting}
+          onClick={() => test(!isTesting)}
+        >
           Test current routing
         </button>
       </h2>
       {history.error?.status === 404 ? (
         <p class="quiet">{outcomeText(alert)}</p>
       ) : (
-        <Loaded data={history}>{(value) => <Steps history={value} alert={alert} finding={finding} />}</Loaded>
+        <Loaded data={history}>
+          {(value) => <Steps history={value} alert={alert} finding={finding} />}
+        </Loaded>
       )}
       {isTesting && <CurrentRouting id={alert.id} />}
     </section>
@@ -49,8 +65,18 @@ function outcomeText({ outcome }: Alert): string {
     : "The aggregator sent no notification for this alert.";
 }
 
-function Steps({ history, alert, finding }: { history: AlertNotifications; alert: Alert; finding: Finding | null }) {
-  const passed = history.steps.filter(({ decided }) => !decided).map(({ kind }) => NOT_APPLIED[kind] ?? kind);
+function Steps({
+  history,
+  alert,
+  finding,
+}: {
+  history: AlertNotifications;
+  alert: Alert;
+  finding: Finding | null;
+}) {
+  const passed = history.steps
+    .filter(({ decided }) => !decided)
+    .map(({ kind }) => NOT_APPLIED[kind] ?? kind);
   const duplicates = (finding?.alerts ?? 1) - 1;
   return (
     <ul class="steps">
@@ -83,7 +109,8 @@ function Steps({ history, alert, finding }: { history: AlertNotifications; alert
 
 function Decision({ step }: { step: Step }) {
   const by = <b>{visible(step.by)}</b>;
-  if (step.kind === "route") return step.by ? <span>Routed to {by}</span> : <span>No matching route</span>;
+  if (step.kind === "route")
+    return step.by ? <span>Routed to {by}</span> : <span>No matching route</span>;
   if (step.kind === "silence") {
     return (
       <span>
@@ -95,7 +122,8 @@ function Decision({ step }: { step: Step }) {
   if (step.kind === "resolution") return <span>Resolved as expected by {by}</span>;
   if (step.kind === "time_interval") return <span>Muted by the time interval {by}</span>;
   if (step.kind === "rate_limit") return <span>Rate-limited, included in the summary</span>;
-  const verb = step.kind === "inhibition" ? "Inhibited by another alert" : "Duplicate of an earlier alert";
+  const verb =
+    step.kind === "inhibition" ? "Inhibited by another alert" : "Duplicate of an earlier alert";
   return <span>{step.id ? <a href={href(`/alerts/${step.id}`)}>{verb}</a> : verb}</span>;
 }
 
@@ -105,14 +133,18 @@ function Delivery({ notification, alert }: { notification: AlertNotification; al
   const latency = last?.ended_at ? Date.parse(last.ended_at) - Date.parse(alert.received_at) : null;
   return (
     <li>
-      <i class={state === "delivered" ? "" : "off"}>{state === "delivered" ? "✓" : state === "failed" ? "✕" : "…"}</i>
+      <i class={state === "delivered" ? "" : "off"}>
+        {state === "delivered" ? "✓" : state === "failed" ? "✕" : "…"}
+      </i>
       <span>
         {state === "delivered" ? "Notified" : `Notification ${state}:`} <b>{visible(receiver)}</b>
-        {about && `, ${about.startsWith("group incident=") ? "in a reply about its incident" : visible(about)}`}
+        {about &&
+          `, ${about.startsWith("group incident=") ? "in a reply about its incident" : visible(about)}`}
         {last?.error && <code class="bad"> {visible(last.error)}</code>}
       </span>
       <span class="latency">
-        {latency !== null && `after ${latency < 10_000 ? `${(latency / 1000).toFixed(2)} s` : duration(latency)}`}
+        {latency !== null &&
+          `after ${latency < 10_000 ? `${(latency / 1000).toFixed(2)} s` : duration(latency)}`}
       </span>
     </li>
   );
@@ -130,7 +162,8 @@ function CurrentRouting({ id }: { id: string }) {
           </p>
           {routes.map((route) => (
             <p key={route.receiver + route.path.join()}>
-              <b>{route.receiver}</b> <code>{route.path.filter(Boolean).join(" → ") || "default route"}</code>
+              <b>{route.receiver}</b>{" "}
+              <code>{route.path.filter(Boolean).join(" → ") || "default route"}</code>
               {route.notified_at && <span class="dim"> {moment(route.notified_at)}</span>}
             </p>
           ))}

@@ -28,9 +28,12 @@ export function keptOf({ processes }: Tree, marked: number | null): boolean[] {
     const isLink = children.length === 1 && children[0]?.alerts.length === 0;
     return alerts.length > 0 || isService || !isLink || processes.length <= LINES_MAX;
   });
-  for (let index = marked; index !== null; index = processes[index]?.parent ?? null) kept[index] = true;
+  for (let index = marked; index !== null; index = processes[index]?.parent ?? null)
+    kept[index] = true;
   // The line that stands for hidden processes must save room.
-  return kept.map((isKept, index) => isKept || (kept[index - 1] !== false && kept[index + 1] !== false));
+  return kept.map(
+    (isKept, index) => isKept || (kept[index - 1] !== false && kept[index + 1] !== false),
+  );
 }
 
 interface Props {
@@ -51,7 +54,10 @@ export function ProcessTree({ tree, marked, onOpen }: Props) {
       {tree.processes.map((process, index) => {
         if (!kept[index] && !kept[index - 1]) return null;
         const indentation = rails[index]?.map((continues, level, { length }) => (
-          <i key={level} class={level === length - 1 ? (continues ? "t" : "l") : continues ? "v" : ""} />
+          <i
+            key={level}
+            class={level === length - 1 ? (continues ? "t" : "l") : continues ? "v" : ""}
+          />
         ));
         if (!kept[index]) {
           return (
@@ -63,7 +69,8 @@ export function ProcessTree({ tree, marked, onOpen }: Props) {
             </li>
           );
         }
-        const isOtherUser = process.user !== user || process.user !== tree.processes[process.parent ?? -1]?.user;
+        const isOtherUser =
+          process.user !== user || process.user !== tree.processes[process.parent ?? -1]?.user;
         user = process.user;
         return (
           <li key={index} class={index === marked ? "alerted" : ""}>
@@ -72,7 +79,9 @@ export function ProcessTree({ tree, marked, onOpen }: Props) {
               <span class="command" title={visible(process.command || process.exe)}>
                 {process.indirect && <abbr title="The processes in between are unknown">… </abbr>}
                 {visible(process.command || process.exe)}
-                {process.parent === null && hasSeveralHosts && <span class="dim"> on {visible(process.agent)}</span>}
+                {process.parent === null && hasSeveralHosts && (
+                  <span class="dim"> on {visible(process.agent)}</span>
+                )}
               </span>
               {process.alerts.map((alert) => (
                 <a

@@ -99,13 +99,21 @@ function TypedRange() {
     <form
       onSubmit={(event) => {
         event.preventDefault();
-        selectRange(fromInputTime(start), fromInputTime(String(new FormData(event.currentTarget).get("to"))));
+        selectRange(
+          fromInputTime(start),
+          fromInputTime(String(new FormData(event.currentTarget).get("to"))),
+        );
         event.currentTarget.closest("details")?.removeAttribute("open");
       }}
     >
       <label class="field">
         <span>From (time of receipt, {zoneName()})</span>
-        <input type="datetime-local" required value={start} onInput={(event) => setStart(event.currentTarget.value)} />
+        <input
+          type="datetime-local"
+          required
+          value={start}
+          onInput={(event) => setStart(event.currentTarget.value)}
+        />
       </label>
       <label class="field">
         <span>To</span>
@@ -130,7 +138,11 @@ function SavedViews() {
   return (
     <Menu label="Save view">
       {views.value?.views.map((view) => (
-        <a key={view.name} href={href(view.url)} title={view.shared ? `Shared by ${view.owner}` : "Private"}>
+        <a
+          key={view.name}
+          href={href(view.url)}
+          title={view.shared ? `Shared by ${view.owner}` : "Private"}
+        >
           {view.name}
         </a>
       ))}
@@ -140,9 +152,10 @@ function SavedViews() {
           const form = event.currentTarget;
           const data = new FormData(form);
           const path = `/v1/views/${encodeURIComponent(String(data.get("name")))}`;
-          change("save view", "PUT", path, { url: withParams({ open: null }), shared: data.has("shared") }).then(
-            (saved) => saved && form.reset(),
-          );
+          change("save view", "PUT", path, {
+            url: withParams({ open: null }),
+            shared: data.has("shared"),
+          }).then((saved) => saved && form.reset());
         }}
       >
         <label class="field">
@@ -161,7 +174,9 @@ function SavedViews() {
 }
 
 /** Parameters that select alerts. */
-export function selection(extra: Record<string, string | number | boolean | string[] | undefined> = {}) {
+export function selection(
+  extra: Record<string, string | number | boolean | string[] | undefined> = {},
+) {
   return { condition: param("q"), ...timeRange(), ...extra };
 }
 

@@ -14,7 +14,13 @@ export function Message({ title, children }: { title: string; children?: Compone
 }
 
 /** A condition that needs attention, with the action to take. */
-export function Notice({ children, kind = "warning" }: { children: ComponentChildren; kind?: string }) {
+export function Notice({
+  children,
+  kind = "warning",
+}: {
+  children: ComponentChildren;
+  kind?: string;
+}) {
   return (
     <div class={`notice-bar ${kind}`} role="status">
       {children}

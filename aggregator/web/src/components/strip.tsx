@@ -7,7 +7,12 @@ interface Props {
 }
 
 /** A small bar chart in a table row. Its numbers stand beside it as text. */
-export function Strip({ values, width = 72, height = 16, highest = Math.max(1, ...values) }: Props) {
+export function Strip({
+  values,
+  width = 72,
+  height = 16,
+  highest = Math.max(1, ...values),
+}: Props) {
   const step = width / Math.max(1, values.length);
   const bars = values.map((value, index) => {
     const size = value > 0 ? Math.max(1.5, (value / highest) * (height - 1)) : 0;
@@ -16,7 +21,13 @@ export function Strip({ values, width = 72, height = 16, highest = Math.max(1, .
       : "";
   });
   return (
-    <svg class="strip" width={width} height={height} viewBox={`0 0 ${width} ${height}`} aria-hidden="true">
+    <svg
+      class="strip"
+      width={width}
+      height={height}
+      viewBox={`0 0 ${width} ${height}`}
+      aria-hidden="true"
+    >
       <path class="base" d={`M0 ${height - 0.5}H${width}`} />
       <path d={bars.join("")} />
     </svg>

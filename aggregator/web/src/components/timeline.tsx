@@ -36,7 +36,9 @@ export function layersOf(histogram: Histogram): Layer[] {
 /** Returns the alerts of all priorities in each step. */
 export function totalsOf(histogram: Histogram): number[] {
   const series = Object.values(histogram.alerts);
-  return series[0]?.map((_, step) => series.reduce((sum, counts) => sum + (counts[step] ?? 0), 0)) ?? [];
+  return (
+    series[0]?.map((_, step) => series.reduce((sum, counts) => sum + (counts[step] ?? 0), 0)) ?? []
+  );
 }
 
 interface Props {
@@ -167,7 +169,9 @@ function stack(layers: Layer[], { x, y, height }: Scale): string[] {
 }
 
 function outline(values: number[], { x, y, height }: Scale): string {
-  const points = values.map((value, step) => `V${(height - value * y).toFixed(1)}H${((step + 1) * x).toFixed(1)}`);
+  const points = values.map(
+    (value, step) => `V${(height - value * y).toFixed(1)}H${((step + 1) * x).toFixed(1)}`,
+  );
   return `M0 ${height}${points.join("")}`;
 }
 
@@ -182,10 +186,14 @@ export function ticks(from: number, length: number): { at: number; text: string 
   const all = [{ at: 0, text: weekdayTime(from) }];
   for (let time = first; time < from + length; time += step) {
     const at = (time - from) / length;
-    if (at > 0.07 && at < 0.95) all.push({ at, text: step < 24 * HOUR ? hourMinute(time) : weekdayTime(time) });
+    if (at > 0.07 && at < 0.95)
+      all.push({ at, text: step < 24 * HOUR ? hourMinute(time) : weekdayTime(time) });
   }
   const end = from + length;
-  return [...all, { at: 1, text: Math.abs(end - Date.now()) < length / 20 ? "now" : weekdayTime(end) }];
+  return [
+    ...all,
+    { at: 1, text: Math.abs(end - Date.now()) < length / 20 ? "now" : weekdayTime(end) },
+  ];
 }
 
 function useWidth(element: { current: HTMLElement | null }): number {

@@ -33,9 +33,13 @@ export const PAGES: Page[] = [
 
 /** Returns the page of a path, and the name under which the header shows it. */
 export function pageOf(path: string): Page | undefined {
-  if (path.startsWith("/alerts/")) return { name: "Alert", path: "/alerts", key: "", component: AlertPage };
-  if (path.startsWith("/incidents/")) return { name: "Incident", path, key: "", component: IncidentPage };
+  if (path.startsWith("/alerts/"))
+    return { name: "Alert", path: "/alerts", key: "", component: AlertPage };
+  if (path.startsWith("/incidents/"))
+    return { name: "Incident", path, key: "", component: IncidentPage };
   if (path === "/audit") return { name: "Audit log", path, key: "", component: AuditPage };
   if (path === "/admin") return { name: "Admin", path, key: "", component: AdminPage };
-  return PAGES.find((page) => page.path === path || (page.path !== "/" && path.startsWith(`${page.path}/`)));
+  return PAGES.find(
+    (page) => page.path === path || (page.path !== "/" && path.startsWith(`${page.path}/`)),
+  );
 }

@@ -33,7 +33,8 @@ beforeAll(async () => {
 });
 
 afterEach(async ({ task }) => {
-  if (task.result?.state === "fail") await takePicture(page, `failed: ${task.name.replaceAll("/", " ")}`);
+  if (task.result?.state === "fail")
+    await takePicture(page, `failed: ${task.name.replaceAll("/", " ")}`);
 });
 
 afterAll(() => browser?.close());
@@ -61,7 +62,12 @@ test("a finding is investigated, annotated and silenced with less than ten keys"
   await press("j");
   await page.locator("tr:focus", { hasText: "Sensitive file read" }).waitFor();
   await press("Enter");
-  await page.getByRole("listitem").filter({ hasText: "cat /etc/shadow" }).getByRole("link").first().focus();
+  await page
+    .getByRole("listitem")
+    .filter({ hasText: "cat /etc/shadow" })
+    .getByRole("link")
+    .first()
+    .focus();
   await press("Enter");
   const alert = page.getByRole("article");
   await alert.getByRole("heading", { name: /Sensitive file read/ }).waitFor();
@@ -98,7 +104,9 @@ test("a link shows the same to somebody else, who cannot change it", async () =>
   expect(await shown(viewer)).toEqual(await shown(page));
   const acknowledge = viewer.getByRole("button", { name: /Acknowledge/ });
   expect(await acknowledge.isDisabled()).toBe(true);
-  expect(await acknowledge.getAttribute("title")).toBe("Requires the role analyst. You have the role viewer.");
+  expect(await acknowledge.getAttribute("title")).toBe(
+    "Requires the role analyst. You have the role viewer.",
+  );
   const columns = [page, viewer].map(async (window) => {
     await window.keyboard.press("Escape");
     await window.getByRole("columnheader", { name: "proc.pname" }).waitFor();
@@ -127,7 +135,9 @@ test("A acknowledges the focused finding although more severe ones have arrived"
   await row.focus();
   const before = await row.boundingBox();
   const fields = { "proc.name": "unseen" };
-  await sendAlerts([{ priority: "Emergency", rule: "Nobody has seen this", hostname: "db-9", fields, tags: [] }]);
+  await sendAlerts([
+    { priority: "Emergency", rule: "Nobody has seen this", hostname: "db-9", fields, tags: [] },
+  ]);
   await page.getByRole("button", { name: "1 new, emergency: show" }).waitFor({ timeout: 25_000 });
   expect(await row.boundingBox()).toEqual(before);
   await page.keyboard.press("a");
@@ -139,7 +149,9 @@ test("A acknowledges the focused finding although more severe ones have arrived"
 test("a note that cannot be saved is kept", async () => {
   await page.getByRole("row", { name: /Nobody has seen this/ }).focus();
   const error = { code: "unavailable", message: "not the leader", hint: "" };
-  await page.route("**/api/v1/notes", (route) => route.fulfill({ status: 503, json: { error } }), { times: 1 });
+  await page.route("**/api/v1/notes", (route) => route.fulfill({ status: 503, json: { error } }), {
+    times: 1,
+  });
   await page.keyboard.press("n");
   const dialog = page.getByRole("dialog");
   await dialog.getByRole("textbox").fill("An hour of work");
@@ -160,7 +172,9 @@ test("Follow shows an alert of the agent without reload, also under the pointer"
 
 test("text from attackers is shown literally", async () => {
   const fields = { "proc.cmdline": HOSTILE, "proc.name": "x".repeat(65_536), [HOSTILE]: HOSTILE };
-  await sendAlerts([{ priority: "Critical", rule: HOSTILE, hostname: HOSTILE, tags: [HOSTILE], fields }]);
+  await sendAlerts([
+    { priority: "Critical", rule: HOSTILE, hostname: HOSTILE, tags: [HOSTILE], fields },
+  ]);
   for (const path of ["/", "/alerts?by=alert", "/alerts"]) {
     await page.goto(path);
     await page.getByText(SHOWN).filter({ visible: true }).first().waitFor();
@@ -175,7 +189,10 @@ test("text from attackers is shown literally", async () => {
   const rows = readFileSync(await (await download).path(), "utf8");
   expect(rows).toContain(`,'${HOSTILE},`);
   const environment = { ...process.env, TIERCEL_SERVER: member(0).url };
-  const table = execFileSync(tiercelctl, ["alerts", "list"], { env: environment, encoding: "utf8" });
+  const table = execFileSync(tiercelctl, ["alerts", "list"], {
+    env: environment,
+    encoding: "utf8",
+  });
   expect(table).toContain("=1+1<img src=x onerror=alert(1)>");
   expect(table).not.toContain("\u001b");
   expect(table).not.toContain("\u202e");
@@ -183,7 +200,8 @@ test("text from attackers is shown literally", async () => {
 
 test("a rule bundle shows its changes, and an admin rolls it back", async () => {
   const env = { ...process.env, TIERCEL_SERVER: member(0).url };
-  const rules = (words: string[], input = "") => execFileSync(tiercelctl, ["rules", ...words], { env, input });
+  const rules = (words: string[], input = "") =>
+    execFileSync(tiercelctl, ["rules", ...words], { env, input });
   const file = (program: string) =>
     `- rule: Miner\n  desc: d\n  condition: evt.type = execve and proc.name = ${program}\n  output: o\n  priority: ERROR\n`;
   rules(["keygen", process.env.TIERCEL_SIGNING_KEY ?? ""]);
@@ -222,7 +240,8 @@ test("a silence ends at a chosen local time, and links to its last match", async
   await row.getByTitle(`${day}T09:30:00`).waitFor();
   await row.getByText("never").waitFor();
   await sendAlerts(DAY_ALERTS.filter(({ fields }) => fields["proc.name"] === "nmap"));
-  const silenced = async () => (await tokyo.request.get("/api/v1/alerts?condition=outcome+%3D+silenced")).text();
+  const silenced = async () =>
+    (await tokyo.request.get("/api/v1/alerts?condition=outcome+%3D+silenced")).text();
   await expect.poll(silenced, { timeout: 20_000 }).toContain("nmap");
   await tokyo.reload();
   await row.getByRole("link", { name: /ago/ }).click();
@@ -233,7 +252,9 @@ test("a silence ends at a chosen local time, and links to its last match", async
 test("a silence starts in the future, recurs, and is edited", async () => {
   const day = new Date(Date.now() + 2 * 86_400_000).toISOString().slice(0, 10);
   const stored = async () => {
-    const silences: { comment: string }[] = await (await page.request.get("/api/v2/silences")).json();
+    const silences: { comment: string }[] = await (
+      await page.request.get("/api/v2/silences")
+    ).json();
     return silences.filter(({ comment }) => comment.startsWith("Nightly"));
   };
   await page.goto("/silences?new=proc.name+%3D+borg&comment=Nightly");
@@ -265,7 +286,9 @@ test("agents have a trend and are exported", async () => {
   await takePictures(page, "agent");
   const download = page.waitForEvent("download");
   await page.getByRole("link", { name: "Export" }).click();
-  expect(JSON.parse(readFileSync(await (await download).path(), "utf8")).agents).toMatchObject([{ name: "web-1" }]);
+  expect(JSON.parse(readFileSync(await (await download).path(), "utf8")).agents).toMatchObject([
+    { name: "web-1" },
+  ]);
 });
 
 test("an admin sees the agents of each node, and adds a node", async () => {
@@ -273,8 +296,14 @@ test("an admin sees the agents of each node, and adds a node", async () => {
   await logIn(admin, "operator");
   await admin.getByRole("link", { name: "Cluster", exact: true }).click();
   await admin.getByRole("button", { name: "Add node" }).click();
-  expect((await admin.locator("td:nth-last-child(2)").allInnerTexts()).sort()).toEqual(["0", "0", "1"]);
-  await admin.getByLabel("Name in its certificate").fill(await admin.locator("td").first().innerText());
+  expect((await admin.locator("td:nth-last-child(2)").allInnerTexts()).sort()).toEqual([
+    "0",
+    "0",
+    "1",
+  ]);
+  await admin
+    .getByLabel("Name in its certificate")
+    .fill(await admin.locator("td").first().innerText());
   await admin.getByLabel("Address for other nodes").fill("127.0.0.1:1");
   await admin.getByLabel("Address for agents").fill("127.0.0.1:2");
   await admin.keyboard.press("Enter");
@@ -296,7 +325,17 @@ async function takePictures(window: Page, name: string): Promise<void> {
   await takePicture(window, `${name}-light`);
 }
 
-const PATHS = ["", "alerts", "silences", "agents", "receivers", "rules", "cluster", "audit", "admin"];
+const PATHS = [
+  "",
+  "alerts",
+  "silences",
+  "agents",
+  "receivers",
+  "rules",
+  "cluster",
+  "audit",
+  "admin",
+];
 
 test.each(PATHS)("/%s is accessible", async (path) => {
   await page.goto(`/${path}`);
@@ -336,14 +375,18 @@ test("a key right after Escape opens its dialog", async () => {
       document.body.dispatchEvent(new KeyboardEvent("keydown", { ...key, bubbles: true }));
       await new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve)));
     }, key);
-    expect(await page.getByRole("dialog", { name: key.ctrlKey ? "Go to" : /^Note on/ }).isVisible()).toBe(true);
+    expect(
+      await page.getByRole("dialog", { name: key.ctrlKey ? "Go to" : /^Note on/ }).isVisible(),
+    ).toBe(true);
     await page.keyboard.press("Escape");
   }
 });
 
 test("the page says whether a silence was created while the leader failed", async () => {
   const { leader } = await (await page.request.get("/api/v1/status")).json();
-  const [follower, other] = members.map((_, position) => position).filter((position) => position !== leader - 1);
+  const [follower, other] = members
+    .map((_, position) => position)
+    .filter((position) => position !== leader - 1);
   const storageState = await page.context().storageState();
   await page.context().close();
   page = await openPage(browser, follower, { storageState });
@@ -356,7 +399,9 @@ test("the page says whether a silence was created while the leader failed", asyn
   process.kill(pid, "SIGKILL");
   const created = page.getByRole("row", { name: /Debugging/ });
   await created.or(page.getByText("The silence was not created.")).waitFor({ timeout: 60_000 });
-  const silences = await (await page.request.get(`${member(other ?? 0).url}/api/v2/silences`)).text();
+  const silences = await (
+    await page.request.get(`${member(other ?? 0).url}/api/v2/silences`)
+  ).text();
   expect(silences.includes("Debugging")).toBe(await created.isVisible());
 });
 

@@ -51,15 +51,27 @@ const STEP_MS = 20_000;
 export const problems: string[] = [];
 
 /** Opens a window of a new user on a member. Cookies are sent to all members, because they differ only in the port. */
-export async function openPage(browser: Browser, position = 0, options: BrowserContextOptions = {}): Promise<Page> {
+export async function openPage(
+  browser: Browser,
+  position = 0,
+  options: BrowserContextOptions = {},
+): Promise<Page> {
   const { url } = member(position);
-  const context = await browser.newContext({ baseURL: url, ignoreHTTPSErrors: true, viewport: DESKTOP, ...options });
+  const context = await browser.newContext({
+    baseURL: url,
+    ignoreHTTPSErrors: true,
+    viewport: DESKTOP,
+    ...options,
+  });
   context.setDefaultTimeout(STEP_MS);
   const page = await context.newPage();
   page.on("pageerror", (error) => problems.push(`${page.url()}: ${error}`));
-  page.on("dialog", (dialog) => problems.push(`${page.url()}: a script in an alert was executed: ${dialog.message()}`));
+  page.on("dialog", (dialog) =>
+    problems.push(`${page.url()}: a script in an alert was executed: ${dialog.message()}`),
+  );
   page.on("console", (message) => {
-    if (message.text().includes("Content Security Policy")) problems.push(`${page.url()}: ${message.text()}`);
+    if (message.text().includes("Content Security Policy"))
+      problems.push(`${page.url()}: ${message.text()}`);
   });
   page.on("request", (request) => {
     if (!request.url().startsWith(url)) problems.push(`${page.url()}: request to ${request.url()}`);
@@ -114,15 +126,20 @@ export async function runInPod(command: string): Promise<void> {
 async function post(url: string, document: unknown): Promise<void> {
   const headers = { "Content-Type": "application/json" };
   const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(document) });
-  if (!response.ok) throw new Error(`${url} rejected the request: ${response.status} ${await response.text()}`);
+  if (!response.ok)
+    throw new Error(`${url} rejected the request: ${response.status} ${await response.text()}`);
 }
 
 /** Returns the violations of WCAG on the current page. */
 export async function violations(page: Page): Promise<string[]> {
   await page.evaluate(axe);
   return page.evaluate(async () => {
-    const { violations } = await (globalThis as unknown as { axe: typeof import("axe-core") }).axe.run();
-    return violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ target }) => target.join(" ")).join(", ")}`);
+    const { violations } = await (
+      globalThis as unknown as { axe: typeof import("axe-core") }
+    ).axe.run();
+    return violations.map(
+      ({ id, nodes }) => `${id}: ${nodes.map(({ target }) => target.join(" ")).join(", ")}`,
+    );
   });
 }
 

@@ -3,7 +3,17 @@
 
 import assert from "node:assert/strict";
 import { chromium } from "playwright-core";
-import { AGGREGATOR, CALLBACK, client, EXTERNAL_URL, logIn, newKey, rotateKey, signAgain, start } from "./provider.mjs";
+import {
+  AGGREGATOR,
+  CALLBACK,
+  client,
+  EXTERNAL_URL,
+  logIn,
+  newKey,
+  rotateKey,
+  signAgain,
+  start,
+} from "./provider.mjs";
 
 const person = (sub, name, ...groups) => ({ sub, claims: { preferred_username: name, groups } });
 const ada = person("1", "ada", "dev", "soc");
@@ -23,7 +33,10 @@ async function groups() {
   const page = "/alerts?condition=proc.name%3Dcat";
   const { url, role, scope } = await logIn(ada, page);
   assert.deepEqual([url, role, scope], [EXTERNAL_URL + page, "analyst", "k8s.ns.name = shop"]);
-  assert.equal((await logIn({ sub: "2", claims: { preferred_username: "bob", groups: "leads" } })).role, "admin");
+  assert.equal(
+    (await logIn({ sub: "2", claims: { preferred_username: "bob", groups: "leads" } })).role,
+    "admin",
+  );
   assertRejected(await logIn(person("3", "eve", "sales")), "no role in `api.oidc.roles`");
   const changeState = (url) => (url.startsWith(CALLBACK) ? url.replace("state=", "state=x") : url);
   assertRejected(await logIn(ada, page, changeState), "another login");
@@ -44,7 +57,10 @@ async function groups() {
   const executablePath = process.env.CHROMIUM;
   if (!executablePath) return;
   const rule = `MAP ${new URL(EXTERNAL_URL).host} ${new URL(AGGREGATOR).host}`;
-  const browser = await chromium.launch({ executablePath, args: ["--no-sandbox", `--host-resolver-rules=${rule}`] });
+  const browser = await chromium.launch({
+    executablePath,
+    args: ["--no-sandbox", `--host-resolver-rules=${rule}`],
+  });
   const window = await browser.newPage({ ignoreHTTPSErrors: true });
   await window.goto(EXTERNAL_URL + page);
   await window.getByText("Log in with").click();
@@ -69,11 +85,17 @@ async function sameName() {
   assert.deepEqual({ create: tooHigh.status, config: config.status }, { create: 403, config: 403 });
   assert.notEqual(first.name, second.name);
   assert.equal(again.name, first.name);
-  assert.equal((await first.call("GET", "/session")).role, "admin", "the session of the first one continues");
+  assert.equal(
+    (await first.call("GET", "/session")).role,
+    "admin",
+    "the session of the first one continues",
+  );
   assert.deepEqual((await second.call("GET", "/views")).views, []);
 
   const { users } = await first.call("GET", "/users");
-  const subjects = users.filter((user) => user.oidc?.name === "kim").map((user) => [user.oidc.subject, user.name]);
+  const subjects = users
+    .filter((user) => user.oidc?.name === "kim")
+    .map((user) => [user.oidc.subject, user.name]);
   assert.deepEqual(Object.fromEntries(subjects), { 1: first.name, 2: second.name });
   const { entries } = await first.call("GET", `/audit?by=${second.name}`);
   assert.deepEqual(
@@ -86,8 +108,15 @@ async function sameName() {
   assert.equal((await renamed.call("GET", "/views")).views.length, 1);
 
   await logIn(person("2", "kim", "leads"));
-  assert.equal((await bearer(own)("GET", "/session")).role, "viewer", "the token is not promoted with its user");
-  assert.equal((await first.call("PATCH", `/users/${second.name}`, { disabled: true })).status, 200);
+  assert.equal(
+    (await bearer(own)("GET", "/session")).role,
+    "viewer",
+    "the token is not promoted with its user",
+  );
+  assert.equal(
+    (await first.call("PATCH", `/users/${second.name}`, { disabled: true })).status,
+    200,
+  );
   assertRejected(await logIn(person("2", "another", "leads")), "is disabled");
 }
 
@@ -100,14 +129,22 @@ async function otherUsers() {
   assert.equal((await proxied("root")).role, "admin");
   for (const name of ["kim", lead.name]) assert.equal((await proxied(name)).status, 401, name);
   assert.notEqual((await logIn(person("3", lead.name, "staff"))).name, lead.name);
-  assert.equal((await lead.call("POST", "/users", { name: "eve~0123abcd", role: "viewer" })).status, 400);
+  assert.equal(
+    (await lead.call("POST", "/users", { name: "eve~0123abcd", role: "viewer" })).status,
+    400,
+  );
   assert.equal((await lead.call("POST", `/users/${namesake.name}/reset-password`, {})).status, 409);
 }
 
 async function email() {
   const claims = { email: "kim@example.org", groups: ["staff"] };
   const verified = (token, info) => {
-    return { sub: "1", claims, id_token: { email_verified: token }, userinfo: { email_verified: info } };
+    return {
+      sub: "1",
+      claims,
+      id_token: { email_verified: token },
+      userinfo: { email_verified: info },
+    };
   };
   for (const flags of [
     [false, "false"],
@@ -123,16 +160,26 @@ async function email() {
 
 async function audience() {
   assert.equal((await logIn({ ...ada, edit: { aud: ["tiercel"] } })).status, 200);
-  assert.equal((await logIn({ ...ada, edit: { aud: ["api", "tiercel"], azp: "tiercel" } })).status, 200);
+  assert.equal(
+    (await logIn({ ...ada, edit: { aud: ["api", "tiercel"], azp: "tiercel" } })).status,
+    200,
+  );
   for (const azp of [undefined, "other"]) {
-    assertRejected(await logIn({ ...ada, edit: { aud: ["other", "tiercel"], azp } }), "issued for another client");
+    assertRejected(
+      await logIn({ ...ada, edit: { aud: ["other", "tiercel"], azp } }),
+      "issued for another client",
+    );
   }
   assertRejected(await logIn({ ...ada, edit: { aud: "other" } }), "Invalid audiences");
 }
 
 /** The claims that each provider adds to the ID token and the user info, and the name that Tiercel shows. */
 async function providers() {
-  const [now, uuid, email] = [Math.floor(Date.now() / 1000), "5f0c2b1e-7d3a-4c58-9e61-0a4b8c2d7e93", "kim@example.org"];
+  const [now, uuid, email] = [
+    Math.floor(Date.now() / 1000),
+    "5f0c2b1e-7d3a-4c58-9e61-0a4b8c2d7e93",
+    "kim@example.org",
+  ];
   const named = { preferred_username: "kim", email, email_verified: true };
   const guest = "kim_example.org#EXT#@tenant.example";
   const forms = {
@@ -153,7 +200,15 @@ async function providers() {
     },
     entra: {
       sub: "AAAAAAAAAAAAAAAAAAAAAJ4x-q_7Zc0PnV2mKd9TbWs",
-      token: { ver: "2.0", tid: uuid, oid: uuid, nbf: now, preferred_username: guest, email, groups: [uuid] },
+      token: {
+        ver: "2.0",
+        tid: uuid,
+        oid: uuid,
+        nbf: now,
+        preferred_username: guest,
+        email,
+        groups: [uuid],
+      },
       info: { name: "Kim Novák", picture: "https://graph.example/v1.0/me/photo/$value", email },
       name: guest,
     },
@@ -174,7 +229,13 @@ async function providers() {
         preferred_username: email,
         email,
       },
-      info: { email_verified: true, updated_at: now, locale: "en_US", address: { country: "CZ" }, groups: ["staff"] },
+      info: {
+        email_verified: true,
+        updated_at: now,
+        locale: "en_US",
+        address: { country: "CZ" },
+        groups: ["staff"],
+      },
       name: email,
     },
     cognito: {
@@ -187,7 +248,13 @@ async function providers() {
         email,
         email_verified: true,
       },
-      info: { username: "kim", email, email_verified: "true", phone_number_verified: "false", "custom:team": "a" },
+      info: {
+        username: "kim",
+        email,
+        email_verified: "true",
+        phone_number_verified: "false",
+        "custom:team": "a",
+      },
       name: email,
     },
     dex: {
@@ -216,12 +283,21 @@ async function providers() {
     assert.deepEqual([session.display_name, session.role], [name, role], provider);
     assert.equal((await session.call("POST", "/tokens", { name: "ci" })).status, 200, provider);
   }
-  const tooManyGroups = { _claim_names: { groups: "src1" }, _claim_sources: { src1: { endpoint: "https://graph" } } };
-  assertRejected(await logIn({ sub: "1", edit: tooManyGroups }), "only a reference to claim `groups`");
+  const tooManyGroups = {
+    _claim_names: { groups: "src1" },
+    _claim_sources: { src1: { endpoint: "https://graph" } },
+  };
+  assertRejected(
+    await logIn({ sub: "1", edit: tooManyGroups }),
+    "only a reference to claim `groups`",
+  );
 }
 
 async function groupsClaim() {
-  const withEmail = (email_verified) => ({ sub: "1", claims: { email: "kim@example.org", email_verified } });
+  const withEmail = (email_verified) => ({
+    sub: "1",
+    claims: { email: "kim@example.org", email_verified },
+  });
   assert.equal((await logIn(withEmail(true))).role, "admin");
   assertRejected(await logIn(withEmail(false)), "no role in `api.oidc.roles`");
 }
@@ -254,7 +330,10 @@ async function faults() {
     [extend("/me", { sub: "2" }), "Invalid subject"],
     [replace("/me", { body: [] }), "failed to get the user info"],
     [replace("/jwks", { body: { keys: [] } }), "No matching key"],
-    [replace(discovery, { body: "<html>", type: "html" }), "failed to read the configuration of the provider"],
+    [
+      replace(discovery, { body: "<html>", type: "html" }),
+      "failed to read the configuration of the provider",
+    ],
     [extend(discovery, { issuer: "https://evil.example" }), "unexpected issuer"],
     [extend(discovery, { token_endpoint: "http://sso.example/token" }), "without TLS"],
     [extend(discovery, { authorization_endpoint: "http://sso.example/auth" }), "without TLS"],
@@ -267,5 +346,7 @@ async function faults() {
 
 setTimeout(() => assert.fail("timeout"), 120_000);
 await start();
-await { groups, sameName, otherUsers, email, audience, providers, groupsClaim, faults }[process.argv[2]]();
+await { groups, sameName, otherUsers, email, audience, providers, groupsClaim, faults }[
+  process.argv[2]
+]();
 process.exit();

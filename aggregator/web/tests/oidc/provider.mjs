@@ -27,9 +27,13 @@ export function rotateKey() {
     jwks: { keys: [{ ...key.export({ format: "jwk" }), kid: randomUUID() }] },
     claims: { profile: ["preferred_username", "groups"], email: ["email", "email_verified"] },
     conformIdTokenClaims: false,
-    findAccount: (_, sub) => ({ accountId: sub, claims: (use) => ({ sub, ...person.claims, ...person[use] }) }),
+    findAccount: (_, sub) => ({
+      accountId: sub,
+      claims: (use) => ({ sub, ...person.claims, ...person[use] }),
+    }),
   });
-  for (const event of ["server_error", "grant.error"]) provider.on(event, (_, error) => console.error(error));
+  for (const event of ["server_error", "grant.error"])
+    provider.on(event, (_, error) => console.error(error));
   provider.use(async (context, next) => {
     await next();
     if (context.path === "/token" && person.edit) signAgain(context.body, person.edit);
@@ -61,7 +65,11 @@ async function open(browser, url, options = {}) {
   const cookie = Object.entries(cookies).map((pair) => pair.join("="));
   const headers = { cookie: cookie.join("; "), ...options.headers };
   // The external URL has no server.
-  const response = await fetch(url.replace(EXTERNAL_URL, AGGREGATOR), { ...options, headers, redirect: "manual" });
+  const response = await fetch(url.replace(EXTERNAL_URL, AGGREGATOR), {
+    ...options,
+    headers,
+    redirect: "manual",
+  });
   for (const header of response.headers.getSetCookie()) {
     const [, name, value] = header.match(/^([^=]+)=([^;]*)/);
     if (value) cookies[name] = value;
@@ -75,7 +83,11 @@ async function open(browser, url, options = {}) {
 /** Returns a function that calls the API with the cookies of a browser, or with headers. */
 export function client(headers, browser = { cookies: {} }) {
   return async (method, path, body) => {
-    const options = { method, body: JSON.stringify(body), headers: { "content-type": "application/json", ...headers } };
+    const options = {
+      method,
+      body: JSON.stringify(body),
+      headers: { "content-type": "application/json", ...headers },
+    };
     const { status, text } = await open(browser, `${EXTERNAL_URL}/api/v1${path}`, options);
     return { status, ...JSON.parse(text) };
   };
@@ -85,11 +97,21 @@ export function client(headers, browser = { cookies: {} }) {
 export async function logIn(next, returnTo = "/", change = (url) => url) {
   person = next;
   const browser = { cookies: {}, change };
-  let page = await open(browser, `${EXTERNAL_URL}/api/v1/login/oidc?return=${encodeURIComponent(returnTo)}`);
-  for (const form of [{ prompt: "login", login: person.sub, password: "any" }, { prompt: "consent" }]) {
+  let page = await open(
+    browser,
+    `${EXTERNAL_URL}/api/v1/login/oidc?return=${encodeURIComponent(returnTo)}`,
+  );
+  for (const form of [
+    { prompt: "login", login: person.sub, password: "any" },
+    { prompt: "consent" },
+  ]) {
     if (!page.url.startsWith(ISSUER_URL)) break;
-    const [, action] = page.text.match(/action="([^"]+)"/) ?? assert.fail(`no form at ${page.url}: ${page.text}`);
-    page = await open(browser, new URL(action, page.url).href, { method: "POST", body: new URLSearchParams(form) });
+    const [, action] =
+      page.text.match(/action="([^"]+)"/) ?? assert.fail(`no form at ${page.url}: ${page.text}`);
+    page = await open(browser, new URL(action, page.url).href, {
+      method: "POST",
+      body: new URLSearchParams(form),
+    });
   }
   const call = client({}, browser);
   return { url: page.url, call, ...(await call("GET", "/session")) };

@@ -36,7 +36,9 @@ function UserList() {
       <button
         type="button"
         class="link"
-        onClick={() => change("change the user", "PATCH", userPath(user.name), { disabled: !user.disabled })}
+        onClick={() =>
+          change("change the user", "PATCH", userPath(user.name), { disabled: !user.disabled })
+        }
       >
         {user.disabled ? "Enable" : "Disable"}
       </button>{" "}
@@ -45,7 +47,14 @@ function UserList() {
           type="button"
           class="link"
           onClick={async () =>
-            show(await change("reset the password", "POST", `${userPath(user.name)}/reset-password`, {}))
+            show(
+              await change(
+                "reset the password",
+                "POST",
+                `${userPath(user.name)}/reset-password`,
+                {},
+              ),
+            )
           }
         >
           Reset password
@@ -85,14 +94,17 @@ function UserList() {
               {list.map((user) => (
                 <tr key={user.name} class={user.disabled ? "disabled" : ""}>
                   <td>
-                    <b>{visible(user.name)}</b> {user.disabled && <span class="warn">disabled</span>}
+                    <b>{visible(user.name)}</b>{" "}
+                    {user.disabled && <span class="warn">disabled</span>}
                   </td>
                   <td>
                     <select
                       aria-label={`Role of ${user.name}`}
                       value={user.role}
                       onChange={(event) =>
-                        change("change the role", "PATCH", userPath(user.name), { role: event.currentTarget.value })
+                        change("change the role", "PATCH", userPath(user.name), {
+                          role: event.currentTarget.value,
+                        })
                       }
                     >
                       {ROLES.map((role) => (
@@ -103,11 +115,15 @@ function UserList() {
                   <td class="mono only-wide">{visible(user.scope) || "all alerts"}</td>
                   <td
                     class="quiet only-wide"
-                    title={user.oidc ? visible(`${user.oidc.subject} at ${user.oidc.issuer}`) : undefined}
+                    title={
+                      user.oidc ? visible(`${user.oidc.subject} at ${user.oidc.issuer}`) : undefined
+                    }
                   >
                     {user.login} {user.oidc && `as ${visible(user.oidc.name)}`}
                   </td>
-                  <td class="quiet only-wide">{user.last_used_at ? `${age(user.last_used_at)} ago` : "never"}</td>
+                  <td class="quiet only-wide">
+                    {user.last_used_at ? `${age(user.last_used_at)} ago` : "never"}
+                  </td>
                   <td class="num">{actions(user)}</td>
                 </tr>
               ))}
@@ -162,7 +178,9 @@ function TokenList() {
       <td class="role">{token.role}</td>
       <td class="mono only-wide">{visible(token.scope) || "all alerts"}</td>
       <td class="quiet only-wide">expires {day(token.expires_at)}</td>
-      <td class="quiet only-wide">{token.last_used_at ? `used ${age(token.last_used_at)} ago` : "never used"}</td>
+      <td class="quiet only-wide">
+        {token.last_used_at ? `used ${age(token.last_used_at)} ago` : "never used"}
+      </td>
       <td class="num">
         <button
           type="button"

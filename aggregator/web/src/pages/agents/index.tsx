@@ -45,8 +45,8 @@ function NoAgents() {
     <Message title="No agents yet">
       <h1 class="vh">Agents</h1>
       <p>
-        An agent appears here after its first heartbeat. Set uplink.aggregators in its agent.yaml to the address of this
-        cluster.
+        An agent appears here after its first heartbeat. Set uplink.aggregators in its agent.yaml to
+        the address of this cluster.
       </p>
     </Message>
   );
@@ -58,7 +58,9 @@ function Fleet({ agents }: { agents: Agent[] }) {
   const byName = rows.toSorted((left, right) =>
     left.agent.name.localeCompare(right.agent.name, "en", { numeric: true }),
   );
-  const monitored = rows.filter(({ agent, state }) => agent.state === "connected" && state !== "failed").length;
+  const monitored = rows.filter(
+    ({ agent, state }) => agent.state === "connected" && state !== "failed",
+  ).length;
   const rate = eventRate(agents);
   const dropped = agents.reduce((sum, agent) => sum + agent.dropped, 0);
   const search = param("q");
@@ -70,7 +72,9 @@ function Fleet({ agents }: { agents: Agent[] }) {
     .filter(
       ({ agent, state }) =>
         agent.name.includes(search) &&
-        (wanted ? state === wanted : !summarised.includes(state) || search || agent.name === selected),
+        (wanted
+          ? state === wanted
+          : !summarised.includes(state) || search || agent.name === selected),
     )
     .sort((left, right) => order.indexOf(left.state) - order.indexOf(right.state));
   return (
@@ -160,7 +164,9 @@ function Fleet({ agents }: { agents: Agent[] }) {
         </tbody>
       </table>
       {shown.length > ROWS_MAX && (
-        <p class="quiet">The first {ROWS_MAX} agents are shown. Type a part of a name to find others.</p>
+        <p class="quiet">
+          The first {ROWS_MAX} agents are shown. Type a part of a name to find others.
+        </p>
       )}
     </>
   );
@@ -205,7 +211,12 @@ function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowP
           <Mark state={state} /> <span class="state-name">{name}</span>
         </td>
         <td>
-          <button type="button" class="link" aria-expanded={isExpanded} onClick={() => open(!isOpen)}>
+          <button
+            type="button"
+            class="link"
+            aria-expanded={isExpanded}
+            onClick={() => open(!isOpen)}
+          >
             {visible(agent.name)}
           </button>
         </td>
@@ -236,7 +247,9 @@ function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowP
 }
 
 function Trend({ hostname }: { hostname: string }) {
-  const histogram = useData<Histogram>(query("/v1/histogram", { hostname, since: "24h", steps: 24 })).value;
+  const histogram = useData<Histogram>(
+    query("/v1/histogram", { hostname, since: "24h", steps: 24 }),
+  ).value;
   if (!histogram) return null;
   const hours = totalsOf(histogram);
   const alerts = hours.reduce((sum, number) => sum + number, 0);
@@ -280,14 +293,20 @@ function Details({ agent }: { agent: Agent }) {
           </p>
         ))}
         <p>
-          <a href={href(link("/alerts", { q: equals("hostname", agent.name) }))}>Alerts on this node</a>
+          <a href={href(link("/alerts", { q: equals("hostname", agent.name) }))}>
+            Alerts on this node
+          </a>
         </p>
         {agent.state !== "connected" && may("manage_agents") && (
           <button
             type="button"
             onClick={() =>
               confirm(`Remove agent ${agent.name}?`) &&
-              change(`remove agent ${agent.name}`, "DELETE", `/v1/agents/${encodeURIComponent(agent.name)}`)
+              change(
+                `remove agent ${agent.name}`,
+                "DELETE",
+                `/v1/agents/${encodeURIComponent(agent.name)}`,
+              )
             }
           >
             Remove decommissioned agent

@@ -40,7 +40,9 @@ export function commonVersion(agents: Agent[]): string {
 
 /** Returns the events per second of the connected agents, or `null` if none has a rate yet. */
 export function eventRate(agents: Agent[]): number | null {
-  const rates = agents.filter(({ state }) => state === "connected").flatMap((agent) => agent.events_per_second ?? []);
+  const rates = agents
+    .filter(({ state }) => state === "connected")
+    .flatMap((agent) => agent.events_per_second ?? []);
   return rates.length > 0 ? rates.reduce((sum, rate) => sum + rate) : null;
 }
 

@@ -48,7 +48,8 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
   const findings = useData<Findings>(query("/v1/findings", { condition, since: "30days" }));
   const finding = findings.value?.findings[0] ?? null;
   const subject = subjectOf([{ ...alert, latest: alert }]);
-  const permalink = () => navigator.clipboard.writeText(`${location.origin}${href(`/alerts/${alert.id}`)}`);
+  const permalink = () =>
+    navigator.clipboard.writeText(`${location.origin}${href(`/alerts/${alert.id}`)}`);
   useFindingKeys(subject);
   useKeys({ l: permalink, c: () => navigator.clipboard.writeText(JSON.stringify(alert, null, 2)) });
   const place = [alert.hostname, workload(alert)].filter(Boolean).join(", ");
@@ -67,14 +68,21 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
           </time>
           {Math.abs(Date.parse(alert.received_at) - Date.parse(alert.time)) > 60_000 &&
             ` (received ${moment(alert.received_at)})`}
-          {finding && finding.alerts > 1 && `, ${plural(finding.alerts, "alert")} since ${moment(finding.first_seen)}`}
+          {finding &&
+            finding.alerts > 1 &&
+            `, ${plural(finding.alerts, "alert")} since ${moment(finding.first_seen)}`}
         </p>
         <div class="buttons">
           <FindingButtons subject={subject} status={finding?.status ?? null} />
           <button type="button" onClick={permalink}>
             Copy link <kbd>L</kbd>
           </button>
-          <a class="button plain" href={href(`/api/v1/alerts/${alert.id}`)} target="_blank" rel="noreferrer">
+          <a
+            class="button plain"
+            href={href(`/api/v1/alerts/${alert.id}`)}
+            target="_blank"
+            rel="noreferrer"
+          >
             JSON
           </a>
         </div>
@@ -167,7 +175,10 @@ function Steps({ alert }: { alert: AlertType }) {
   return (
     <section>
       <h2>
-        Steps <span class="dim">{plural(Number(field(alert, "correlation.count")) || steps.length, "event")}</span>
+        Steps{" "}
+        <span class="dim">
+          {plural(Number(field(alert, "correlation.count")) || steps.length, "event")}
+        </span>
       </h2>
       <ol class="correlation-steps mono">
         {steps.map(({ time, event }, index) => (
@@ -196,14 +207,17 @@ function Processes({ alert }: { alert: AlertType }) {
       </section>
     );
   }
-  const alerts = tree.value?.processes.reduce((sum, process) => sum + process.alerts.length, 0) ?? 0;
+  const alerts =
+    tree.value?.processes.reduce((sum, process) => sum + process.alerts.length, 0) ?? 0;
   return (
     <section>
       <h2>
         Process tree <span class="dim">{alerts > 0 && plural(alerts, "alert")}</span>
       </h2>
       <Loaded data={tree}>
-        {(value) => <ProcessTree tree={value} marked={value.alerted} onOpen={(open) => setParams({ open })} />}
+        {(value) => (
+          <ProcessTree tree={value} marked={value.alerted} onOpen={(open) => setParams({ open })} />
+        )}
       </Loaded>
     </section>
   );
@@ -221,16 +235,22 @@ function FindingNotes({ fingerprint }: { fingerprint: string }) {
 }
 
 function Earlier({ condition, finding }: { condition: string; finding: Finding | null }) {
-  const histogram = useData<Histogram>(query("/v1/histogram", { condition, since: "30days", steps: 30 })).value;
+  const histogram = useData<Histogram>(
+    query("/v1/histogram", { condition, since: "30days", steps: 30 }),
+  ).value;
   if (!histogram || !finding) return null;
   return (
     <section>
       <h2>
         Last 30 days{" "}
-        <a href={href(findingUrl(finding.fingerprint))}>{plural(finding.alerts, "alert")} of this finding</a>
+        <a href={href(findingUrl(finding.fingerprint))}>
+          {plural(finding.alerts, "alert")} of this finding
+        </a>
       </h2>
       <Strip values={totalsOf(histogram)} width={300} height={24} />
-      <p class="quiet">{finding.hostnames.length > 1 && `On ${finding.hostnames.map(visible).join(", ")}`}</p>
+      <p class="quiet">
+        {finding.hostnames.length > 1 && `On ${finding.hostnames.map(visible).join(", ")}`}
+      </p>
     </section>
   );
 }

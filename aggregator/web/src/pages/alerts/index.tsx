@@ -1,6 +1,14 @@
 /** Alerts: findings or single alerts that match a condition, and one of them opened. */
 import { useState } from "preact/hooks";
-import { activityOf, field, knownField, notificationOf, outcomeOf, priorityClass, resourceOf } from "../../api/alerts";
+import {
+  activityOf,
+  field,
+  knownField,
+  notificationOf,
+  outcomeOf,
+  priorityClass,
+  resourceOf,
+} from "../../api/alerts";
 import { useData } from "../../api/data";
 import { type Pages, RECENT_ROWS, usePages } from "../../api/pages";
 import type { Alerts, Alert as AlertType, Finding, Findings, Histogram } from "../../api/types";
@@ -29,7 +37,11 @@ const isFollowed = () => param("follow") !== "" && param("open") === "";
 const isOldestFirst = () => param("by") === "alert" && param("order") === "oldest";
 
 function toggleFollow() {
-  setParams(param("follow") ? { follow: null } : { follow: "1", order: null, sort: null, to: null, open: null });
+  setParams(
+    param("follow")
+      ? { follow: null }
+      : { follow: "1", order: null, sort: null, to: null, open: null },
+  );
 }
 
 export function AlertsPage() {
@@ -37,19 +49,37 @@ export function AlertsPage() {
 }
 
 function FindingsList() {
-  const rowOf = (finding: Finding): Row => ({ id: finding.latest_id, finding, alert: finding.latest });
+  const rowOf = (finding: Finding): Row => ({
+    id: finding.latest_id,
+    finding,
+    alert: finding.latest,
+  });
   const rowsOf = (page: Findings) => page.findings.map(rowOf);
   const sort = param("sort") || "last_seen";
-  const pages = usePages<Row, Findings>(alertsPath("/findings", { sort }), rowsOf, fingerprintOf, isFollowed());
+  const pages = usePages<Row, Findings>(
+    alertsPath("/findings", { sort }),
+    rowsOf,
+    fingerprintOf,
+    isFollowed(),
+  );
   const total = pages.value && plural(pages.value.total, "finding");
-  return <Layout pages={pages} isByFinding total={total ?? ""} keyOf={fingerprintOf} columns={FINDING_COLUMNS} />;
+  return (
+    <Layout
+      pages={pages}
+      isByFinding
+      total={total ?? ""}
+      keyOf={fingerprintOf}
+      columns={FINDING_COLUMNS}
+    />
+  );
 }
 
 const fingerprintOf = (row: Row) => row.finding?.fingerprint ?? row.id;
 const idOf = (row: Row) => row.id;
 
 function SingleAlerts() {
-  const rowsOf = (page: Alerts) => page.alerts.map((alert): Row => ({ id: alert.id, finding: null, alert }));
+  const rowsOf = (page: Alerts) =>
+    page.alerts.map((alert): Row => ({ id: alert.id, finding: null, alert }));
   const pages = usePages<Row, Alerts>(
     alertsPath("/alerts", { oldest_first: isOldestFirst() }),
     rowsOf,
@@ -82,7 +112,11 @@ const rule: Column<Row> = {
 function placeOf({ finding, alert }: Row): string {
   const { resource = "", hostnames: [host = "", other] = [] } = finding ?? {};
   const login = knownField(alert, "user.loginname");
-  return visible(resource + (other || resource.includes(host) ? "" : ` on ${host}`) + (login && `, login ${login}`));
+  return visible(
+    resource +
+      (other || resource.includes(host) ? "" : ` on ${host}`) +
+      (login && `, login ${login}`),
+  );
 }
 
 const FINDING_COLUMNS: Column<Row>[] = [
@@ -122,18 +156,30 @@ const ALERT_COLUMNS: Column<Row>[] = [
     sort: "last_seen",
     width: 100,
     class: "quiet",
-    cell: ({ alert }) => alert && <span title={alert.time}>{clock(alert.time) + alert.time.slice(19, 23)}</span>,
+    cell: ({ alert }) =>
+      alert && <span title={alert.time}>{clock(alert.time) + alert.time.slice(19, 23)}</span>,
   },
   rule,
-  { title: "Host", width: 100, class: "quiet only-wide", cell: ({ alert }) => visible(alert?.hostname ?? "") },
+  {
+    title: "Host",
+    width: 100,
+    class: "quiet only-wide",
+    cell: ({ alert }) => visible(alert?.hostname ?? ""),
+  },
   {
     title: "Resource",
     width: 140,
     class: "quiet only-wide",
-    cell: ({ alert }) => alert && alert.hostname !== resourceOf(alert) && visible(resourceOf(alert)),
+    cell: ({ alert }) =>
+      alert && alert.hostname !== resourceOf(alert) && visible(resourceOf(alert)),
   },
   activity,
-  { title: "Outcome", width: 104, class: "quiet only-wide", cell: ({ alert }) => alert && outcomeOf(alert) },
+  {
+    title: "Outcome",
+    width: 104,
+    class: "quiet only-wide",
+    cell: ({ alert }) => alert && outcomeOf(alert),
+  },
 ];
 
 function customColumns(): Column<Row>[] {
@@ -158,13 +204,18 @@ interface LayoutProps {
 
 function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
   const [selected, select] = useState(new Set<string>());
-  const histogram = useData<Histogram>(alertsPath("/histogram", { steps: 180 }), isFollowed() ? 5_000 : 30_000);
+  const histogram = useData<Histogram>(
+    alertsPath("/histogram", { steps: 180 }),
+    isFollowed() ? 5_000 : 30_000,
+  );
   const isByTime = !isByFinding || ["", "last_seen"].includes(param("sort"));
   const opened = param("open");
   const openedIndex = pages.rows.findIndex((row) => row.id === opened);
   const openedRow = pages.rows[openedIndex];
   const open = (row: Row) => setParams({ open: row.id }, opened !== "");
-  const findings = pages.rows.flatMap((row) => (row.finding && selected.has(keyOf(row)) ? [row.finding] : []));
+  const findings = pages.rows.flatMap((row) =>
+    row.finding && selected.has(keyOf(row)) ? [row.finding] : [],
+  );
   useFindingKeys(findings.length > 0 ? subjectOf(findings) : null);
   useKeys({
     Escape: () => (opened ? setParams({ open: null }) : select(new Set())),
@@ -176,7 +227,10 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
     Object.values(histogram.value.alerts)
       .flat()
       .reduce((sum, value) => sum + value, 0);
-  const hint = [total, alerts !== null && `${histogram.value?.complete ? "" : "at least "}${plural(alerts, "alert")}`];
+  const hint = [
+    total,
+    alerts !== null && `${histogram.value?.complete ? "" : "at least "}${plural(alerts, "alert")}`,
+  ];
   const invalid = pages.error?.status === 400 ? `${pages.error.message} ${pages.error.hint}` : "";
   return (
     <>
@@ -188,7 +242,12 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
         >
           {isByFinding ? "Findings" : "All alerts"}
         </button>
-        <button type="button" role="switch" aria-checked={param("follow") !== ""} onClick={toggleFollow}>
+        <button
+          type="button"
+          role="switch"
+          aria-checked={param("follow") !== ""}
+          onClick={toggleFollow}
+        >
           Follow <kbd>F</kbd>
         </button>
         <Export />
@@ -215,8 +274,8 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
           {selected.size > 0 && (
             <Notice kind="notice">
               <p>
-                <b>{selected.size} selected.</b> Press <kbd>A</kbd> to acknowledge, <kbd>R</kbd> to resolve,{" "}
-                <kbd>N</kbd> to add a note, <kbd>Esc</kbd> to clear.
+                <b>{selected.size} selected.</b> Press <kbd>A</kbd> to acknowledge, <kbd>R</kbd> to
+                resolve, <kbd>N</kbd> to add a note, <kbd>Esc</kbd> to clear.
               </p>
             </Notice>
           )}
@@ -226,10 +285,17 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
             <List
               label={isByFinding ? "Findings" : "Alerts"}
               rows={pages.rows}
-              columns={[...columns.slice(0, opened ? 6 : undefined), ...(opened ? [] : customColumns())]}
+              columns={[
+                ...columns.slice(0, opened ? 6 : undefined),
+                ...(opened ? [] : customColumns()),
+              ]}
               keyOf={keyOf}
-              rowClass={(row) => priorityClass(row.finding?.priority ?? row.alert?.priority ?? "debug")}
-              groupOf={(row) => (isByTime ? day(row.finding?.last_seen ?? row.alert?.time ?? 0) : "")}
+              rowClass={(row) =>
+                priorityClass(row.finding?.priority ?? row.alert?.priority ?? "debug")
+              }
+              groupOf={(row) =>
+                isByTime ? day(row.finding?.last_seen ?? row.alert?.time ?? 0) : ""
+              }
               firstGroup={isByTime ? day(Date.now()) : ""}
               sort={(isByFinding && param("sort")) || "last_seen"}
               isAscending={isOldestFirst()}
@@ -251,13 +317,18 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
           {pages.rows.length > 0 && !opened && (
             <footer>
               <span>{plural(pages.rows.length, "row")} loaded</span>
-              {pages.isComplete && <span>Nothing {isOldestFirst() ? "newer" : "older"} in this time range</span>}
+              {pages.isComplete && (
+                <span>Nothing {isOldestFirst() ? "newer" : "older"} in this time range</span>
+              )}
             </footer>
           )}
         </div>
         {opened && (
           <div class="alerts-opened">
-            <Alert id={opened} navigation={<Navigation rows={pages.rows} index={openedIndex} open={open} />} />
+            <Alert
+              id={opened}
+              navigation={<Navigation rows={pages.rows} index={openedIndex} open={open} />}
+            />
           </div>
         )}
       </main>
@@ -266,12 +337,22 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
 }
 
 function describeNew(fresh: Row[]): string {
-  const critical = fresh.filter(({ finding, alert }) => (finding ?? alert)?.priority === "Critical").length;
+  const critical = fresh.filter(
+    ({ finding, alert }) => (finding ?? alert)?.priority === "Critical",
+  ).length;
   const least = fresh.length === RECENT_ROWS ? "At least " : "";
   return `${least}${count(fresh.length)} new${critical ? `, ${critical} critical` : ""}`;
 }
 
-function Navigation({ rows, index, open }: { rows: Row[]; index: number; open: (row: Row) => void }) {
+function Navigation({
+  rows,
+  index,
+  open,
+}: {
+  rows: Row[];
+  index: number;
+  open: (row: Row) => void;
+}) {
   const [previous, next] = [rows[index - 1], rows[index + 1]];
   return (
     <>
@@ -286,11 +367,22 @@ function Navigation({ rows, index, open }: { rows: Row[]; index: number; open: (
         <span aria-hidden="true">↑</span>
         <span class="vh">Previous</span> <kbd>K</kbd>
       </button>
-      <button type="button" class="plain" title="Next" disabled={!next} onClick={() => next && open(next)}>
+      <button
+        type="button"
+        class="plain"
+        title="Next"
+        disabled={!next}
+        onClick={() => next && open(next)}
+      >
         <span aria-hidden="true">↓</span>
         <span class="vh">Next</span> <kbd>J</kbd>
       </button>
-      <button type="button" class="plain" aria-label="Close" onClick={() => setParams({ open: null })}>
+      <button
+        type="button"
+        class="plain"
+        aria-label="Close"
+        onClick={() => setParams({ open: null })}
+      >
         ✕
       </button>
     </>
@@ -323,9 +415,17 @@ function NoRows() {
 }
 
 function Export() {
-  const columns = ["time", "priority", "rule", "hostname", ...param("columns").split(",").filter(Boolean)].join(",");
+  const columns = [
+    "time",
+    "priority",
+    "rule",
+    "hostname",
+    ...param("columns").split(",").filter(Boolean),
+  ].join(",");
   const target = (format: string) =>
-    href(`/api${alertsPath("/alerts/export", { format, columns: format === "csv" ? columns : "" })}`);
+    href(
+      `/api${alertsPath("/alerts/export", { format, columns: format === "csv" ? columns : "" })}`,
+    );
   return (
     <Menu label="Export">
       <a href={target("ndjson")} download="alerts.ndjson">

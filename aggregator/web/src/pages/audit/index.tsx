@@ -16,7 +16,10 @@ const PERIODS: [string, string][] = [
 ];
 
 export function AuditPage() {
-  const log = useData<AuditLog>(query("/v1/audit", { by: param("by"), since: param("since") }), REFRESH_MS);
+  const log = useData<AuditLog>(
+    query("/v1/audit", { by: param("by"), since: param("since") }),
+    REFRESH_MS,
+  );
   return (
     <main class="page audit-page" tabIndex={0}>
       <div class="page-head">
@@ -67,7 +70,9 @@ export function AuditPage() {
                   <td class="mono quiet only-wide" title={visible(entry.object)}>
                     {visible(entry.object)}
                   </td>
-                  <td class="change">{[entry.before, entry.after].filter(Boolean).map(visible).join(" → ")}</td>
+                  <td class="change">
+                    {[entry.before, entry.after].filter(Boolean).map(visible).join(" → ")}
+                  </td>
                 </tr>
               ))}
               {entries.length === 0 && (

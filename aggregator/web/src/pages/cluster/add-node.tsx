@@ -16,7 +16,9 @@ export function AddNode({ onClose }: { onClose: () => void }) {
   const [error, setError] = useState("");
   const submit = async (data: FormData) => {
     try {
-      setAdded(await request<ClusterChange>("POST", "/v1/cluster/members", Object.fromEntries(data)));
+      setAdded(
+        await request<ClusterChange>("POST", "/v1/cluster/members", Object.fromEntries(data)),
+      );
       revision.value++;
     } catch (failure) {
       setError(reasonOf(failure));
@@ -56,10 +58,14 @@ export function AddNode({ onClose }: { onClose: () => void }) {
 function NextSteps({ added }: { added: ClusterChange }) {
   return (
     <>
-      <Secret name="The join token is valid for 24 h and shown only once:" text={added.token ?? ""} />
+      <Secret
+        name="The join token is valid for 24 h and shown only once:"
+        text={added.token ?? ""}
+      />
       <p class="field">
-        Save it in a file on the new node, set <code>cluster.join.token_file</code> in its aggregator.yaml, and start
-        the node. Then run <code>tiercelctl cluster promote {added.node} --wait</code> to make it a voter.
+        Save it in a file on the new node, set <code>cluster.join.token_file</code> in its
+        aggregator.yaml, and start the node. Then run{" "}
+        <code>tiercelctl cluster promote {added.node} --wait</code> to make it a voter.
       </p>
     </>
   );

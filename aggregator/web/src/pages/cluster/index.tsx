@@ -36,7 +36,9 @@ export function ClusterPage() {
 function headline({ nodes, voters, majority }: HealthReport, status: Status | null): string {
   const reachable = nodes.filter((node) => node.voter && node.reachable).length;
   if (status && status.leader === null) return "The cluster has no leader";
-  const spare = ["no", "one", "two", "three"][Math.max(0, reachable - majority)] ?? String(reachable - majority);
+  const spare =
+    ["no", "one", "two", "three"][Math.max(0, reachable - majority)] ??
+    String(reachable - majority);
   const failures = `node failure${spare === "no" || spare === "one" ? "" : "s"}`;
   if (reachable < voters)
     return `${plural(voters - reachable, "node")} unavailable, tolerates ${spare} further ${failures}`;
@@ -118,10 +120,19 @@ function Nodes({ report, status }: { report: HealthReport; status: Status | null
   );
 }
 
-function NodeRow({ node, report, status }: { node: NodeHealth; report: HealthReport; status: Status | null }) {
+function NodeRow({
+  node,
+  report,
+  status,
+}: {
+  node: NodeHealth;
+  report: HealthReport;
+  status: Status | null;
+}) {
   const highest = Math.max(...report.nodes.map(({ applied_index }) => applied_index ?? 0));
   const isLeader = status?.leader === node.id;
-  const name = node.name ?? status?.members.find(({ id }) => id === node.id)?.name ?? `node ${node.id}`;
+  const name =
+    node.name ?? status?.members.find(({ id }) => id === node.id)?.name ?? `node ${node.id}`;
   if (!node.reachable) {
     return (
       <tr>
@@ -136,8 +147,11 @@ function NodeRow({ node, report, status }: { node: NodeHealth; report: HealthRep
     );
   }
   const role = isLeader ? "leader" : node.voter ? "follower" : "learner";
-  const remaining = node.certificate_ends_at ? Date.parse(node.certificate_ends_at) - Date.now() : null;
-  const milliseconds = (us: number | null | undefined) => (us ? `${(us / 1000).toFixed(1)} ms` : "–");
+  const remaining = node.certificate_ends_at
+    ? Date.parse(node.certificate_ends_at) - Date.now()
+    : null;
+  const milliseconds = (us: number | null | undefined) =>
+    us ? `${(us / 1000).toFixed(1)} ms` : "–";
   const version = report.nodes.find(({ id }) => id === status?.leader)?.version;
   return (
     <tr>
@@ -169,7 +183,11 @@ function NodeRow({ node, report, status }: { node: NodeHealth; report: HealthRep
             type="button"
             class="link"
             title="Make this node the leader"
-            onClick={() => change("transfer leadership", "POST", "/v1/cluster/transfer-leadership", { to: node.id })}
+            onClick={() =>
+              change("transfer leadership", "POST", "/v1/cluster/transfer-leadership", {
+                to: node.id,
+              })
+            }
           >
             Make leader
           </button>
@@ -189,7 +207,11 @@ function Value({
   isNumber?: boolean;
   children: ComponentChildren;
 }) {
-  return <td class={`only-wide ${isNumber ? "num" : ""} ${isNormal ? "quiet" : "attention"}`}>{children}</td>;
+  return (
+    <td class={`only-wide ${isNumber ? "num" : ""} ${isNormal ? "quiet" : "attention"}`}>
+      {children}
+    </td>
+  );
 }
 
 /** The last 24 hours. */
@@ -273,7 +295,8 @@ function Sum({ name, rows }: { name: string; rows: [string, number][] }) {
 
 /** Findings and silences are described by their content, because their IDs say nothing. */
 function describe({ action, object, before, after }: AuditLog["entries"][number]): string {
-  if (!object || /^[0-9a-f-]{32}/.test(object)) return `${action}: ${[before, after].filter(Boolean).join(", ")}`;
+  if (!object || /^[0-9a-f-]{32}/.test(object))
+    return `${action}: ${[before, after].filter(Boolean).join(", ")}`;
   const content = after || before;
   return `${action} ${object}${content && ` (${content})`}`;
 }

@@ -21,7 +21,11 @@ export const isRemarkable = (it: Artifact) =>
   it.new && !(it.kind === "program" && /^\/(usr\/)?(s?bin|lib)/.test(it.value));
 
 /** Each request searches the whole history, so it is repeated only when the number of findings changes. */
-export function useArtifacts(id: string, findings: number | undefined, kind?: string): Data<ArtifactsType> {
+export function useArtifacts(
+  id: string,
+  findings: number | undefined,
+  kind?: string,
+): Data<ArtifactsType> {
   const data = useData<ArtifactsType>(query(`/v1/incidents/${id}/artifacts`, { kind }));
   const known = useRef(findings);
   useEffect(() => {
@@ -31,7 +35,10 @@ export function useArtifacts(id: string, findings: number | undefined, kind?: st
   return data;
 }
 
-export function Artifacts({ incident, data }: Pick<IncidentDetails, "incident"> & { data: Data<ArtifactsType> }) {
+export function Artifacts({
+  incident,
+  data,
+}: Pick<IncidentDetails, "incident"> & { data: Data<ArtifactsType> }) {
   const shifted = (time: string, by: number) => new Date(Date.parse(time) + by).toISOString();
   const hosts = `hostname in (${incident.hostnames.map(quote).join(", ")})`;
   return (
@@ -46,17 +53,19 @@ export function Artifacts({ incident, data }: Pick<IncidentDetails, "incident"> 
       <Loaded data={data} rows={3}>
         {({ artifacts }) => (
           <dl>
-            {KINDS.filter(([kind]) => artifacts.some((it) => it.kind === kind)).map(([kind, name]) => (
-              <div key={kind}>
-                <dt>{name}</dt>
-                {artifacts
-                  .filter((it) => it.kind === kind)
-                  .sort((left, right) => Number(isRemarkable(right)) - Number(isRemarkable(left)))
-                  .map((it) => (
-                    <Line key={it.value} {...it} />
-                  ))}
-              </div>
-            ))}
+            {KINDS.filter(([kind]) => artifacts.some((it) => it.kind === kind)).map(
+              ([kind, name]) => (
+                <div key={kind}>
+                  <dt>{name}</dt>
+                  {artifacts
+                    .filter((it) => it.kind === kind)
+                    .sort((left, right) => Number(isRemarkable(right)) - Number(isRemarkable(left)))
+                    .map((it) => (
+                      <Line key={it.value} {...it} />
+                    ))}
+                </div>
+              ),
+            )}
             <div>
               <dt>Around</dt>
               <dd>
@@ -67,7 +76,8 @@ export function Artifacts({ incident, data }: Pick<IncidentDetails, "incident"> 
                     shifted(incident.last_seen, AROUND_MS),
                   )}
                 >
-                  All alerts of {visible(incident.hostnames.join(", "))}, 10 minutes before and after
+                  All alerts of {visible(incident.hostnames.join(", "))}, 10 minutes before and
+                  after
                 </a>
               </dd>
             </div>
@@ -79,8 +89,16 @@ export function Artifacts({ incident, data }: Pick<IncidentDetails, "incident"> 
 }
 
 function Line(artifact: Artifact) {
-  const { value, written, condition, first_seen, other_hosts, other_hostnames, other_workloads, other_workload_names } =
-    artifact;
+  const {
+    value,
+    written,
+    condition,
+    first_seen,
+    other_hosts,
+    other_hostnames,
+    other_workloads,
+    other_workload_names,
+  } = artifact;
   const list = (total: number, names: string[], kind: string) =>
     total > names.length ? plural(total, `other ${kind}`) : visible(names.join(", "));
   const others = [
@@ -96,7 +114,9 @@ function Line(artifact: Artifact) {
       <span class="quiet">
         {written && "written, "}
         {isRemarkable(artifact) ? <b class="warn">first seen</b> : since},{" "}
-        {others.length > 0 ? `${artifact.new ? "later " : ""}also ${others.join(" and ")}` : "only here"}
+        {others.length > 0
+          ? `${artifact.new ? "later " : ""}also ${others.join(" and ")}`
+          : "only here"}
       </span>
     </dd>
   );

@@ -3,7 +3,12 @@ import { useEffect, useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
 import { type Data, useData } from "../../api/data";
-import type { Artifacts as ArtifactsType, IncidentDetails, Note, TimelineEntry } from "../../api/types";
+import type {
+  Artifacts as ArtifactsType,
+  IncidentDetails,
+  Note,
+  TimelineEntry,
+} from "../../api/types";
 import { FindingButtons, type Subject, useFindingKeys } from "../../components/finding-actions";
 import { Menu } from "../../components/menu";
 import { ProcessTree } from "../../components/process-tree";
@@ -34,7 +39,9 @@ export function IncidentPage() {
 
 /** A decision leaves the findings alone that were resolved by themselves. */
 function subjectOf({ incident }: IncidentDetails): Subject {
-  const findings = incident.findings.filter(({ status }) => status !== "resolved" || incident.status === "resolved");
+  const findings = incident.findings.filter(
+    ({ status }) => status !== "resolved" || incident.status === "resolved",
+  );
   return {
     name: incident.name,
     findings,
@@ -43,7 +50,13 @@ function subjectOf({ incident }: IncidentDetails): Subject {
   };
 }
 
-function Report({ details, artifacts }: { details: IncidentDetails; artifacts: Data<ArtifactsType> }) {
+function Report({
+  details,
+  artifacts,
+}: {
+  details: IncidentDetails;
+  artifacts: Data<ArtifactsType>;
+}) {
   const { incident, origin, notified, timeline, tree, notes, missing } = details;
   const [marked, mark] = useState<number | null>(null);
   const subject = subjectOf(details);
@@ -105,7 +118,10 @@ function Report({ details, artifacts }: { details: IncidentDetails; artifacts: D
       <div class={tree.processes.length > 0 ? "report" : ""}>
         <div>
           <h2>
-            Timeline <a href={alertsHref(condition, incident.first_seen)}>{plural(incident.alerts, "alert")}</a>
+            Timeline{" "}
+            <a href={alertsHref(condition, incident.first_seen)}>
+              {plural(incident.alerts, "alert")}
+            </a>
           </h2>
           <ol class="entries">
             {lines
@@ -114,7 +130,13 @@ function Report({ details, artifacts }: { details: IncidentDetails; artifacts: D
                 "note" in line ? (
                   <NoteLine key={line.note.id} {...line.note} />
                 ) : (
-                  <Step key={line.entry.alert.id} entry={line.entry} details={details} marked={marked} mark={mark} />
+                  <Step
+                    key={line.entry.alert.id}
+                    entry={line.entry}
+                    details={details}
+                    marked={marked}
+                    mark={mark}
+                  />
                 ),
               )}
           </ol>
@@ -150,7 +172,9 @@ function Step({
     tree.processes[marked ?? -1]?.alerts.some(({ rule }) => rule === alert.rule) &&
     details.timeline.every((it) => it.process !== marked);
   const isMarked = marked !== null && (process === marked || (alerts > 1 && isRepeated));
-  const tactics = alert.tags.filter((tag) => tag.startsWith("mitre_")).map((tag) => title(tag.slice("mitre_".length)));
+  const tactics = alert.tags
+    .filter((tag) => tag.startsWith("mitre_"))
+    .map((tag) => title(tag.slice("mitre_".length)));
   const about = [
     alerts > 1 && `until ${clockAfter(alert.time, last_time)}`,
     user,
@@ -175,7 +199,12 @@ function Step({
           {visible(alert.rule)}
         </a>{" "}
         {alerts > 1 && (
-          <a href={alertsHref(`incident = ${incident.id} and fingerprint = ${alert.fingerprint}`, incident.first_seen)}>
+          <a
+            href={alertsHref(
+              `incident = ${incident.id} and fingerprint = ${alert.fingerprint}`,
+              incident.first_seen,
+            )}
+          >
             {count(alerts)} times
           </a>
         )}{" "}

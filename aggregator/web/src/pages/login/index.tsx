@@ -40,15 +40,20 @@ export function LoginForm() {
     setBusy(true);
     try {
       if (link) await request("POST", "/v1/session/link", { link, password });
-      else if (initial) await request("POST", "/v1/session", { ...initial, new_password: password });
+      else if (initial)
+        await request("POST", "/v1/session", { ...initial, new_password: password });
       else await request("POST", "/v1/session", { name, password });
       await loadSession();
-      if (path.value === "/login" || link) navigate(path.value === "/login" ? "/" : path.value, true);
+      if (path.value === "/login" || link)
+        navigate(path.value === "/login" ? "/" : path.value, true);
     } catch (reason) {
       if (reason instanceof RequestError && reason.code === "password_change_required") {
         setInitial({ name, password });
         setError("");
-      } else setError(reason instanceof RequestError ? `${reason.message} ${reason.hint}` : String(reason));
+      } else
+        setError(
+          reason instanceof RequestError ? `${reason.message} ${reason.hint}` : String(reason),
+        );
     }
     setBusy(false);
   };
@@ -63,7 +68,8 @@ export function LoginForm() {
       <h1>{isNew ? "Set your password" : "Log in"}</h1>
       {!isSecureContext && (
         <p class="bad" role="alert">
-          Logins need HTTPS. <a href={location.href.replace("http:", "https:")}>Open this page with HTTPS</a>, or give
+          Logins need HTTPS.{" "}
+          <a href={location.href.replace("http:", "https:")}>Open this page with HTTPS</a>, or give
           the proxy a certificate.
         </p>
       )}

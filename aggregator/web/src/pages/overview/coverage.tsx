@@ -12,7 +12,15 @@ import { REFRESH_MS } from "./index";
 /** Names of agents that the page lists for each state. */
 const NAMES_MAX = 3;
 
-function Names({ label, state, agents }: { label: string; state: AgentState; agents: Agents | null }) {
+function Names({
+  label,
+  state,
+  agents,
+}: {
+  label: string;
+  state: AgentState;
+  agents: Agents | null;
+}) {
   const found = agents?.agents.filter((agent) => stateOf(agent, agent.version) === state) ?? [];
   if (found.length === 0) return null;
   const names = found.slice(0, NAMES_MAX).map(({ name }) => visible(name));
@@ -82,7 +90,9 @@ export function Coverage() {
           <>
             <dt>Cluster nodes</dt>
             <dd>
-              <a href={href("/cluster")}>{`${status.members.length}${status.leader === null ? ", no leader" : ""}`}</a>
+              <a
+                href={href("/cluster")}
+              >{`${status.members.length}${status.leader === null ? ", no leader" : ""}`}</a>
             </dd>
           </>
         )}

@@ -20,7 +20,8 @@ export function HandoverNotes() {
             event.preventDefault();
             const form = event.currentTarget;
             const text = new FormData(form).get("text");
-            if (await change("add the note", "POST", "/v1/notes", { about: "shift", text })) form.reset();
+            if (await change("add the note", "POST", "/v1/notes", { about: "shift", text }))
+              form.reset();
           }}
         >
           <input

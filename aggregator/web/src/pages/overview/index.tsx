@@ -41,7 +41,10 @@ function alertsWith(term: string): string {
 }
 
 function AlertTimeline() {
-  const histogram = useData<Histogram>(alertsPath("/histogram", { steps: 144, baseline: true }), REFRESH_MS);
+  const histogram = useData<Histogram>(
+    alertsPath("/histogram", { steps: 144, baseline: true }),
+    REFRESH_MS,
+  );
   return (
     <figure class="over-time">
       <Loaded data={histogram} rows={3}>
@@ -55,7 +58,9 @@ function AlertTimeline() {
                   {!value.complete && "At least "}
                   {plural(total, "alert")}
                 </h2>
-                {value.baseline && <span class="dim only-wide">dashed: median for this hour of the day</span>}
+                {value.baseline && (
+                  <span class="dim only-wide">dashed: median for this hour of the day</span>
+                )}
                 <span class="legend">
                   {layers.map((layer) => (
                     <a
@@ -63,7 +68,8 @@ function AlertTimeline() {
                       class={layer.name}
                       href={alertsWith(`priority in (${layer.priorities.join(", ")})`)}
                     >
-                      {layer.name === "informational" ? "Info, debug" : title(layer.name)} {count(layer.total)}
+                      {layer.name === "informational" ? "Info, debug" : title(layer.name)}{" "}
+                      {count(layer.total)}
                     </a>
                   ))}
                 </span>

@@ -5,7 +5,12 @@ import { query, revision } from "../../api/client";
 import { useData } from "../../api/data";
 import { may } from "../../api/session";
 import type { Agents, QueueRow, Queue as QueueType } from "../../api/types";
-import { openDialog, type Subject, setStatus, useFindingKeys } from "../../components/finding-actions";
+import {
+  openDialog,
+  type Subject,
+  setStatus,
+  useFindingKeys,
+} from "../../components/finding-actions";
 import { Loaded, Message } from "../../components/states";
 import { age, plural, visible } from "../../format";
 import { useKeys } from "../../keys";
@@ -42,13 +47,20 @@ function linesOf(queue: QueueType): Line[] {
 
 /** Returns the lines that are shown with their current content, so that none of them moves. */
 export function keepPlaces(shown: Line[], current: Line[]): Line[] {
-  return shown.map((line) => current.find(({ key }) => key === line.key) ?? { ...line, isGone: true });
+  return shown.map(
+    (line) => current.find(({ key }) => key === line.key) ?? { ...line, isGone: true },
+  );
 }
 
 export function Queue() {
   const queue = useData<QueueType>(query("/v1/queue", { condition: param("q") }), REFRESH_MS);
   const section = useRef<HTMLElement>(null);
-  const shown = useRef({ lines: [] as Line[], value: queue.value, revision: revision.value, path: queue.loadedPath });
+  const shown = useRef({
+    lines: [] as Line[],
+    value: queue.value,
+    revision: revision.value,
+    path: queue.loadedPath,
+  });
   const [, showAll] = useState(0);
   const current = queue.value ? linesOf(queue.value) : [];
   // The response after a decision on this page is what the user waits for.
@@ -81,7 +93,11 @@ export function Queue() {
   return (
     <section ref={section}>
       <div class="page-head">
-        <h1>{queue.value ? `${plural(incidents, "incident")}, ${plural(findings, "other finding")}` : "Queue"}</h1>
+        <h1>
+          {queue.value
+            ? `${plural(incidents, "incident")}, ${plural(findings, "other finding")}`
+            : "Queue"}
+        </h1>
         {rows < incidents + findings && <span class="quiet">in {plural(rows, "row")}</span>}
         {inProgress > 0 && (
           <button
@@ -92,7 +108,9 @@ export function Queue() {
             {inProgress} in progress
           </button>
         )}
-        {queue.value?.complete === false && <span class="warn">A part of the history was not searched.</span>}
+        {queue.value?.complete === false && (
+          <span class="warn">A part of the history was not searched.</span>
+        )}
         {held.length > 0 && (
           <button type="button" class="link bad" onClick={showHeld}>
             {held.length} new, {highest?.toLowerCase()}: show <kbd>.</kbd>
@@ -111,7 +129,10 @@ function Empty() {
   if (!param("q") && counts && Object.values(counts).every((count) => count === 0)) {
     return (
       <Message title="No agents">
-        <p>Nothing is monitored, unless Falco sends its alerts here. This prints the command that adds a host:</p>
+        <p>
+          Nothing is monitored, unless Falco sends its alerts here. This prints the command that
+          adds a host:
+        </p>
         <code>tiercelctl agents token create</code>
       </Message>
     );
@@ -119,8 +140,9 @@ function Empty() {
   return (
     <Message title="Nothing needs a decision">
       <p>
-        No finding with priority warning or higher is open{param("q") && " that matches the condition"}.{" "}
-        <a href={href("/silences")}>Silences</a> <a href={href("/alerts")}>Alerts</a>
+        No finding with priority warning or higher is open
+        {param("q") && " that matches the condition"}. <a href={href("/silences")}>Silences</a>{" "}
+        <a href={href("/alerts")}>Alerts</a>
       </p>
     </Message>
   );
@@ -128,10 +150,14 @@ function Empty() {
 
 function subjectOf({ kind, items, rules: [rule = ""], latest }: QueueRow): Subject {
   // Incidents at different times can have the same findings.
-  const findings = [...new Map(items.flatMap((it) => it.findings).map((it) => [it.fingerprint, it])).values()];
+  const findings = [
+    ...new Map(items.flatMap((it) => it.findings).map((it) => [it.fingerprint, it])).values(),
+  ];
   const [{ id = "", name = "" } = {}] = items;
   const all = items.length > 1 ? `${plural(items.length, "incident")} such as ${name}` : name;
-  const largeIncidents = items.filter((it) => it.has_more_findings).map((it) => ({ ...it, condition: param("q") }));
+  const largeIncidents = items
+    .filter((it) => it.has_more_findings)
+    .map((it) => ({ ...it, condition: param("q") }));
   if (kind === "incident") return { name: all, findings, incident: id, largeIncidents };
   return {
     name: `${rule} ${items.length > 1 ? `in ${plural(items.length, "place")}` : `on ${name}`}`,
@@ -150,7 +176,9 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
   const current = lines[cursor]?.isGone ? undefined : lines[cursor]?.row;
   const move = (by: number) => () =>
     document
-      .querySelector<HTMLElement>(`.queue [data-index="${Math.max(0, Math.min(lines.length - 1, cursor + by))}"]`)
+      .querySelector<HTMLElement>(
+        `.queue [data-index="${Math.max(0, Math.min(lines.length - 1, cursor + by))}"]`,
+      )
       ?.focus();
   useKeys({ j: move(1), k: move(-1), ArrowDown: move(1), ArrowUp: move(-1) });
   useFindingKeys(current ? subjectOf(current) : null);
@@ -166,7 +194,9 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
         <col class="state" />
       </colgroup>
       {SECTIONS.map(([section, heading]) => {
-        const own = lines.filter((line, index) => line.section === section && (isDrawn || index < FIRST_ROWS));
+        const own = lines.filter(
+          (line, index) => line.section === section && (isDrawn || index < FIRST_ROWS),
+        );
         const more = queue[section].total - queue[section].rows.length;
         return (
           <tbody key={section} class={section}>
@@ -189,7 +219,8 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
             {more > 0 && (
               <tr class="heading">
                 <td colSpan={5} class="dim">
-                  {plural(more, "more row")} of lower rank. Decide about these, or narrow the condition.
+                  {plural(more, "more row")} of lower rank. Decide about these, or narrow the
+                  condition.
                 </td>
               </tr>
             )}
@@ -223,7 +254,9 @@ function Row({ line: { row, isGone }, index, isDrawn, onFocus }: RowProps) {
       tabIndex={-1}
       data-index={index}
       onFocusIn={onFocus}
-      onKeyDown={(event) => event.key === "Enter" && event.target === event.currentTarget && navigate(page)}
+      onKeyDown={(event) =>
+        event.key === "Enter" && event.target === event.currentTarget && navigate(page)
+      }
     >
       <td class="g" title={priority}>
         <span class="vh">{priority}</span>
@@ -235,7 +268,9 @@ function Row({ line: { row, isGone }, index, isDrawn, onFocus }: RowProps) {
           </a>
           {isIncident && row.total > 1 && <span class="quiet">and {row.total - 1} more</span>}
           {status !== "open" && <span class={`${statusClass} only-narrow`}>{status}</span>}
-          {isIncident && isDrawn && index < WITH_ARTIFACTS_MAX && <NewPrograms id={id} findings={findings.length} />}
+          {isIncident && isDrawn && index < WITH_ARTIFACTS_MAX && (
+            <NewPrograms id={id} findings={findings.length} />
+          )}
           {!isIncident && row.total === 1 && <span class="quiet">{visible(name)}</span>}
           {!isIncident && login && <span class="quiet">login {visible(login)}</span>}
           {row.latest && (
@@ -244,7 +279,9 @@ function Row({ line: { row, isGone }, index, isDrawn, onFocus }: RowProps) {
             </span>
           )}
         </div>
-        {isIncident && <p class="quiet">{row.rules.map((rule) => visible(labelOf(rule))).join(" › ")}</p>}
+        {isIncident && (
+          <p class="quiet">{row.rules.map((rule) => visible(labelOf(rule))).join(" › ")}</p>
+        )}
         {row.total > 1 && <Items row={row} />}
       </td>
       <td class="num quiet only-wide">
@@ -267,7 +304,11 @@ function Buttons({ row }: { row: QueueRow }) {
   return (
     <div>
       {!row.owner && (
-        <button type="button" class="main" onClick={() => setStatus(subjectOf(row), "acknowledged")}>
+        <button
+          type="button"
+          class="main"
+          onClick={() => setStatus(subjectOf(row), "acknowledged")}
+        >
           Acknowledge
         </button>
       )}
@@ -290,7 +331,8 @@ function Items({ row }: { row: QueueRow }) {
       <ul>
         {(isOpen ? row.items : []).map(({ id, name, last_seen }) => (
           <li key={id}>
-            <a href={href(pageOf(row, id))}>{visible(name)}</a> <span class="dim">{age(last_seen)}</span>
+            <a href={href(pageOf(row, id))}>{visible(name)}</a>{" "}
+            <span class="dim">{age(last_seen)}</span>
           </li>
         ))}
       </ul>
@@ -303,6 +345,8 @@ function NewPrograms({ id, findings }: { id: string; findings: number }) {
   const data = useArtifacts(id, findings, "program");
   const found = data.value?.artifacts.filter(isRemarkable) ?? [];
   return found.length > 0 ? (
-    <span class="warn">new: {found.map(({ value }) => visible(value.replace(/.*\//, ""))).join(", ")}</span>
+    <span class="warn">
+      new: {found.map(({ value }) => visible(value.replace(/.*\//, ""))).join(", ")}
+    </span>
   ) : null;
 }

@@ -3,7 +3,13 @@ import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
 import { missingPermission } from "../../api/session";
-import type { Notification, Notifications, Receiver, Receivers, ReceiverTest } from "../../api/types";
+import type {
+  Notification,
+  Notifications,
+  Receiver,
+  Receivers,
+  ReceiverTest,
+} from "../../api/types";
 import { Loaded } from "../../components/states";
 import { Strip } from "../../components/strip";
 import { age, count, moment, plural, visible } from "../../format";
@@ -24,7 +30,11 @@ export function ReceiversPage() {
   return (
     <main class="page receivers">
       <div class="page-head">
-        <h1>{receivers.value ? `${healthy} of ${plural(all.length, "receiver")} healthy` : "Receivers"}</h1>
+        <h1>
+          {receivers.value
+            ? `${healthy} of ${plural(all.length, "receiver")} healthy`
+            : "Receivers"}
+        </h1>
         <span class="dim">{`${count(all.reduce((sum, { pending }) => sum + pending, 0))} notifications pending`}</span>
       </div>
       <Loaded data={receivers}>
@@ -78,7 +88,9 @@ function ReceiverRow({ receiver, isOpen }: { receiver: Receiver; isOpen: boolean
   const [test, setTest] = useState<ReceiverTest | "running" | null>(null);
   const send = async () => {
     setTest("running");
-    setTest(await change<ReceiverTest>("test the receiver", "POST", `${pathOf(receiver)}/test`, {}));
+    setTest(
+      await change<ReceiverTest>("test the receiver", "POST", `${pathOf(receiver)}/test`, {}),
+    );
   };
   return (
     <>
@@ -96,7 +108,10 @@ function ReceiverRow({ receiver, isOpen }: { receiver: Receiver; isOpen: boolean
         <td class="num">{count(receiver.pending + receiver.sending)}</td>
         <td class="quiet only-wide">{receiver.oldest_at && age(receiver.oldest_at)}</td>
         <td class="only-wide">{!isArchive && <Strip values={receiver.trend} />}</td>
-        <td class="num only-wide" title={isArchive ? "Since the archive was added" : "In the last 24 h"}>
+        <td
+          class="num only-wide"
+          title={isArchive ? "Since the archive was added" : "In the last 24 h"}
+        >
           {count(isArchive ? receiver.archived : receiver.delivered)}
         </td>
         <td class="num quiet only-wide">
@@ -180,7 +195,8 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
       <div class="pending">
         {last_error && (
           <p>
-            <span class="dim">{last_error_at && moment(last_error_at)}</span> <code>{visible(last_error)}</code>
+            <span class="dim">{last_error_at && moment(last_error_at)}</span>{" "}
+            <code>{visible(last_error)}</code>
           </p>
         )}
         {pending.value?.notifications.slice(0, 5).map((notification) => (
@@ -192,14 +208,17 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
         {isFailing(receiver) && (
           <>
             <p class="quiet">
-              Pending notifications are retried until they are 24 h old, then they move to the dead letters.
+              Pending notifications are retried until they are 24 h old, then they move to the dead
+              letters.
             </p>
             <button
               type="button"
               class="main"
               disabled={denied !== undefined}
               title={denied}
-              onClick={() => change("retry the notifications", "POST", `${pathOf(receiver)}/retry`, {})}
+              onClick={() =>
+                change("retry the notifications", "POST", `${pathOf(receiver)}/retry`, {})
+              }
             >
               Retry now
             </button>
@@ -213,7 +232,8 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
 function DeadLetters() {
   const failed = useData<Notifications>("/v1/notifications?state=failed", REFRESH_MS);
   const denied = missingPermission("manage_notifications");
-  const resend = (selection: object) => change("resend notifications", "POST", "/v1/notifications/resend", selection);
+  const resend = (selection: object) =>
+    change("resend notifications", "POST", "/v1/notifications/resend", selection);
   const row = (notification: Notification) => (
     <tr key={notification.id}>
       <td class="quiet" title={notification.at}>

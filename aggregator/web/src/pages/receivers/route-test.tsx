@@ -23,7 +23,12 @@ export function RouteTest() {
           setId(text.replace(/^.*(\/alerts\/|[?&]open=)/, "").replace(/[&#].*/, ""));
         }}
       >
-        <input name="id" aria-label="ID or link of an alert" placeholder="ID or link of an alert" required />
+        <input
+          name="id"
+          aria-label="ID or link of an alert"
+          placeholder="ID or link of an alert"
+          required
+        />
         <button type="submit">Test</button>
       </form>
       {id && (

@@ -11,7 +11,9 @@ export function Routes() {
     <section>
       <h2>
         Routes{" "}
-        <span class="dim">{complete ? "alerts in the last 24 h" : `of the latest ${plural(alerts, "alert")}`}</span>
+        <span class="dim">
+          {complete ? "alerts in the last 24 h" : `of the latest ${plural(alerts, "alert")}`}
+        </span>
       </h2>
       <Loaded data={routes}>
         {({ routes: all }) => (

@@ -18,7 +18,13 @@ const LINE_CLASSES: Record<string, string> = { "+": "good", "-": "bad", "@": "di
 
 export const isInUse = ({ state }: RuleBundle) => state !== "replaced" && state !== "withdrawn";
 
-export function BundleTable({ bundles, selected }: { bundles: RuleBundle[]; selected: RuleBundle | undefined }) {
+export function BundleTable({
+  bundles,
+  selected,
+}: {
+  bundles: RuleBundle[];
+  selected: RuleBundle | undefined;
+}) {
   const [showsAll, showAll] = useState(false);
   const shown = bundles.filter((bundle, index) => showsAll || index < LATEST || isInUse(bundle));
   return (
@@ -46,13 +52,17 @@ export function BundleTable({ bundles, selected }: { bundles: RuleBundle[]; sele
           {shown.map((bundle) => (
             <tr key={bundle.version} aria-selected={bundle === selected}>
               <td>
-                <a href={href(link("/rules", { bundle: String(bundle.version) }))}>Version {bundle.version}</a>
+                <a href={href(link("/rules", { bundle: String(bundle.version) }))}>
+                  Version {bundle.version}
+                </a>
               </td>
               <td>{visible(bundle.selector || "default")}</td>
               <td class={STATE_CLASSES[bundle.state] ?? "warn"}>{bundle.state}</td>
               <td class={bundle.agents > 0 ? "num" : "num dim"}>{count(bundle.agents)}</td>
               <td class="quiet only-wide">{moment(bundle.at)}</td>
-              <td class={`only-wide ${bundle.remark ? "warn" : "dim"}`}>{visible(bundle.remark || bundle.comment)}</td>
+              <td class={`only-wide ${bundle.remark ? "warn" : "dim"}`}>
+                {visible(bundle.remark || bundle.comment)}
+              </td>
             </tr>
           ))}
         </tbody>
@@ -98,7 +108,12 @@ export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
 function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
   const [isOpen, open] = useState(false);
   const rollBack = async () => {
-    await change(`roll back version ${version}`, "POST", `/v1/rule-bundles/${version}/rollback`, {});
+    await change(
+      `roll back version ${version}`,
+      "POST",
+      `/v1/rule-bundles/${version}/rollback`,
+      {},
+    );
     open(false);
   };
   return (
@@ -112,8 +127,15 @@ function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
         Roll back
       </button>
       {isOpen && (
-        <Dialog title={`Withdraw version ${version}?`} onClose={() => open(false)} onSubmit={rollBack}>
-          <p>{plural(agents, "agent")} will use the previous rules. To use these rules again, push them again.</p>
+        <Dialog
+          title={`Withdraw version ${version}?`}
+          onClose={() => open(false)}
+          onSubmit={rollBack}
+        >
+          <p>
+            {plural(agents, "agent")} will use the previous rules. To use these rules again, push
+            them again.
+          </p>
           <div class="buttons">
             <button type="submit" class="main">
               Withdraw

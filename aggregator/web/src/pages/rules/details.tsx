@@ -58,11 +58,19 @@ function Definition({ rule, definition, isFirst }: Props) {
       <section>
         <h2>
           Condition
-          <button type="button" class="link" aria-pressed={isExpanded} onClick={() => expand(!isExpanded)}>
+          <button
+            type="button"
+            class="link"
+            aria-pressed={isExpanded}
+            onClick={() => expand(!isExpanded)}
+          >
             {isExpanded ? "As written" : "Expand macros"}
           </button>
         </h2>
-        <Condition text={isExpanded ? definition.expanded_condition : definition.condition} definition={definition} />
+        <Condition
+          text={isExpanded ? definition.expanded_condition : definition.condition}
+          definition={definition}
+        />
       </section>
       {isFirst && description && (
         <section>
@@ -78,12 +86,16 @@ function Definition({ rule, definition, isFirst }: Props) {
 
 function LastWeek({ rule }: { rule: string }) {
   const q = equals("rule", rule);
-  const counted = useData<Facets>(query("/v1/facets", { condition: q, since: "7days", field: "rule" })).value;
+  const counted = useData<Facets>(
+    query("/v1/facets", { condition: q, since: "7days", field: "rule" }),
+  ).value;
   if (!counted) return null;
   return (
     <p>
-      <a href={href(link("/alerts", { q, by: "alert", since: "7days" }))}>{plural(counted.alerts, "alert")}</a> in the
-      last week
+      <a href={href(link("/alerts", { q, by: "alert", since: "7days" }))}>
+        {plural(counted.alerts, "alert")}
+      </a>{" "}
+      in the last week
     </p>
   );
 }
@@ -91,7 +103,9 @@ function LastWeek({ rule }: { rule: string }) {
 function Condition({ text, definition }: { text: string; definition: RuleDefinition }) {
   const macros = new Map(definition.macros.map(({ name, condition }) => [name, condition]));
   // Each step of a correlation keeps its own line.
-  const lines = text.split(/\n(?=step \d by )/).map((line) => visible(line.trim().replace(/\s+/g, " ")));
+  const lines = text
+    .split(/\n(?=step \d by )/)
+    .map((line) => visible(line.trim().replace(/\s+/g, " ")));
   return (
     <pre class="rule-condition">
       {tokenize(lines.join("\n")).map((token) => {

@@ -17,8 +17,8 @@ export function Exceptions() {
         <b>{plural(exceptions.length, "exception")}</b>, {proposed} to review
       </summary>
       <p class="quiet">
-        Accepted ones have no effect until they are in the rule files: <code>tiercelctl rules exceptions</code> prints
-        them.
+        Accepted ones have no effect until they are in the rule files:{" "}
+        <code>tiercelctl rules exceptions</code> prints them.
       </p>
       <ul>
         {exceptions.map((exception) => (
@@ -46,12 +46,17 @@ function Item({ id, rule, condition, reason, author, proposed_at, accepted_by }:
           {!accepted_by && (
             <button
               type="button"
-              onClick={() => change("accept the exception", "POST", `/v1/exceptions/${id}/accept`, {})}
+              onClick={() =>
+                change("accept the exception", "POST", `/v1/exceptions/${id}/accept`, {})
+              }
             >
               Accept
             </button>
           )}
-          <button type="button" onClick={() => change("remove the exception", "DELETE", `/v1/exceptions/${id}`)}>
+          <button
+            type="button"
+            onClick={() => change("remove the exception", "DELETE", `/v1/exceptions/${id}`)}
+          >
             Remove
           </button>
         </div>

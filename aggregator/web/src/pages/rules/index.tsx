@@ -22,7 +22,9 @@ export function RulesPage() {
     query("/v1/findings", { status: "resolved", since: "30days", limit: FINDINGS_MAX }),
     REFRESH_MS,
   );
-  const bundles = useData<RuleBundles>("/v1/rule-bundles?consistency=stale", BUNDLES_REFRESH_MS).value?.bundles ?? [];
+  const bundles =
+    useData<RuleBundles>("/v1/rule-bundles?consistency=stale", BUNDLES_REFRESH_MS).value?.bundles ??
+    [];
   const bundle = bundles.find(({ version }) => String(version) === param("bundle"));
   const mayDiffer = bundles.some((it) => isInUse(it) && (it.selector || it.state === "canary"));
   const selected = decodeURIComponent(path.value.slice("/rules/".length));
@@ -33,7 +35,14 @@ export function RulesPage() {
         <Exceptions />
         {bundles.length > 0 && <BundleTable bundles={bundles} selected={bundle} />}
         <Loaded data={rules} rows={12}>
-          {(value) => <RuleTable rules={value} classified={classified} selected={selected} mayDiffer={mayDiffer} />}
+          {(value) => (
+            <RuleTable
+              rules={value}
+              classified={classified}
+              selected={selected}
+              mayDiffer={mayDiffer}
+            />
+          )}
         </Loaded>
       </main>
       {(selected || bundle) && (
@@ -64,7 +73,9 @@ function differenceOf(rule: Rule, agents: number): string {
 }
 
 function remarkOf(findings: Finding[]): string {
-  const wrong = findings.filter(({ classification }) => classification && classification !== "true_positive").length;
+  const wrong = findings.filter(
+    ({ classification }) => classification && classification !== "true_positive",
+  ).length;
   return wrong > findings.length / 2 ? "mostly benign or false positive" : "";
 }
 
@@ -86,7 +97,12 @@ function RuleTable({
     .map((rule): Row => {
       const findings = classified.get(rule.name) ?? [];
       const difference = differenceOf(rule, rules.agents);
-      return { rule, findings, difference, remark: (!mayDiffer && difference) || remarkOf(findings) };
+      return {
+        rule,
+        findings,
+        difference,
+        remark: (!mayDiffer && difference) || remarkOf(findings),
+      };
     });
   const review = rows.filter(({ remark }) => remark);
   const others = rows.filter(({ remark }) => !remark);
@@ -94,7 +110,9 @@ function RuleTable({
     ["Rules with alerts", others.filter(({ rule }) => rule.alerts > 0)],
     ["Rules without recent alerts", others.filter(({ rule }) => rule.alerts === 0)],
   ];
-  const render = (row: Row) => <RuleRow key={row.rule.name} row={row} isSelected={row.rule.name === selected} />;
+  const render = (row: Row) => (
+    <RuleRow key={row.rule.name} row={row} isSelected={row.rule.name === selected} />
+  );
   return (
     <>
       <div class="page-head">
@@ -122,7 +140,10 @@ function RuleTable({
       </div>
       {!rules.complete && (
         <Notice kind="notice">
-          <p>Some agents have not sent their rules yet. An agent sends them shortly after it has connected.</p>
+          <p>
+            Some agents have not sent their rules yet. An agent sends them shortly after it has
+            connected.
+          </p>
         </Notice>
       )}
       {rows.length === 0 && (
@@ -169,7 +190,13 @@ function RuleTable({
   );
 }
 
-function RuleRow({ row: { rule, findings, remark, difference }, isSelected }: { row: Row; isSelected: boolean }) {
+function RuleRow({
+  row: { rule, findings, remark, difference },
+  isSelected,
+}: {
+  row: Row;
+  isSelected: boolean;
+}) {
   const priority = priorityClass(rule.priority);
   return (
     <tr class={priority} aria-selected={isSelected}>
@@ -195,7 +222,8 @@ function RuleRow({ row: { rule, findings, remark, difference }, isSelected }: { 
 
 /** Shares of the classifications as one bar. */
 function Classification({ findings }: { findings: Finding[] }) {
-  const number = (kind: string) => findings.filter(({ classification }) => classification === kind).length;
+  const number = (kind: string) =>
+    findings.filter(({ classification }) => classification === kind).length;
   const kinds = ["true_positive", "benign", "false_positive"];
   const text = kinds.map((kind) => `${number(kind)} ${kind.replace("_", " ")}`).join(", ");
   return (

@@ -24,7 +24,8 @@ export function chosenEnd(): string {
   const until = Date.parse(param("until"));
   const end =
     until ||
-    Math.max(chosenStart(), param("every") ? Date.now() : 0) + (param("every") ? RECURRING_MS : chosenLength());
+    Math.max(chosenStart(), param("every") ? Date.now() : 0) +
+      (param("every") ? RECURRING_MS : chosenLength());
   return new Date(end - (end % 1000) + (Date.now() % 1000)).toISOString();
 }
 
@@ -69,8 +70,10 @@ export function Duration() {
   const every = param("every");
   const period = every && param("period");
   const setUntil = (time: number) =>
-    time && setParams({ until: new Date(time).toISOString(), ...(!every && { duration: null }) }, true);
-  const setStart = (time: number) => setParams({ start: time ? new Date(time).toISOString() : null }, true);
+    time &&
+    setParams({ until: new Date(time).toISOString(), ...(!every && { duration: null }) }, true);
+  const setStart = (time: number) =>
+    setParams({ start: time ? new Date(time).toISOString() : null }, true);
   return (
     <>
       <div class="schedule">
@@ -82,7 +85,9 @@ export function Duration() {
           <span>Recurs</span>
           <select
             value={every}
-            onChange={(event) => setParams({ every: event.currentTarget.value, period: null }, true)}
+            onChange={(event) =>
+              setParams({ every: event.currentTarget.value, period: null }, true)
+            }
           >
             <option value="">Never</option>
             <option value="1day">Every 24 h</option>
@@ -105,13 +110,22 @@ export function Duration() {
                   ? period === name.replace(" ", "").replace("min", "m")
                   : (Boolean(every) || !until) && value === chosenLength()
               }
-              onClick={() => setParams({ duration: String(value), period: null, ...(!every && { until: null }) }, true)}
+              onClick={() =>
+                setParams(
+                  { duration: String(value), period: null, ...(!every && { until: null }) },
+                  true,
+                )
+              }
             >
               {name}
             </button>
           ))}
           {!every && (
-            <button type="button" aria-pressed={Boolean(until)} onClick={() => setUntil(Date.parse(chosenEnd()))}>
+            <button
+              type="button"
+              aria-pressed={Boolean(until)}
+              onClick={() => setUntil(Date.parse(chosenEnd()))}
+            >
               Until…
             </button>
           )}
@@ -122,7 +136,12 @@ export function Duration() {
           <span>
             {every ? "Recurs until" : "End"} ({zoneName()})
           </span>
-          <TimeInput time={Date.parse(chosenEnd())} onChange={setUntil} required min={toInputTime(Date.now())} />
+          <TimeInput
+            time={Date.parse(chosenEnd())}
+            onChange={setUntil}
+            required
+            min={toInputTime(Date.now())}
+          />
         </label>
       )}
     </>

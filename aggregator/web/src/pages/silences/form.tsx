@@ -51,7 +51,12 @@ export function SilenceForm() {
   const submit = async () => {
     const all = added.trim() ? [...matchers, added.trim()] : matchers;
     if (all.length === 0) return setError("Add at least one matcher, such as hostname = web-3.");
-    const silence = { id: param("id") || undefined, matchers: all, ...chosenTimes(), comment: param("comment") };
+    const silence = {
+      id: param("id") || undefined,
+      matchers: all,
+      ...chosenTimes(),
+      comment: param("comment"),
+    };
     const result = await change(
       `${silence.id ? "change" : "create"} the silence`,
       "POST",
@@ -96,7 +101,9 @@ export function SilenceForm() {
               <button
                 type="button"
                 class="link"
-                onClick={() => setParams({ new: matchers.filter((other) => other !== matcher) }, true)}
+                onClick={() =>
+                  setParams({ new: matchers.filter((other) => other !== matcher) }, true)
+                }
               >
                 remove
               </button>
@@ -132,8 +139,8 @@ export function SilenceForm() {
       {matchers.length > 0 && <Preview preview={preview} />}
       {isBroad && (
         <label class="field">
-          <input type="checkbox" checked={confirmed} onChange={() => confirm(!confirmed)} /> Silence nearly all alerts.
-          Attacks will not be notified.
+          <input type="checkbox" checked={confirmed} onChange={() => confirm(!confirmed)} /> Silence
+          nearly all alerts. Attacks will not be notified.
         </label>
       )}
       {error && (
@@ -142,7 +149,12 @@ export function SilenceForm() {
         </p>
       )}
       <div class="buttons">
-        <button type="submit" class="main" disabled={!may("silence") || (isBroad && !confirmed)} title={denied}>
+        <button
+          type="submit"
+          class="main"
+          disabled={!may("silence") || (isBroad && !confirmed)}
+          title={denied}
+        >
           {param("id") ? "Save silence" : "Create silence"}
         </button>
         {matchers.length > 0 && (

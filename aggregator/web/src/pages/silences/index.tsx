@@ -32,8 +32,8 @@ export function SilencesPage() {
           {(all) =>
             all.length === 0 ? (
               <p class="none quiet">
-                A silence suppresses notifications of matching alerts for a limited time. The alerts stay in the
-                history.
+                A silence suppresses notifications of matching alerts for a limited time. The alerts
+                stay in the history.
               </p>
             ) : (
               <table>
@@ -51,7 +51,11 @@ export function SilencesPage() {
                 </thead>
                 <tbody>
                   {all.map((silence, index) => (
-                    <Row key={silence.id} silence={silence} hasLastMatch={index < LAST_MATCHES_MAX} />
+                    <Row
+                      key={silence.id}
+                      silence={silence}
+                      hasLastMatch={index < LAST_MATCHES_MAX}
+                    />
                   ))}
                 </tbody>
               </table>
@@ -101,7 +105,12 @@ function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolea
 
 /** Links to the latest alert that matched while the silence was active. */
 function LastMatch({ silence: { matchers, startsAt, endsAt, status } }: { silence: Silence }) {
-  const search = { match: matchers.map(({ text }) => text), since: startsAt, until: endsAt, limit: 1 };
+  const search = {
+    match: matchers.map(({ text }) => text),
+    since: startsAt,
+    until: endsAt,
+    limit: 1,
+  };
   const interval = status.state === "active" ? LAST_MATCH_REFRESH_MS : undefined;
   const alert = useData<Alerts>(query("/v1/alerts", search), interval).value?.alerts[0];
   return alert ? <a href={href(`/alerts/${alert.id}`)}>{age(alert.received_at)} ago</a> : null;
@@ -110,7 +119,12 @@ function LastMatch({ silence: { matchers, startsAt, endsAt, status } }: { silenc
 function TimeLeft({ start, end }: { start: number; end: number }) {
   const left = 40 * Math.min(1, Math.max(0.05, (end - Date.now()) / (end - start)));
   return (
-    <svg class="time-left" viewBox="0 0 40 4" role="img" aria-label={`${duration(end - Date.now())} left`}>
+    <svg
+      class="time-left"
+      viewBox="0 0 40 4"
+      role="img"
+      aria-label={`${duration(end - Date.now())} left`}
+    >
       <path class="all" d="M0 0h40v4H0z" />
       <path d={`M${40 - left} 0H40v4H${40 - left}z`} />
     </svg>
@@ -120,7 +134,9 @@ function TimeLeft({ start, end }: { start: number; end: number }) {
 function describeEnd(state: string, start: number, end: number): string {
   if (state === "pending") return `starts ${weekdayTime(start)}, for ${duration(end - start)}`;
   if (state === "expired") return `ended ${moment(new Date(end).toISOString())}`;
-  return end - Date.now() < 86_400_000 ? `in ${duration(end - Date.now())}` : moment(new Date(end).toISOString());
+  return end - Date.now() < 86_400_000
+    ? `in ${duration(end - Date.now())}`
+    : moment(new Date(end).toISOString());
 }
 
 function MatcherText({ matcher }: { matcher: Silence["matchers"][number] }) {

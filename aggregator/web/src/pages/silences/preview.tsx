@@ -27,10 +27,12 @@ export function Preview({ preview }: { preview: ReturnType<typeof useData<Previe
           <>
             <h3>
               Preview: matches {!complete && "at least "}
-              {plural(alerts, "alert")} in the last 24 h{param("every") && ", at any time of the day"}
+              {plural(alerts, "alert")} in the last 24 h
+              {param("every") && ", at any time of the day"}
             </h3>
             <p class="quiet">
-              {count(notified)} of them triggered a notification{notified > 0 && ` to ${list(receivers)}`}.
+              {count(notified)} of them triggered a notification
+              {notified > 0 && ` to ${list(receivers)}`}.
             </p>
             {warnings.map((warning) => (
               <p key={warning} class="warn">
@@ -46,7 +48,9 @@ export function Preview({ preview }: { preview: ReturnType<typeof useData<Previe
                 </>
               ))}
             </dl>
-            {resources > SHOWN_MAX && <p class="dim">and {plural(resources - SHOWN_MAX, "more resource")}</p>}
+            {resources > SHOWN_MAX && (
+              <p class="dim">and {plural(resources - SHOWN_MAX, "more resource")}</p>
+            )}
             {open_findings > 0 && (
               <Notice kind="critical">
                 <p>
