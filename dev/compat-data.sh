@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Downloads the public part of the data for the tests of compatibility with Falco to .compat-data: see docs/compatibility-data.md.
+# Downloads the public part of the data for the tests of compatibility with Falco to .compat-data:
+# see docs/compatibility-data.md.
 # Git checks each file against the ID of its commit.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -44,20 +45,23 @@ from falcosecurity/rules 6cbb113dd3fbcaf157c077414a57d2180f3e0eec # falco-rules-
 copy rules rules falco_rules.yaml falco-{incubating,sandbox}_rules.yaml
 
 from falcosecurity/falco 58b6496f51a6c0a4639fc05c8bd7034d0dc89b09 # 0.31.1
-copy scap/falco test/trace_files {cat_write,connect_localhost,empty,open-multiple-files,ping_sendto,syscall}.scap \
+copy scap/falco test/trace_files \
+  {cat_write,connect_localhost,empty,open-multiple-files,ping_sendto,syscall}.scap \
   psp/{privileged,run_as_user_0_container,run_as_user_65534_container,write_tmp_test}.scap
 
 from falcosecurity/falco 670736d87ec41697fa0c5612c3040b8abd342e25 # 0.16.0
 copy_as scap/falco/empty-old.scap test/trace_files/empty.scap
 
 from falcosecurity/libs 48dfd53cd23f95720521d41b89883bbc35c8567f
-copy scap/libs test/libsinsp_e2e/resources/captures {curl_google,curl_google_comments,single_ipv6_conn,test_ipv6_client}.scap
+copy scap/libs test/libsinsp_e2e/resources/captures \
+  {curl_google,curl_google_comments,single_ipv6_conn,test_ipv6_client}.scap
 
 from falcosecurity/libs 267ab11e02e02d48ce0cc21a7affa6fe3a99052e # 0.17.3
 copy scap/libs userspace/libsinsp/test/resources sample.scap
 
 from sysflow-telemetry/sf-collector 3c3b43273da9f560f6dfc86dff02103901572a98
-copy scap/sf-collector tests {client-server/tcp-client-server,namespaces/setns,objectstore/ls,rename/rename,setuid/setuid}.scap
+copy scap/sf-collector tests \
+  {client-server/tcp-client-server,namespaces/setns,objectstore/ls,rename/rename,setuid/setuid}.scap
 
 from sysflow-telemetry/sf-collector ffb1962287cfbe6208feefe420c071c8951f9fed
 copy scap/sf-collector tests files/files.scap

@@ -1,7 +1,9 @@
 #!/usr/bin/env bash
-# Runs a command in an environment in which Cargo builds for an architecture. `dev/setup.sh cross` installs the compilers.
+# Runs a command in an environment in which Cargo builds for an architecture. `dev/setup.sh cross`
+# installs the compilers.
 #
-#   dev/cross.sh arm64 cargo build --release -p tiercel-agent      results in target/aarch64-unknown-linux-gnu
+#   dev/cross.sh arm64 cargo build --release -p tiercel-agent
+#       results in target/aarch64-unknown-linux-gnu
 #
 # For the architecture of this machine nothing changes, and the results are in target.
 set -euo pipefail

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs all fuzz targets one after the other: fuzz.sh SECONDS [TARGET...]. Exits with 1 if a target found a crash.
+# Runs all fuzz targets one after the other: fuzz.sh SECONDS [TARGET...]. Exits with 1 if a target
+# found a crash.
 # Corpora and crashes are kept next to the targets; seeds are read from TIERCEL_COMPAT_DIR, if set.
 set -euo pipefail
 
@@ -11,7 +12,8 @@ readonly data=${TIERCEL_COMPAT_DIR:-$root/../shared/data}
 export RUSTC_BOOTSTRAP=1
 
 # Maximum input length: realistic, but short enough for some hundred runs per second.
-declare -A input_bytes_max=([condition]=4096 [config]=8192 [rule_file]=16384 [output]=4096 [scap]=16384)
+declare -A input_bytes_max=([condition]=4096 [config]=8192 [rule_file]=16384
+  [output]=4096 [scap]=16384)
 
 say() { printf 'fuzz: %s\n' "$*"; }
 
@@ -21,7 +23,8 @@ seed() { # seed TARGET CORPUS
     cp "$root/deploy/config/aggregator.yaml" "$2"
     # The example of each kind of receiver.
     awk -v corpus="$2" '/^```$/ { file = "" } file { print >file }
-      /^```yaml/ { file = corpus "/" NR; print "route: {receiver: example}\nreceivers:" >file }' "$root/docs/receivers.md"
+      /^```yaml/ { file = corpus "/" NR; print "route: {receiver: example}\nreceivers:" >file }' \
+      "$root/docs/receivers.md"
   fi
   [ -d "$data" ] || return 0
   case $1 in
@@ -34,13 +37,19 @@ seed() { # seed TARGET CORPUS
 failed=()
 for target in condition config rule_file output scap; do
   [ $# -eq 0 ] || [[ " $* " == *" $target "* ]] || continue
-  case $target in config) crate=$root/aggregator/config ;; scap) crate=$root/node-agent ;; *) crate=$root/detection ;; esac
+  case $target in
+    config) crate=$root/aggregator/config ;;
+    scap) crate=$root/node-agent ;;
+    *) crate=$root/detection ;;
+  esac
   corpus=$crate/fuzz/corpus/$target
   mkdir -p "$corpus"
   seed "$target" "$corpus"
   say "$target: $seconds s"
-  (cd "$crate" && cargo fuzz run "$target" -- -max_total_time="$seconds" -max_len="${input_bytes_max[$target]}" \
-    -rss_limit_mb=1024 -malloc_limit_mb=512 -timeout=10 -print_final_stats=1) || failed+=("$target")
+  (cd "$crate" &&
+    cargo fuzz run "$target" -- -max_total_time="$seconds" -max_len="${input_bytes_max[$target]}" \
+      -rss_limit_mb=1024 -malloc_limit_mb=512 -timeout=10 -print_final_stats=1) ||
+    failed+=("$target")
 done
 [ ${#failed[@]} -eq 0 ] || {
   say "crashes found: ${failed[*]}" >&2

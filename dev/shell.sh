@@ -21,8 +21,9 @@ wait_until() { # wait_until SECONDS COMMAND...
   done
 }
 
-# Prints the code blocks that are marked for a test, as a script: the commands in "```sh MARK", and a command that writes the
-# file in "```yaml MARK NAME". With TEXT, only the blocks that contain it. Fails if there is none.
+# Prints the code blocks that are marked for a test, as a script: the commands in "```sh MARK", and
+# a command that writes the file in "```yaml MARK NAME". With TEXT, only the blocks that contain it.
+# Fails if there is none.
 documented() { # documented FILE MARK [TEXT]
   awk -v mark="$2" -v text="${3:-}" '
     /^```./ { is_marked = $2 == mark; name = $3; block = ""; next }

@@ -1,18 +1,21 @@
 #!/usr/bin/env bash
-# Creates packages, archives, container images and the chart for one architecture: build.sh [deb|rpm|images].
+# Creates packages, archives, container images and the chart for one architecture: build.sh
+# [deb|rpm|images].
 # `deb` includes the archives. `dev/setup.sh packages` installs what this needs.
 #
 #   TIERCEL_ARCH         amd64 or arm64; default: that of this machine
 #   TIERCEL_BIN_DIR      the programs; default: target/release
 #   TIERCEL_PACKAGE_DIR  the results; default: target/packages
-#   RULES                a directory whose *.yaml go to /usr/share/tiercel/rules in the image of the agent
+#   RULES                a directory whose *.yaml go to /usr/share/tiercel/rules in the image
+#                        of the agent
 #   SOURCE_URL           the address of the repository, for a label of the images
 set -euo pipefail
 umask 022
 cd "$(dirname "$0")/../.."
 source deploy/packages/common.sh
 
-readonly formats=${1:-deb rpm images} programs=${TIERCEL_BIN_DIR:-target/release} out=${TIERCEL_PACKAGE_DIR:-target/packages}
+readonly formats=${1:-deb rpm images} programs=${TIERCEL_BIN_DIR:-target/release} \
+  out=${TIERCEL_PACKAGE_DIR:-target/packages}
 readonly architecture=${TIERCEL_ARCH:-$(dpkg --print-architecture)}
 readonly system=.tools/system/$architecture work=$out/work
 case $architecture in
@@ -29,20 +32,27 @@ declare -rA descriptions=(
 
 # run PROGRAM ARGUMENT...: also for another architecture
 run() {
-  if [ $machine = "$(uname -m)" ]; then "$programs/$1" "${@:2}"; else "qemu-$machine-static" -L "$system" "$programs/$1" "${@:2}"; fi
+  if [ $machine = "$(uname -m)" ]; then
+    "$programs/$1" "${@:2}"
+  else
+    "qemu-$machine-static" -L "$system" "$programs/$1" "${@:2}"
+  fi
 }
 
-# add_programs DIRECTORY NAME PROGRAM...: without symbols, also if they are from a build for a profiler
+# add_programs DIRECTORY NAME PROGRAM...: without symbols, also if they are from a build for a
+# profiler
 add_programs() {
   local root=$1 name=$2 program
   for program in "${@:3}"; do
-    install -D --strip --strip-program="$machine-linux-gnu-strip" "$programs/$program" "$root/usr/bin/$program"
+    install -D --strip --strip-program="$machine-linux-gnu-strip" "$programs/$program" \
+      "$root/usr/bin/$program"
   done
   install -D -m 644 LICENSE "$root/usr/share/doc/$name/copyright"
   deploy/packages/licenses.sh "$root/usr/share/licenses/$name" "$machine-unknown-linux-gnu" "${@:3}"
 }
 
-# add_system_licenses DIRECTORY NAME PACKAGE...: the copyright files of the distribution, and the texts that they refer to
+# add_system_licenses DIRECTORY NAME PACKAGE...: the copyright files of the distribution, and the
+# texts that they refer to
 add_system_licenses() {
   local licenses=$1/usr/share/licenses/$2 package
   for package in "${@:3}"; do
@@ -53,8 +63,8 @@ add_system_licenses() {
   cp -r "$system/usr/share/common-licenses" "$licenses/"
 }
 
-# add_libraries DIRECTORY NAME: makes the programs independent of the distribution. Unlike static linking, this is safe on
-# hosts that resolve names with modules of their own C library.
+# add_libraries DIRECTORY NAME: makes the programs independent of the distribution. Unlike static
+# linking, this is safe on hosts that resolve names with modules of their own C library.
 add_libraries() {
   local root=$1 directory=/usr/lib/$2 library program loader
   for program in "$root"/usr/bin/*; do
@@ -62,7 +72,8 @@ add_libraries() {
     for library in "$loader" $(patchelf --print-needed "$program"); do
       install -D "$(find "$system" -type f -name "$library")" "$root$directory/$library"
     done
-    patchelf --set-interpreter "$directory/$loader" --force-rpath --set-rpath "$directory" "$program"
+    patchelf --set-interpreter "$directory/$loader" --force-rpath \
+      --set-rpath "$directory" "$program"
   done
   add_system_licenses "$root" "$2" libc6 libgcc-s1
 }
@@ -80,18 +91,22 @@ add_help() {
 
 has_unit() { [ -e "deploy/systemd/$1.service" ]; }
 
-# script NAME postinst|prerm|postrm: prints a maintainer script. package.spec includes it, where `%` would begin a macro.
+# script NAME postinst|prerm|postrm: prints a maintainer script. package.spec includes it, where `%`
+# would begin a macro.
 script() { sed "s/@UNIT@/$1/g" "deploy/packages/$2"; }
 
 # deb DIRECTORY NAME
 deb() {
   local root=$1 name=$2 depends file
-  depends=$(readelf --version-info "$root"/usr/bin/* | grep -o 'GLIBC_[0-9.]*' | sort -Vu | tail -n 1)
+  depends=$(readelf --version-info "$root"/usr/bin/* | grep -o 'GLIBC_[0-9.]*' | sort -Vu |
+    tail -n 1)
   depends="libc6 (>= ${depends#GLIBC_}), libgcc-s1"
   mkdir "$root/DEBIAN"
   if has_unit "$name"; then
     depends+=", systemd"
-    for file in postinst prerm postrm; do script "$name" $file | install /dev/stdin "$root/DEBIAN/$file"; done
+    for file in postinst prerm postrm; do
+      script "$name" $file | install /dev/stdin "$root/DEBIAN/$file"
+    done
   fi
   cat >"$root/DEBIAN/control" <<END
 Package: $name
@@ -116,12 +131,16 @@ rpm() {
     options=(--with unit)
     for file in postinst prerm postrm; do script "$name" $file >"$work/$file"; done
   fi
-  rpmbuild -bb --quiet --target "$machine-linux" "${options[@]}" --define "_topdir $(realpath "$work")" \
-    --define "_rpmdir $(realpath "$out")" --define "tiercel_root $(realpath "$root")" --define "tiercel_name $name" \
-    --define "tiercel_version $version" --define "tiercel_summary ${descriptions[$name]}" deploy/packages/package.spec >/dev/null
+  rpmbuild -bb --quiet --target "$machine-linux" "${options[@]}" \
+    --define "_topdir $(realpath "$work")" \
+    --define "_rpmdir $(realpath "$out")" --define "tiercel_root $(realpath "$root")" \
+    --define "tiercel_name $name" \
+    --define "tiercel_version $version" --define "tiercel_summary ${descriptions[$name]}" \
+    deploy/packages/package.spec >/dev/null
 }
 
-# package NAME PROGRAM...: puts the same files into a deb, an rpm, and an archive for other distributions
+# package NAME PROGRAM...: puts the same files into a deb, an rpm, and an archive for other
+# distributions
 package() {
   local name=$1 root=$work/$1
   add_programs "$root" "$@"
@@ -145,7 +164,8 @@ package() {
 
 # image NAME PROGRAM...: puts the programs with their libraries into an image
 image() {
-  local name=$1 root=$work/$1-image tag=localhost/$1:$version packages=(busybox-static ca-certificates) package
+  local name=$1 root=$work/$1-image tag=localhost/$1:$version \
+    packages=(busybox-static ca-certificates) package
   add_programs "$root" "$@"
   add_libraries "$root" "$name"
   mkdir -p "$root"/{run,tmp,etc/ssl/certs,var/lib/tiercel/aggregator}
@@ -169,9 +189,12 @@ image() {
   done
 
   local label=--label=org.opencontainers.image
-  buildah build --quiet --platform "linux/$architecture" --target "$name" --file deploy/packages/Dockerfile --tag "$tag" \
-    "$label.title=$name" "$label.description=${descriptions[$name]}" "$label.version=$version" "$label.licenses=Apache-2.0" \
-    "$label.revision=$(git describe --always --dirty --abbrev=40 --exclude='*' || true)" "$label.created=$(date -u +%FT%TZ)" \
+  buildah build --quiet --platform "linux/$architecture" --target "$name" \
+    --file deploy/packages/Dockerfile --tag "$tag" \
+    "$label.title=$name" "$label.description=${descriptions[$name]}" "$label.version=$version" \
+    "$label.licenses=Apache-2.0" \
+    "$label.revision=$(git describe --always --dirty --abbrev=40 --exclude='*' || true)" \
+    "$label.created=$(date -u +%FT%TZ)" \
     ${SOURCE_URL:+"$label.source=$SOURCE_URL"} "$root"
   buildah push --quiet "$tag" "docker-archive:$root.tar:$tag"
   buildah rmi "$tag" >/dev/null

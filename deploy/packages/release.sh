@@ -1,16 +1,21 @@
 #!/usr/bin/env bash
-# Creates a release for both architectures in target/dist: release.sh REGISTRY [AMD64_PROGRAMS ARM64_PROGRAMS].
-# The chart takes its images from REGISTRY. COSIGN_KEY, with COSIGN_PASSWORD, signs the checksums. Nothing is uploaded.
+# Creates a release for both architectures in target/dist: release.sh REGISTRY [AMD64_PROGRAMS
+# ARM64_PROGRAMS].
+# The chart takes its images from REGISTRY. COSIGN_KEY, with COSIGN_PASSWORD, signs the checksums.
+# Nothing is uploaded.
 # `dev/setup.sh release` installs what this needs, and build.sh describes RULES and SOURCE_URL.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source deploy/packages/common.sh
 
-readonly registry=${1:?usage: release.sh REGISTRY [AMD64_PROGRAMS ARM64_PROGRAMS]} key=${COSIGN_KEY:?see docs/releases.md}
-declare -rA programs=([amd64]=${2:-target/release} [arm64]=${3:-target/aarch64-unknown-linux-gnu/release})
+readonly registry=${1:?usage: release.sh REGISTRY [AMD64_PROGRAMS ARM64_PROGRAMS]} \
+  key=${COSIGN_KEY:?see docs/releases.md}
+declare -rA programs=([amd64]=${2:-target/release}
+  [arm64]=${3:-target/aarch64-unknown-linux-gnu/release})
 readonly out=target/dist work=target/dist/work
 
-# index NAME: combines the images of both architectures in an OCI archive, and writes an SBOM of each
+# index NAME: combines the images of both architectures in an OCI archive, and writes an SBOM of
+# each
 index() {
   local name=$1 archive=$out/$1-$version-oci.tar list=localhost/$1-index:$$ architecture image
   for architecture in amd64 arm64; do
@@ -21,7 +26,8 @@ index() {
       --output "spdx-json=$out/$name-$version-$architecture.spdx.json"
   done
   buildah manifest create "$list" "oci:$work/"{amd64,arm64}"/$name:$version" >/dev/null
-  buildah manifest push --quiet --all --rm --format oci "$list" "oci-archive:$archive:$registry/$name:$version" >/dev/null
+  buildah manifest push --quiet --all --rm --format oci "$list" \
+    "oci-archive:$archive:$registry/$name:$version" >/dev/null
 }
 
 [ "$(grep -cxE "(version|appVersion): $version" deploy/helm/tiercel/Chart.yaml)" = 2 ] ||
@@ -32,7 +38,8 @@ cosign public-key --key "$key" >"$out/cosign.pub"
 
 for architecture in amd64 arm64; do
   echo "packages and images for $architecture"
-  TIERCEL_ARCH=$architecture TIERCEL_BIN_DIR=${programs[$architecture]} TIERCEL_PACKAGE_DIR=$work/$architecture \
+  TIERCEL_ARCH=$architecture TIERCEL_BIN_DIR=${programs[$architecture]} \
+    TIERCEL_PACKAGE_DIR=$work/$architecture \
     deploy/packages/build.sh >/dev/null
   mv "$work/$architecture"/{*.deb,*.rpm,*-linux-*.tar.gz} "$out"
 done
@@ -45,6 +52,7 @@ aggregator=$(index_digest "$out/tiercel-aggregator-$version-oci.tar")
 DIGESTS="$agent $aggregator" pack_chart "$out" "registry: $registry" 'architectures: [amd64, arm64]'
 
 (cd "$out" && sha256sum tiercel* >SHA256SUMS)
-cosign sign-blob --yes --key "$key" "${without_sigstore[@]}" --bundle "$out/SHA256SUMS.sigstore.json" "$out/SHA256SUMS" >/dev/null
+cosign sign-blob --yes --key "$key" "${without_sigstore[@]}" \
+  --bundle "$out/SHA256SUMS.sigstore.json" "$out/SHA256SUMS" >/dev/null
 chmod a+r "$out"/*
 ls -lh "$out"

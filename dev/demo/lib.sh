@@ -56,5 +56,6 @@ stop_all() {
   stop aggregator
   local cgroup
   cgroup=$(cgroup2)
-  [ -z "$cgroup" ] || [ ! -d "$cgroup/$cgroup_name" ] || rmdir "$cgroup/$cgroup_name" 2>/dev/null || true
+  [ -z "$cgroup" ] || [ ! -d "$cgroup/$cgroup_name" ] ||
+    rmdir "$cgroup/$cgroup_name" 2>/dev/null || true
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Creates demo.tcap, the capture file that the demo replays on machines without BPF support. Needed after changes to the
-# format. Needs root, cgroup version 2 and a built agent.
+# Creates demo.tcap, the capture file that the demo replays on machines without BPF support. Needed
+# after changes to the format. Needs root, cgroup version 2 and a built agent.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 agent=$PWD/target/debug/tiercel-agent recording=$PWD/dev/demo/demo.tcap

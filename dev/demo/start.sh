@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Starts one aggregator and one agent, triggers alerts, and shows their incident. Fails if a result is not as it says.
+# Starts one aggregator and one agent, triggers alerts, and shows their incident. Fails if a result
+# is not as it says.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
@@ -9,7 +10,10 @@ free_port() { # free_port PORT: prints this loopback port, or the next free one
   echo "$port"
 }
 
-api() { curl -sS --fail --cacert "$demo/certs/ca.pem" --cert "$demo/certs/client-operator.pem" --key "$demo/certs/client-operator.key" "https://localhost:$api_port$1"; }
+api() {
+  curl -sS --fail --cacert "$demo/certs/ca.pem" --cert "$demo/certs/client-operator.pem" \
+    --key "$demo/certs/client-operator.key" "https://localhost:$api_port$1"
+}
 
 prepare() {
   [ -x "$bin/tiercel-agent" ] || fail "no programs in $bin; run 'make demo'"
@@ -21,14 +25,16 @@ prepare() {
 }
 
 create_certificates() {
-  [ -e "$demo/certs/ca.pem" ] || "$bin/tiercel-certs" init --dir "$demo/certs" --trust-domain demo >/dev/null
+  [ -e "$demo/certs/ca.pem" ] ||
+    "$bin/tiercel-certs" init --dir "$demo/certs" --trust-domain demo >/dev/null
   local peer
   for peer in "aggregator one" "agent $(uname -n)" "client operator"; do
     # shellcheck disable=SC2086 # two words: role and name
     set -- $peer
     local role=()
     [ "$1" != client ] || role=(--role analyst)
-    [ -e "$demo/certs/$1-$2.pem" ] || "$bin/tiercel-certs" issue "$1" "$2" "${role[@]}" --dir "$demo/certs" >/dev/null
+    [ -e "$demo/certs/$1-$2.pem" ] ||
+      "$bin/tiercel-certs" issue "$1" "$2" "${role[@]}" --dir "$demo/certs" >/dev/null
   done
   agent_certificate=$demo/certs/agent-$(uname -n)
 }
@@ -54,7 +60,8 @@ YAML
   say "Started an aggregator."
 }
 
-# Limits the agent to the cgroup of the demo or, without cgroup version 2, to the descendants of this script.
+# Limits the agent to the cgroup of the demo or, without cgroup version 2, to the descendants of
+# this script.
 choose_scope() {
   local mount
   mount=$(cgroup2)
@@ -106,9 +113,14 @@ monitored() { # monitored SCRIPT: runs it where the agent sees it
 read_shadow() { monitored 'cat /etc/shadow >/dev/null; true'; }
 
 # Prints the alerts of `cat /etc/shadow`, the oldest first.
-alerts() { api "/api/v1/alerts?text=/etc/shadow" | jq '[.alerts[] | select(.output_fields["proc.cmdline"] == "cat /etc/shadow")] | reverse'; }
+alerts() {
+  api "/api/v1/alerts?text=/etc/shadow" |
+    jq '[.alerts[] | select(.output_fields["proc.cmdline"] == "cat /etc/shadow")] | reverse'
+}
 has_outcomes() { [ "$(alerts | jq -r 'map(.outcome.kind) | join(" ")')" = "$1" ]; }
-is_notified_once() { [ "$(grep -c '"proc.cmdline":"cat /etc/shadow"' "$demo/log/notifications.jsonl")" = 1 ]; }
+is_notified_once() {
+  [ "$(grep -c '"proc.cmdline":"cat /etc/shadow"' "$demo/log/notifications.jsonl")" = 1 ]
+}
 expect() { wait_until 20 "$@" || fail "expected $* within 20 s; logs: $demo/log"; }
 
 trigger_alert() {
@@ -132,7 +144,10 @@ serve_script() {
     print $client "HTTP/1.0 200 OK\r\n\r\ntrue\n"' "127.0.0.1:$download_port"
 }
 
-downloads() { api "/api/v1/alerts?text=tiercel-demo" | jq -e '.alerts[] | select(.rule == "Downloaded file run")'; }
+downloads() {
+  api "/api/v1/alerts?text=tiercel-demo" |
+    jq -e '.alerts[] | select(.rule == "Downloaded file run")'
+}
 
 trigger_correlation() {
   [ -n "$scope" ] || return 0
@@ -153,7 +168,8 @@ show_incident() {
   local link id
   expect incident
   id=$(incident)
-  link=$(grep -om 1 'https://[^ "]*login#link=[^ "]*' "$demo/log/aggregator.log") || fail "no link in $demo/log/aggregator.log"
+  link=$(grep -om 1 'https://[^ "]*login#link=[^ "]*' "$demo/log/aggregator.log") ||
+    fail "no link in $demo/log/aggregator.log"
   cat >"$demo/env" <<SH
 export TIERCEL_SERVER=https://localhost:$api_port TIERCEL_CA=$demo/certs/ca.pem PATH=$bin:\$PATH
 export TIERCEL_CERT=$demo/certs/client-operator.pem TIERCEL_KEY=$demo/certs/client-operator.key

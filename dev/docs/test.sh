@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Checks the documentation, builds the book, and runs the code blocks with the mark `test` against an aggregator. They use the
-# default ports, so the script has its own network. TIERCEL_BIN_DIR contains the programs.
+# Checks the documentation, builds the book, and runs the code blocks with the mark `test` against
+# an aggregator. They use the default ports, so the script has its own network. TIERCEL_BIN_DIR
+# contains the programs.
 set -euo pipefail
 [ "${1:-}" = isolated ] || exec unshare --map-root-user --net "$0" isolated
 root=$(realpath "$(dirname "$0")/../..")
@@ -42,11 +43,16 @@ scratch=$(mktemp -d)
 trap 'jobs -p | xargs -r kill; wait; rm -rf "$scratch"' EXIT
 cd "$scratch"
 python3 "$root/dev/docs/check.py"
-if command -v mdbook >/dev/null; then mdbook build "$root/docs" --dest-dir "$scratch/book"; else skip 'no mdbook'; fi
+if command -v mdbook >/dev/null; then
+  mdbook build "$root/docs" --dest-dir "$scratch/book"
+else
+  skip 'no mdbook'
+fi
 start_aggregator
 create_files
 # In the order of the contents, because a chapter can use the files of an earlier one.
-mapfile -t chapters < <(sed -n "s|.*](\(.*\))$|$root/docs/\1|p" "$root/docs/SUMMARY.md" | xargs -d '\n' grep -lx '```sh test')
+mapfile -t chapters < <(sed -n "s|.*](\(.*\))$|$root/docs/\1|p" "$root/docs/SUMMARY.md" |
+  xargs -d '\n' grep -lx '```sh test')
 for chapter in "${chapters[@]}"; do
   step "$chapter"
   # Without the one-time links that some commands print.

@@ -1,18 +1,23 @@
 #!/usr/bin/env bash
-# A Kubernetes cluster with one node on this machine, in a network namespace of its own, for `make test-cluster`:
-#   cluster.sh start    start it and print the path of a file with the environment variables for its clients
+# A Kubernetes cluster with one node on this machine, in a network namespace of its own,
+# for `make test-cluster`:
+#   cluster.sh start    start it and print the path of a file with the environment variables
+#                       for its clients
 #   cluster.sh stop     stop it and delete its data
 # With IPV6=1, the node, the pods and the Services have only IPv6 addresses.
 set -euo pipefail
 
 readonly here=/tmp/tiercel-kubernetes network=tiercel-kubernetes
 if [ -n "${IPV6:-}" ]; then
-  readonly outside=fd00:213::1 node=fd00:213::2 link=(126 nodad) pods=fd00:214::/64 services=fd00:96::/112 any=::
+  readonly outside=fd00:213::1 node=fd00:213::2 link=(126 nodad) pods=fd00:214::/64 \
+  services=fd00:96::/112 any=::
 else
-  readonly outside=10.213.0.1 node=10.213.0.2 link=(30) pods=10.214.0.0/24 services=10.96.0.0/16 any=0.0.0.0
+  readonly outside=10.213.0.1 node=10.213.0.2 link=(30) pods=10.214.0.0/24 \
+  services=10.96.0.0/16 any=0.0.0.0
 fi
 tools=$(realpath "$(dirname "$0")/../../.tools/cluster")
-export PATH=$tools/bin:$PATH KUBECONFIG=$here/admin.conf CONTAINERD_ADDRESS=/run/k3s/containerd/containerd.sock
+export PATH=$tools/bin:$PATH KUBECONFIG=$here/admin.conf \
+  CONTAINERD_ADDRESS=/run/k3s/containerd/containerd.sock
 
 inside() { nsenter --net="/run/netns/$network" "$@"; }
 
@@ -43,7 +48,8 @@ make_network() {
   inside ip link set eth0 up
   inside ip link set lo up
   inside ip route add default via "$outside"
-  inside sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv4.conf.all.route_localnet=1
+  inside sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 \
+    net.ipv4.conf.all.route_localnet=1
 }
 
 configure() {
@@ -61,7 +67,8 @@ certificatesDir: $here/pki
 networking: {serviceSubnet: "$services"}
 EOF
   kubeadm init phase certs all --config "$here/kubeadm.yaml" >"$here/kubeadm.log" 2>&1
-  kubeadm init phase kubeconfig all --config "$here/kubeadm.yaml" --kubeconfig-dir "$here" >>"$here/kubeadm.log" 2>&1
+  kubeadm init phase kubeconfig all --config "$here/kubeadm.yaml" --kubeconfig-dir "$here" \
+    >>"$here/kubeadm.log" 2>&1
   mv "$here/super-admin.conf" "$here/admin.conf"
   cat >"$here/cni/bridge.conflist" <<EOF
 {"cniVersion": "0.4.0", "name": "pods", "plugins": [
@@ -115,23 +122,31 @@ EOF
 start_control_plane() {
   local pki=$here/pki
   run etcd etcd --data-dir "$here/etcd" --unsafe-no-fsync
-  run apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$node" --secure-port 6443 \
+  run apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$node" \
+    --secure-port 6443 \
     --allow-privileged --authorization-mode Node,RBAC --service-cluster-ip-range "$services" \
-    --client-ca-file "$pki/ca.crt" --tls-cert-file "$pki/apiserver.crt" --tls-private-key-file "$pki/apiserver.key" \
+    --client-ca-file "$pki/ca.crt" --tls-cert-file "$pki/apiserver.crt" \
+    --tls-private-key-file "$pki/apiserver.key" \
     --kubelet-client-certificate "$pki/apiserver-kubelet-client.crt" \
-    --kubelet-client-key "$pki/apiserver-kubelet-client.key" --kubelet-preferred-address-types InternalIP \
-    --service-account-issuer https://kubernetes.default.svc --service-account-key-file "$pki/sa.pub" \
+    --kubelet-client-key "$pki/apiserver-kubelet-client.key" \
+    --kubelet-preferred-address-types InternalIP \
+    --service-account-issuer https://kubernetes.default.svc \
+    --service-account-key-file "$pki/sa.pub" \
     --service-account-signing-key-file "$pki/sa.key"
   wait_until "API server" kubectl get --raw /readyz
   # The API server reads logs with the certificate of this group.
-  kubectl create clusterrolebinding api-server --clusterrole cluster-admin --group kubeadm:cluster-admins >/dev/null
-  run controller-manager kube-controller-manager --kubeconfig "$here/controller-manager.conf" --leader-elect=false \
-    --use-service-account-credentials --root-ca-file "$pki/ca.crt" --service-account-private-key-file "$pki/sa.key"
+  kubectl create clusterrolebinding api-server --clusterrole cluster-admin \
+    --group kubeadm:cluster-admins >/dev/null
+  run controller-manager kube-controller-manager --kubeconfig "$here/controller-manager.conf" \
+    --leader-elect=false \
+    --use-service-account-credentials --root-ca-file "$pki/ca.crt" \
+    --service-account-private-key-file "$pki/sa.key"
   run scheduler kube-scheduler --kubeconfig "$here/scheduler.conf" --leader-elect=false
   run dns coredns -conf "$here/Corefile"
 }
 
-# The kubelet and the pods write to these directories and kernel settings. Those of this machine must not change.
+# The kubelet and the pods write to these directories and kernel settings. Those of this machine
+# must not change.
 readonly isolate='
   for directory in /var/lib /var/log /run/netns /run/falco; do mount --mkdir -t tmpfs tmpfs $directory; done
   for setting in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops kernel/keys/root_max{keys,bytes}; do
@@ -149,17 +164,22 @@ start_node() {
   wait_until containerd ctr version
   pause_image
   run kubelet nsenter --mount --target "$(cat "$here/containerd.pid")" \
-    kubelet --config "$here/kubelet.yaml" --kubeconfig "$here/kubelet.conf" --root-dir "$here/kubelet" \
+    kubelet --config "$here/kubelet.yaml" --kubeconfig "$here/kubelet.conf" \
+    --root-dir "$here/kubelet" \
     --hostname-override node-1 --node-ip "$node"
-  run proxy kube-proxy --kubeconfig "$here/admin.conf" --hostname-override node-1 --proxy-mode iptables --bind-address "$any" \
-    --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0
+  run proxy kube-proxy --kubeconfig "$here/admin.conf" --hostname-override node-1 \
+    --proxy-mode iptables --bind-address "$any" \
+    --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 \
+    --conntrack-tcp-timeout-close-wait 0
   wait_until node kubectl wait --for condition=Ready node/node-1 --timeout 1s
 }
 
 # Every pod has a container that only waits.
 pause_image() {
-  printf 'int pause(void);\nint main(void) { for (;;) pause(); }\n' | cc -static -x c -o "$here/pause" -
-  tar -C "$here" -c pause | podman import -q --change 'ENTRYPOINT ["/pause"]' - localhost/pause:1 >/dev/null
+  printf 'int pause(void);\nint main(void) { for (;;) pause(); }\n' |
+    cc -static -x c -o "$here/pause" -
+  tar -C "$here" -c pause |
+    podman import -q --change 'ENTRYPOINT ["/pause"]' - localhost/pause:1 >/dev/null
   podman save -q localhost/pause:1 | ctr -n k8s.io images import - >/dev/null
 }
 
@@ -186,7 +206,9 @@ stop() {
     # First the kubelet, which would start the containers again.
     [ ! -e "$here/kubelet.pid" ] || kill "$(cat "$here/kubelet.pid")" || true
     containers=$(ctr -n k8s.io tasks list -q 2>/dev/null || true)
-    for container in $containers; do ctr -n k8s.io tasks delete --force "$container" >/dev/null 2>&1 || true; done
+    for container in $containers; do
+      ctr -n k8s.io tasks delete --force "$container" >/dev/null 2>&1 || true
+    done
     for file in "$here"/*.pid; do kill -KILL "$(cat "$file")" 2>/dev/null || true; done
     rm -rf "$here" "$CONTAINERD_ADDRESS"{,.ttrpc}
     find /sys/fs/cgroup/{,*/}kubepods -depth -type d -delete 2>/dev/null || true
@@ -211,5 +233,5 @@ case ${1:-} in
     echo "$here/env"
     ;;
   stop) stop ;;
-  *) sed -n '2,5s/^# \?//p' "$0" >&2 && exit 2 ;;
+  *) sed -n '2,7s/^# \?//p' "$0" >&2 && exit 2 ;;
 esac

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Replaces tiercel-agent in tests: runs it in a copy of the container that Kubernetes has created, whose OCI configuration is in
-# the file AGENT_CONTAINER. Image, capabilities, seccomp filter, mounts and masked paths are the same. It has the network of the
-# test, and also its files and its variables for the agent.
+# Replaces tiercel-agent in tests: runs it in a copy of the container that Kubernetes has created,
+# whose OCI configuration is in the file AGENT_CONTAINER. Image, capabilities, seccomp filter,
+# mounts and masked paths are the same. It has the network of the test, and also its files and its
+# variables for the agent.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 bundle=$(mktemp -d "$AGENT_CONTAINER.XXXXXX")

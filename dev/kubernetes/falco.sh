@@ -1,6 +1,8 @@
-# The part of test.sh in which a user of Falco moves: with real Falco rules in a registry, Prometheus, Traefik and a browser.
+# The part of test.sh in which a user of Falco moves: with real Falco rules in a registry,
+# Prometheus, Traefik and a browser.
 
-readonly node=10.213.0.2 falco_rules=${TIERCEL_COMPAT_DIR:-$root/.compat-data}/rules charts=$root/.compat-data/charts
+readonly node=10.213.0.2 falco_rules=${TIERCEL_COMPAT_DIR:-$root/.compat-data}/rules \
+  charts=$root/.compat-data/charts
 
 on_node() { nsenter --net --target "$CONTAINERD_PID" "$@"; }
 fetch() { on_node curl --silent --fail --insecure --noproxy '*' "$@"; }
@@ -22,12 +24,15 @@ push_rules() {
   echo '{}' >config.v1+json
   for file in config.v1+json layer.v1+tar.gz; do
     digest=sha256:$(sha256sum $file | cut -c -64)
-    fetch -T $file "$(fetch -i -X POST "$repository/blobs/uploads/" | tr -d '\r' | sed -n 's/^Location: //p')&digest=$digest"
+    fetch -T $file "$(fetch -i -X POST "$repository/blobs/uploads/" | tr -d '\r' |
+      sed -n 's/^Location: //p')&digest=$digest"
     blobs+=("{\"mediaType\": \"application/vnd.cncf.falco.rulesfile.$file\", \"digest\": \"$digest\", \"size\": $(wc -c <$file)}")
   done
-  fetch -X PUT -H 'Content-Type: application/vnd.oci.image.manifest.v1+json' "$repository/manifests/5" \
+  fetch -X PUT -H 'Content-Type: application/vnd.oci.image.manifest.v1+json' \
+    "$repository/manifests/5" \
     --data "{\"schemaVersion\": 2, \"config\": ${blobs[0]}, \"layers\": [${blobs[1]}]}"
-  install_arguments+=(--set "agent.config.rules.pull.mirror=$node:5000,agent.config.rules.pull.plain_http=true")
+  install_arguments+=(--set
+    "agent.config.rules.pull.mirror=$node:5000,agent.config.rules.pull.plain_http=true")
 }
 
 # With the usual discovery by the annotations of Services.
@@ -44,19 +49,25 @@ scrape_configs:
         replacement: \$1:\$2
         target_label: __address__
 END
-  serve prometheus --config.file=prometheus.yaml --storage.tsdb.path=prometheus --web.listen-address=127.0.0.1:9090
+  serve prometheus --config.file=prometheus.yaml --storage.tsdb.path=prometheus \
+    --web.listen-address=127.0.0.1:9090
 }
 
-query_is() { fetch http://127.0.0.1:9090/api/v1/query --data-urlencode "query=$1" | jq -e --arg value "$2" '.data.result[0].value[1] == $value'; }
+query_is() {
+  fetch http://127.0.0.1:9090/api/v1/query --data-urlencode "query=$1" |
+    jq -e --arg value "$2" '.data.result[0].value[1] == $value'
+}
 browse() { on_node node "$root/dev/kubernetes/log-in.mjs" "$@"; }
 
 test_guide() {
   step 'follow a guide for Falco'
-  local name address method=/falco.version.service/version events='sum(falco_events{rule="Read sensitive file untrusted"})'
+  local name address method=/falco.version.service/version \
+    events='sum(falco_events{rule="Read sensitive file untrusted"})'
   local call=(--header 'content-type: application/grpc' --data-binary @empty-message --include)
   openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt 2>/dev/null
   for name in server client; do
-    openssl req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout $name.key | openssl x509 -req -CA ca.crt -CAkey ca.key -out $name.crt
+    openssl req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout $name.key |
+      openssl x509 -req -CA ca.crt -CAkey ca.key -out $name.crt
   done 2>/dev/null
   follow kubernetes 'helm install falco'
   kubectl -n falco patch svc falco-falcosidekick-ui \
@@ -67,7 +78,8 @@ test_guide() {
   read_shadow
   expect query_is 'count(up == 1)' 4
   expect query_is "$events" 1
-  PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse "http://$node:32000" 'Read sensitive file untrusted'
+  PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse "http://$node:32000" \
+    'Read sensitive file untrusted'
   expect kubectl -n falco exec falco-aggregator-1 -- tiercelctl cluster doctor
   expect kubectl -n falco exec falco-aggregator-1 -- tiercelctl cluster transfer-leadership
   sleep 5
@@ -75,8 +87,10 @@ test_guide() {
   kubectl -n falco exec falco-aggregator-1 -- tiercelctl --server 'https://[::1]:2802' cluster wait
 
   head -c 5 /dev/zero >empty-message
-  address=$(kubectl -n falco get endpointslices --selector kubernetes.io/service-name=falco-grpc -o 'jsonpath={..endpoints[0].addresses[0]}')
-  fetch "https://$address:5060$method" "${call[@]}" --cert client.crt --key client.key | grep -ao 'grpc-status: 0'
+  address=$(kubectl -n falco get endpointslices --selector kubernetes.io/service-name=falco-grpc \
+    -o 'jsonpath={..endpoints[0].addresses[0]}')
+  fetch "https://$address:5060$method" "${call[@]}" --cert client.crt --key client.key |
+    grep -ao 'grpc-status: 0'
   fetch --http2-prior-knowledge --unix-socket "/proc/$CONTAINERD_PID/root/run/falco/falco.sock" \
     "http://localhost$method" "${call[@]}" | grep -ao 'grpc-status: 0'
   helm uninstall falco -n falco
@@ -120,26 +134,35 @@ END
   kubectl -n falco get pod falco-aggregator-1 | grep Pending
 
   step 'give the aggregators volumes: the alert arrives, and no object differs from its manifest'
-  refused 'Change the volumes' helm upgrade falco deploy/helm/tiercel -n falco --reuse-values --set aggregator.persistence.storageClassName=directory
-  class=directory run_documented <(sed -E 's/(-n|namespace|upgrade) tiercel\b/\1 falco/g' "$root/docs/kubernetes.md") test-cluster 'class:-fast'
+  refused 'Change the volumes' helm upgrade falco deploy/helm/tiercel -n falco --reuse-values \
+    --set aggregator.persistence.storageClassName=directory
+  class=directory run_documented \
+    <(sed -E 's/(-n|namespace|upgrade) tiercel\b/\1 falco/g' "$root/docs/kubernetes.md") \
+    test-cluster 'class:-fast'
   expect falco_shows tuned=yes alerts list --output json
   falco_shows slack receiver list
-  falco_shows warning: cluster doctor | tee /dev/stderr | cut -d: -f3 | sort -u | diff - <(printf ' %s\n' falco.httpOutput image.pullPolicy teams)
-  helm get manifest falco -n falco | kubectl diff --server-side --field-manager helm -f - >difference || [ $? = 1 ]
+  falco_shows warning: cluster doctor | tee /dev/stderr | cut -d: -f3 | sort -u |
+    diff - <(printf ' %s\n' falco.httpOutput image.pullPolicy teams)
+  helm get manifest falco -n falco |
+    kubectl diff --server-side --field-manager helm -f - >difference || [ $? = 1 ]
   # Helm adds its own annotations and label, which Argo CD would not.
   ! grep '^[-+] ' difference | grep -v -e meta.helm.sh -e annotations: -e generation: || exit 1
 
   step 'log in through Traefik'
-  serve traefik --providers.kubernetesingress --global.checknewversion=false --entrypoints.web.address=127.0.0.1:80 \
+  serve traefik --providers.kubernetesingress --global.checknewversion=false \
+    --entrypoints.web.address=127.0.0.1:80 \
     --entrypoints.secure.address=127.0.0.1:443 --entrypoints.secure.http.tls
   expect fetch --resolve alerts.example.org:443:127.0.0.1 https://alerts.example.org/
-  PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse https://alerts.example.org 'Read sensitive file untrusted' falco.httpOutput
+  PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse https://alerts.example.org \
+    'Read sensitive file untrusted' falco.httpOutput
   browse http://alerts.example.org 'Logins need HTTPS'
   kubectl annotate storageclass directory storageclass.kubernetes.io/is-default-class=true
   helm uninstall falco -n falco
 }
 
-falco_shows() { { kubectl -n falco exec falco-aggregator-1 -- tiercelctl "${@:2}" || true; } | grep -F "$1"; }
+falco_shows() {
+  { kubectl -n falco exec falco-aggregator-1 -- tiercelctl "${@:2}" || true; } | grep -F "$1"
+}
 
 test_falco() {
   [ -d "$falco_rules" ] && [ -d "$charts" ] || {

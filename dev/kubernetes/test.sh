@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Tests the chart with the commands of the documentation. Arguments are passed to `helm install`.
 #
-# With KUBECONFIG, it uses the namespace tiercel-test of that cluster, and removes it afterwards. Without, it starts a cluster on
-# this machine with the images of `make packages`, and adds the tests that need access to the node, and those in falco.sh. There,
-# TESTS can select from `chart members falco`, or be `release` for the results of `make release`. With IPV6=1, that
-# cluster has no IPv4; then select `chart` or `members`.
+# With KUBECONFIG, it uses the namespace tiercel-test of that cluster, and removes it afterwards.
+# Without, it starts a cluster on this machine with the images of `make packages`, and adds the
+# tests that need access to the node, and those in falco.sh. There, TESTS can select from `chart
+# members falco`, or be `release` for the results of `make release`. With IPV6=1, that cluster has
+# no IPv4; then select `chart` or `members`.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
@@ -13,11 +14,18 @@ source "$root/dev/kubernetes/falco.sh"
 install_arguments=(--set agent.config.containers.kubernetes_api.enabled=true "$@")
 namespace=tiercel-test
 
-helm() { if [ "$1" = install ] || [ "$1 $2" = "upgrade falco" ]; then command helm "$@" "${install_arguments[@]}"; else command helm "$@"; fi; }
+helm() {
+  if [ "$1" = install ] || [ "$1 $2" = "upgrade falco" ]; then
+    command helm "$@" "${install_arguments[@]}"
+  else
+    command helm "$@"
+  fi
+}
 
 # follow CHAPTER [TEXT]: runs the commands of a chapter, in the namespace of the test
 follow() {
-  run_documented <(sed -E "s/(-n|namespace) tiercel\b/\1 $namespace/" "$root/docs/$1.md") test-cluster "${2:-}"
+  run_documented <(sed -E "s/(-n|namespace) tiercel\b/\1 $namespace/" "$root/docs/$1.md") \
+    test-cluster "${2:-}"
 }
 
 expect() { wait_until 180 slowly "$@" || {
@@ -37,8 +45,10 @@ is_notified() {
 # alert POD: reads the password file in a new pod, and waits for the notification about it
 alert() {
   local image
-  image=$(kubectl -n "$namespace" get daemonset tiercel-agent -o 'jsonpath={.spec.template.spec.containers[0].image}')
-  kubectl -n "$namespace" run "$1" --image "$image" --restart Never --command -- sh -c "echo >/etc/shadow; cat /etc/shadow; sleep 5"
+  image=$(kubectl -n "$namespace" get daemonset tiercel-agent \
+    -o 'jsonpath={.spec.template.spec.containers[0].image}')
+  kubectl -n "$namespace" run "$1" --image "$image" --restart Never --command -- \
+    sh -c "echo >/etc/shadow; cat /etc/shadow; sleep 5"
   expect is_notified "$1"
 }
 
@@ -58,16 +68,19 @@ has_owner() { ctl alerts list --output json | grep "\"k8smeta.workload.name\": *
 test_owners() {
   step 'name the Deployment and the CronJob of a pod'
   local image work='echo >/etc/shadow; for i in $(seq 10); do cat /etc/shadow; sleep 2; done'
-  image=$(kubectl -n "$namespace" get daemonset tiercel-agent -o 'jsonpath={.spec.template.spec.containers[0].image}')
+  image=$(kubectl -n "$namespace" get daemonset tiercel-agent \
+    -o 'jsonpath={.spec.template.spec.containers[0].image}')
   kubectl -n "$namespace" create deployment shop --image "$image" -- sh -c "$work"
-  kubectl -n "$namespace" create cronjob report --image "$image" --schedule '* * * * *' -- sh -c "$work"
+  kubectl -n "$namespace" create cronjob report --image "$image" --schedule '* * * * *' \
+    -- sh -c "$work"
   expect has_owner shop
   expect has_owner report
   kubectl -n "$namespace" delete deployment/shop cronjob/report
 }
 
 nodes_with_agents() {
-  kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent -o 'jsonpath={..matchFields[0].values[0]}' |
+  kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent \
+    -o 'jsonpath={..matchFields[0].values[0]}' |
     xargs -n 1 | sort | xargs | grep -x "$1"
 }
 
@@ -75,7 +88,8 @@ test_nodes() {
   step 'put an agent on a tainted node, but none on Windows, Fargate or another architecture'
   local name os architecture compute
   while read -r name os architecture compute; do
-    kubectl create -f - <<<"{apiVersion: v1, kind: Node, spec: {taints: [{key: dedicated, effect: NoSchedule}]}, metadata: {name: $name,
+    kubectl create -f - \
+      <<<"{apiVersion: v1, kind: Node, spec: {taints: [{key: dedicated, effect: NoSchedule}]}, metadata: {name: $name,
       labels: {test: nodes, kubernetes.io/os: $os, kubernetes.io/arch: $architecture, eks.amazonaws.com/compute-type: $compute}}}"
   done <<'END'
 windows windows amd64 ec2
@@ -84,7 +98,8 @@ fargate linux amd64 fargate
 tainted linux amd64 ec2
 END
   expect nodes_with_agents 'node-1 tainted'
-  [ "$(kubectl -n "$namespace" get daemonset tiercel-agent -o 'jsonpath={.status.desiredNumberScheduled}')" = 2 ]
+  [ "$(kubectl -n "$namespace" get daemonset tiercel-agent \
+    -o 'jsonpath={.status.desiredNumberScheduled}')" = 2 ]
   kubectl delete nodes --selector test=nodes
   expect nodes_with_agents node-1
 }
@@ -102,7 +117,10 @@ test_changes() {
   follow upgrading
 }
 
-has_voters() { ctl cluster status --output json | jq -e --argjson count "$1" '[.members[].voter] == [range($count) | true]'; }
+has_voters() {
+  ctl cluster status --output json |
+    jq -e --argjson count "$1" '[.members[].voter] == [range($count) | true]'
+}
 has_logged() { kubectl -n "$namespace" logs "$1" | grep "$2"; }
 
 test_lost_volume() {
@@ -110,7 +128,8 @@ test_lost_volume() {
   kubectl -n "$namespace" delete pvc data-tiercel-aggregator-1 --wait=false
   kubectl -n "$namespace" delete pod tiercel-aggregator-1
   expect has_logged tiercel-aggregator-1 'already has this name'
-  kubectl -n "$namespace" exec tiercel-aggregator-2 -- tiercelctl cluster remove tiercel-aggregator-1
+  kubectl -n "$namespace" exec tiercel-aggregator-2 -- tiercelctl cluster remove \
+    tiercel-aggregator-1
   expect has_voters 3
   kubectl -n "$namespace" delete pod tiercel-aggregator-1
   expect ctl cluster wait
@@ -122,13 +141,15 @@ test_lost_volume() {
 test_members() {
   step 'go from one aggregator to three and five'
   local namespace=tiercel-members replicas
-  helm install tiercel deploy/helm/tiercel -n "$namespace" --create-namespace --set aggregator.replicas=1 --wait
+  helm install tiercel deploy/helm/tiercel -n "$namespace" --create-namespace \
+    --set aggregator.replicas=1 --wait
   ctl user add before-backup
   for replicas in 3 5; do
     follow kubernetes 'replicas:-5'
     expect has_voters $replicas
   done
-  refused 'remove members' helm upgrade tiercel deploy/helm/tiercel -n "$namespace" --reuse-values --set aggregator.replicas=3
+  refused 'remove members' helm upgrade tiercel deploy/helm/tiercel -n "$namespace" --reuse-values \
+    --set aggregator.replicas=3
   step 'go back to three'
   replicas=3 follow kubernetes 'replicas:-3'
   expect has_voters 3
@@ -159,7 +180,8 @@ test_members() {
 
 test_release() {
   step 'install a release from a registry, verified by cosign'
-  local -x REGISTRY=127.0.0.1:5000/tiercel COSIGN_KEY=$PWD/cosign.key COSIGN_PASSWORD= PATH=$root/.tools/release/bin:$PATH
+  local -x REGISTRY=127.0.0.1:5000/tiercel COSIGN_KEY=$PWD/cosign.key COSIGN_PASSWORD= \
+    PATH=$root/.tools/release/bin:$PATH
   local published
   cosign() { on_node cosign "$@"; }
   helm() { on_node helm "$@" $([ "$1" != pull ] || echo --plain-http); }
@@ -167,25 +189,32 @@ test_release() {
   cosign generate-key-pair
   published=$(on_node "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY")
   run_documented "$root/docs/releases.md" test-release 'cosign verify --key'
-  helm install tiercel tiercel@*.tgz -n "$namespace" --create-namespace --set "images.registry=$REGISTRY" --wait "${install_arguments[@]}"
+  helm install tiercel tiercel@*.tgz -n "$namespace" --create-namespace \
+    --set "images.registry=$REGISTRY" --wait "${install_arguments[@]}"
   alert released
-  kubectl -n "$namespace" get pods -o 'jsonpath={..image}' | xargs -n 1 | grep @ | sort -u | diff - <(grep -v /charts/ <<<"$published")
+  kubectl -n "$namespace" get pods -o 'jsonpath={..image}' | xargs -n 1 | grep @ | sort -u |
+    diff - <(grep -v /charts/ <<<"$published")
 }
 
 test_privileges() {
   step 'detect attacks with the capabilities and the seccomp filter of the pod'
   local id bundle
-  id=$(kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent -o 'jsonpath={..containerStatuses[0].containerID}')
+  id=$(kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent \
+    -o 'jsonpath={..containerStatuses[0].containerID}')
   bundle=$(dirname "$KUBECONFIG")/containerd-state/io.containerd.runtime.v2.task/k8s.io/${id##*/}
   jq --arg path "$bundle/rootfs" '.root.path = $path' "$bundle/config.json" >container.json
-  jq --exit-status '.linux.seccomp.defaultAction == "SCMP_ACT_ERRNO" and all(.process.capabilities.bounding[]; . != "CAP_SYS_ADMIN")' container.json
-  kubectl -n "$namespace" exec daemonset/tiercel-agent -- sh -c 'wget -qO- http://127.0.0.1:8765/metrics' |
+  jq --exit-status \
+    '.linux.seccomp.defaultAction == "SCMP_ACT_ERRNO" and all(.process.capabilities.bounding[]; . != "CAP_SYS_ADMIN")' container.json
+  kubectl -n "$namespace" exec daemonset/tiercel-agent -- \
+    sh -c 'wget -qO- http://127.0.0.1:8765/metrics' |
     grep -x 'tiercel_agent_seccomp_active 1'
   export AGENT_CONTAINER=$PWD/container.json
   "$root/dev/kubernetes/test-agent.sh" confined-agent.sh
   # One test needs mounts of its own as those of the host.
-  TIERCEL_TEST_AGENT=$root/dev/kubernetes/confined-agent.sh cargo nextest run --manifest-path "$root/Cargo.toml" --locked \
-    --no-fail-fast --retries 0 -p tiercel-agent --test daemon -E 'not test(users_of_the_name_service)'
+  TIERCEL_TEST_AGENT=$root/dev/kubernetes/confined-agent.sh cargo nextest run \
+    --manifest-path "$root/Cargo.toml" --locked \
+    --no-fail-fast --retries 0 -p tiercel-agent --test daemon \
+    -E 'not test(users_of_the_name_service)'
 }
 
 uninstall() {

@@ -50,7 +50,8 @@ stop_all() {
   wait 2>/dev/null
 }
 
-# Prints the prefix of unused loopback addresses, one for each machine, so that all can use the default ports.
+# Prints the prefix of unused loopback addresses, one for each machine, so that all can use the
+# default ports.
 free_network() {
   local network
   for _ in $(seq 50); do
@@ -63,8 +64,8 @@ free_network() {
   fail "no free loopback addresses"
 }
 
-# Writes five audit events per second, each about another secret. The names consist of letters, because findings that differ
-# only in digits have the same fingerprint.
+# Writes five audit events per second, each about another secret. The names consist of letters,
+# because findings that differ only in digits have the same fingerprint.
 write_audit_log() {
   local number name
   for ((number = 1; ; number++)); do
@@ -76,16 +77,21 @@ write_audit_log() {
 }
 
 written() { jq -r .objectRef.name web-1/audit.log | sort; }
-notified() { jq -r 'select(.rule == "Secret read") | .output_fields["ka.target.name"]' notifications.jsonl | sort; }
+notified() {
+  jq -r 'select(.rule == "Secret read") | .output_fields["ka.target.name"]' notifications.jsonl |
+    sort
+}
 notified_unmarked() {
-  jq -r 'select(.rule == "Secret read" and (.tiercel.possible_duplicate | not)) | .output_fields["ka.target.name"]' notifications.jsonl | sort
+  jq -r 'select(.rule == "Secret read" and (.tiercel.possible_duplicate | not)) | .output_fields["ka.target.name"]' \
+    notifications.jsonl | sort
 }
 are_all_notified() { [ -z "$(comm -23 <(written) <(notified | uniq))" ]; }
 
 # Aggregators reload changed certificates within ten seconds. Agents read theirs at each connection.
 reloads() { grep -cE 'certificates .*identity=' "aggregator-$1/log" || true; }
 
-have_reloaded() { # have_reloaded COUNT...: whether nodes 2 to 4 have reloaded certificates more often than before
+# have_reloaded COUNT...: whether nodes 2 to 4 have reloaded certificates more often than before
+have_reloaded() {
   local number=2 before
   for before in "$@"; do
     [ "$(reloads $number)" -gt "$before" ] || return 1
@@ -93,7 +99,10 @@ have_reloaded() { # have_reloaded COUNT...: whether nodes 2 to 4 have reloaded c
   done
 }
 
-leader() { tiercelctl --output json cluster status | jq -r '.leader as $id | .members[] | select(.id == $id).name'; }
+leader() {
+  tiercelctl --output json cluster status |
+    jq -r '.leader as $id | .members[] | select(.id == $id).name'
+}
 
 # Compares the audit events with the notifications.
 check_notifications() {
@@ -113,6 +122,7 @@ check_notifications() {
   printf '\naudit events   %5d\nnotifications  %5d\nlost           %5d\nduplicates     %5d, %d of them not marked as possible duplicate\n' \
     "$events" "$notifications" "$missing" "$duplicates" "$unmarked"
   [ "$events" -gt 20 ] || fail "only $events audit events: too few for a result"
-  [ "$missing" = 0 ] && [ "$unmarked" = 0 ] || fail "alerts were lost or notified twice; all files: $directory"
+  [ "$missing" = 0 ] && [ "$unmarked" = 0 ] ||
+    fail "alerts were lost or notified twice; all files: $directory"
   printf "\nno alert was lost in %d seconds; logs and configurations: %s\n" "$SECONDS" "$directory"
 }

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# Life cycle of a cluster with real processes on this machine: bootstrap with three members, add and remove a member, back up,
-# lose all nodes, restore, replace the CA, change an address, upgrade. Prints each command before it runs. Meanwhile an agent
-# sends alerts; at the end each must have been notified.
+# Life cycle of a cluster with real processes on this machine: bootstrap with three members, add and
+# remove a member, back up, lose all nodes, restore, replace the CA, change an address, upgrade.
+# Prints each command before it runs. Meanwhile an agent sends alerts; at the end each must have
+# been notified.
 #
-# TIERCEL_BIN_DIR contains the programs, TIERCEL_OLD_BIN_DIR those of the version to upgrade from (default: the same).
+# TIERCEL_BIN_DIR contains the programs, TIERCEL_OLD_BIN_DIR those of the version to upgrade from
+# (default: the same).
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -61,9 +63,15 @@ bootstrap() {
   for number in 1 2 3; do
     members+=$'\n'"    - {id: $number, raft: \"$network.$number:5051\", ingest: \"$network.$number:5050\"}"
   done
-  for number in 1 2 3; do configure $number "node: {id: $number}"$'\n'"cluster:"$'\n'"  bootstrap: true"$'\n'"  members:$members"; done
+  for number in 1 2 3; do
+    configure $number \
+      "node: {id: $number}"$'\n'"cluster:"$'\n'"  bootstrap: true"$'\n'"  members:$members"
+  done
   run "cat aggregator-1/aggregator.yaml"
-  for number in 1 2 3; do start aggregator-$number "old/tiercel-aggregator run --config aggregator-$number/aggregator.yaml"; done
+  for number in 1 2 3; do
+    start aggregator-$number \
+      "old/tiercel-aggregator run --config aggregator-$number/aggregator.yaml"
+  done
   run "export TIERCEL_CA=ada/ca.pem TIERCEL_CERT=ada/client-ada.pem TIERCEL_KEY=ada/client-ada.key"
   use_node 1
   run "tiercelctl cluster wait"
@@ -93,7 +101,8 @@ webserver: {listen: "$network.100:8765"}
 YAML
   : >web-1/audit.log
   start web-1 "tiercel-agent run --config web-1/agent.yaml"
-  wait_until 60 curl -sf "http://$network.100:8765/readyz" || fail "agent is not ready: $(tail -n 3 web-1/log)"
+  wait_until 60 curl -sf "http://$network.100:8765/readyz" ||
+    fail "agent is not ready: $(tail -n 3 web-1/log)"
   write_audit_log &
   running[writer]=$!
   wait_until 60 test -s notifications.jsonl || fail "no notification within 60 s"
@@ -152,7 +161,8 @@ trust() { # trust FILES: installs CA certificates on all nodes
   local before=("$(reloads 2)" "$(reloads 3)" "$(reloads 4)")
   run "cat $1 > trusted.pem"
   run "for node in aggregator-{2,3,4} web-1 ada; do install trusted.pem \$node/ca.pem; done"
-  wait_until 60 have_reloaded "${before[@]}" || fail "the aggregators did not reload the CA certificates"
+  wait_until 60 have_reloaded "${before[@]}" ||
+    fail "the aggregators did not reload the CA certificates"
 }
 
 replace_ca() {
@@ -162,10 +172,12 @@ replace_ca() {
   trust "ca-2/ca.pem ca/ca.pem"
   note "Then renew each certificate with the new CA."
   local certificate before=("$(reloads 2)" "$(reloads 3)" "$(reloads 4)")
-  for certificate in aggregator-{2,3,4}/aggregator-?.pem web-1/agent-web-1.pem ada/client-ada.pem; do
+  for certificate in aggregator-{2,3,4}/aggregator-?.pem web-1/agent-web-1.pem \
+    ada/client-ada.pem; do
     run "tiercel-certs renew $certificate --dir ca-2"
   done
-  wait_until 60 have_reloaded "${before[@]}" || fail "the aggregators did not reload their certificates"
+  wait_until 60 have_reloaded "${before[@]}" ||
+    fail "the aggregators did not reload their certificates"
   note "Finally remove the old CA."
   trust "ca-2/ca.pem"
   run "tiercelctl cluster wait"
@@ -184,11 +196,13 @@ change_address() {
 upgrade() {
   step "9. Upgrade one node after the other"
   run "old/tiercel-aggregator --version; new/tiercel-aggregator --version"
-  [ "$old" != "$new" ] || note "Both are the same build; set TIERCEL_OLD_BIN_DIR to upgrade from an earlier version."
+  [ "$old" != "$new" ] ||
+    note "Both are the same build; set TIERCEL_OLD_BIN_DIR to upgrade from an earlier version."
   local number
   for number in 2 3 4; do
     stop aggregator-$number
-    start aggregator-$number "new/tiercel-aggregator run --config aggregator-$number/aggregator.yaml"
+    start aggregator-$number \
+      "new/tiercel-aggregator run --config aggregator-$number/aggregator.yaml"
     run "tiercelctl cluster wait"
   done
   run "tiercelctl cluster finalize-upgrade"

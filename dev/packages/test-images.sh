@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests the images in target/packages: an alert with the compose file, and their sizes. The script has its own network and
-# its own Docker daemon.
+# Tests the images in target/packages: an alert with the compose file, and their sizes. The script
+# has its own network and its own Docker daemon.
 set -euo pipefail
 [ "${1:-}" = isolated ] || exec unshare --net --mount "$0" isolated
 root=$(realpath "$(dirname "$0")/../..")
@@ -23,7 +23,8 @@ start_docker() {
 compose() { docker compose --project-directory compose "$@"; }
 
 is_detected() {
-  docker run --rm --network none --entrypoint sh "$image" -c 'echo >/etc/shadow; cat /etc/shadow; sleep 2'
+  docker run --rm --network none --entrypoint sh "$image" \
+    -c 'echo >/etc/shadow; cat /etc/shadow; sleep 2'
   compose logs aggregator | grep 'Sensitive file read.*localhost/tiercel-agent'
 }
 
@@ -39,7 +40,8 @@ cd "$scratch"
 cp -r "$root"/target/packages/{compose,*-image.tar.gz} .
 start_docker
 # Captures only the containers of this daemon.
-echo "services: {agent: {environment: {TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE: $daemon}}}" >compose/compose.override.yaml
+echo "services: {agent: {environment: {TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE: $daemon}}}" \
+  >compose/compose.override.yaml
 run_documented "$root/docs/install.md" test-images >/dev/null
 image=$(docker images --format '{{.Repository}}:{{.Tag}}' localhost/tiercel-agent)
 wait_until 120 is_detected || {

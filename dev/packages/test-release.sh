@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Tests the release in target/dist: publishes it to a registry of its own with a new key, verifies it as a user would, and
-# looks into the images and packages of both architectures. The script has no network but its own loopback interface.
+# Tests the release in target/dist: publishes it to a registry of its own with a new key, verifies
+# it as a user would, and looks into the images and packages of both architectures. The script has
+# no network but its own loopback interface.
 set -euo pipefail
 shopt -s inherit_errexit
 [ "${1:-}" = isolated ] || exec unshare --net "$0" isolated
@@ -10,16 +11,22 @@ source deploy/packages/common.sh
 
 readonly root=$PWD release=$PWD/target/dist
 readonly REGISTRY=127.0.0.1:5000/tiercel
-declare -rA machines=([amd64]=x86_64 [arm64]=aarch64) elf_machines=([amd64]='Advanced Micro Devices X86-64' [arm64]=AArch64)
-declare -rA packaged=(['tiercel-agent']=tiercel-agent ['tiercel-aggregator']=tiercel-aggregator ['tiercelctl']='tiercel-certs tiercelctl')
-declare -rA in_image=(['tiercel-agent']='tiercel-agent tiercelctl' ['tiercel-aggregator']='tiercel-aggregator tiercel-certs tiercelctl')
+declare -rA machines=([amd64]=x86_64 [arm64]=aarch64) \
+elf_machines=([amd64]='Advanced Micro Devices X86-64' [arm64]=AArch64)
+declare -rA packaged=(['tiercel-agent']=tiercel-agent ['tiercel-aggregator']=tiercel-aggregator
+  ['tiercelctl']='tiercel-certs tiercelctl')
+declare -rA in_image=(['tiercel-agent']='tiercel-agent tiercelctl'
+  ['tiercel-aggregator']='tiercel-aggregator tiercel-certs tiercelctl')
 
 same() { [ "$2" = "$3" ] || fail "$1: expected '$2', found '$3'"; } # same SUBJECT EXPECTED FOUND
 contains() { grep -qF -- "$2" "$1" || fail "$1 does not contain '$2'"; }
 
 helm() { command helm "$@" --plain-http; }
 verify() { cosign verify --key "${2:-cosign.pub}" --insecure-ignore-tlog "$1"; }
-verify_checksums() { cosign verify-blob --key cosign.pub --insecure-ignore-tlog --bundle SHA256SUMS.sigstore.json SHA256SUMS; }
+verify_checksums() {
+  cosign verify-blob --key cosign.pub --insecure-ignore-tlog \
+    --bundle SHA256SUMS.sigstore.json SHA256SUMS
+}
 
 start_registry() {
   ip link set lo up
@@ -36,7 +43,8 @@ test_files() (
   cd files
   run_documented "$root/docs/releases.md" test-release verify-blob
   same 'files without a checksum' 'SHA256SUMS SHA256SUMS.sigstore.json cosign.pub' \
-    "$(find . ! -type d -printf '%P\n' | grep -vxFf <(cut -c 67- SHA256SUMS) | LC_ALL=C sort | xargs)"
+    "$(find . ! -type d -printf '%P\n' | grep -vxFf <(cut -c 67- SHA256SUMS) | LC_ALL=C sort |
+      xargs)"
   rm "tiercel-$version.tgz"
   echo changed >"tiercel-$version.tgz"
   refused 'did NOT match' "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY" "$PWD"
@@ -51,22 +59,27 @@ test_registry() {
   run_documented "$root/docs/releases.md" test-release 'cosign verify --key'
   cosign generate-key-pair --output-key-prefix other 2>/dev/null
   for repository in tiercel-agent tiercel-aggregator charts/tiercel; do
-    refused 'no matching|accepted signatures do not match' verify "$REGISTRY/$repository:$version" other.pub
+    refused 'no matching|accepted signatures do not match' verify \
+      "$REGISTRY/$repository:$version" other.pub
   done
 
   step 'the chart names the signed images'
   cmp tiercel@*.tgz "$release/tiercel-$version.tgz"
   same 'images of the chart' "$(grep -v /charts/ published)" \
-    "$(helm template "oci://$REGISTRY/charts/tiercel" --version "$version" --set images.registry=$REGISTRY |
+    "$(helm template "oci://$REGISTRY/charts/tiercel" --version "$version" \
+      --set images.registry=$REGISTRY |
       sed -n 's/^[ -]*image: //p' | tr -d '"' | sort -u)"
 }
 
-# check_programs DIRECTORY NAME ARCHITECTURE PROGRAM...: for an image or an archive, which have their own libraries
+# check_programs DIRECTORY NAME ARCHITECTURE PROGRAM...: for an image or an archive, which have
+# their own libraries
 check_programs() {
   local directory=$1 licenses=$1/usr/share/licenses/$2 architecture=$3 program
-  same "programs in $directory" "${*:4}" "$(find "$directory/usr/bin" -type f -printf '%f\n' | LC_ALL=C sort | xargs)"
+  same "programs in $directory" "${*:4}" \
+    "$(find "$directory/usr/bin" -type f -printf '%f\n' | LC_ALL=C sort | xargs)"
   same "machine of the programs and libraries in $directory" "${elf_machines[$architecture]}" \
-    "$(find "$directory" -type f -executable -exec readelf --file-header {} + | sed -n 's/^ *Machine: *//p' | sort -u)"
+    "$(find "$directory" -type f -executable -exec readelf --file-header {} + |
+      sed -n 's/^ *Machine: *//p' | sort -u)"
   cp "$(command -v "qemu-${machines[$architecture]}-static")" "$directory/qemu"
   for program in "${@:4}"; do chroot "$directory" /qemu "/usr/bin/$program" --version; done
 
@@ -91,7 +104,9 @@ check_sbom() {
   jq -r '.packages[] | "\(.externalRefs[]? | select(.referenceType == "purl") | .referenceLocator | sub("@.*"; "")) \(.sourceInfo // "" | sub(".* "; ""))"' \
     "$1" >"${1##*/}.txt"
   for program in "${@:2}"; do
-    for package in tiercel-cli clap; do contains "${1##*/}.txt" "pkg:cargo/$package /usr/bin/$program"; done
+    for package in tiercel-cli clap; do
+      contains "${1##*/}.txt" "pkg:cargo/$package /usr/bin/$program"
+    done
   done
   for package in libc6 busybox-static; do contains "${1##*/}.txt" "pkg:deb/debian/$package "; done
 }
@@ -101,23 +116,30 @@ test_image() { # test_image NAME ARCHITECTURE
   step "image $1 for $2"
   local image=$REGISTRY/$1:$version directory=$1-$2-image
   same platforms 'linux/amd64 linux/arm64' \
-    "$(skopeo inspect --tls-verify=false --raw "docker://$image" | jq -r '[.manifests[].platform | "\(.os)/\(.architecture)"] | join(" ")')"
-  skopeo --override-arch "$2" copy --quiet --src-tls-verify=false "docker://$image" "dir:$directory.layers"
-  same labels "$2 $1 $version Apache-2.0 true" "$(skopeo inspect "dir:$directory.layers" | jq -r '[.Architecture, (.Labels
+    "$(skopeo inspect --tls-verify=false --raw "docker://$image" |
+      jq -r '[.manifests[].platform | "\(.os)/\(.architecture)"] | join(" ")')"
+  skopeo --override-arch "$2" copy --quiet --src-tls-verify=false "docker://$image" \
+    "dir:$directory.layers"
+  same labels "$2 $1 $version Apache-2.0 true" "$(skopeo inspect "dir:$directory.layers" |
+    jq -r '[.Architecture, (.Labels
     | with_entries(.key |= ltrimstr("org.opencontainers.image.")) | .title, .version, .licenses, (.revision | test("^[0-9a-f]{40}")))] | join(" ")')"
   mkdir "$directory"
-  jq -r '.layers[].digest[7:]' "$directory.layers/manifest.json" | xargs -I{} tar -C "$directory" -xf "$directory.layers/{}"
+  jq -r '.layers[].digest[7:]' "$directory.layers/manifest.json" |
+    xargs -I{} tar -C "$directory" -xf "$directory.layers/{}"
   check_programs "$directory" "$1" "$2" ${in_image[$1]}
   chroot "$directory" /qemu /bin/sh -c 'exit 0'
   contains "$directory/usr/share/licenses/$1/busybox-static/copyright" 'Erik Andersen'
   contains "$directory/usr/share/licenses/$1/common-licenses/GPL-2" 'GNU GENERAL PUBLIC LICENSE'
   if [ "$1" = tiercel-agent ] && [ -n "${RULES:-}" ]; then
-    same rules "$(cd "$root" && cd "$RULES" && sha256sum -- *.yaml)" "$(cd "$directory/usr/share/tiercel/rules" && sha256sum -- *)"
+    same rules "$(cd "$root" && cd "$RULES" && sha256sum -- *.yaml)" \
+      "$(cd "$directory/usr/share/tiercel/rules" && sha256sum -- *)"
   else
-    [ ! -e "$directory/usr/share/tiercel/rules" ] || fail "$1 contains rules; if that is intended, set RULES"
+    [ ! -e "$directory/usr/share/tiercel/rules" ] ||
+      fail "$1 contains rules; if that is intended, set RULES"
   fi
 
-  SYFT_REGISTRY_INSECURE_USE_HTTP=true syft scan --quiet --platform "linux/$2" "registry:$image" --output spdx-json=scanned.json
+  SYFT_REGISTRY_INSECURE_USE_HTTP=true syft scan --quiet --platform "linux/$2" "registry:$image" \
+    --output spdx-json=scanned.json
   check_sbom scanned.json ${in_image[$1]}
   check_sbom "$release/$1-$version-$2.spdx.json" ${in_image[$1]}
   rm -r "$directory" "$directory.layers"
@@ -127,19 +149,23 @@ test_image() { # test_image NAME ARCHITECTURE
 test_package() { # test_package NAME ARCHITECTURE
   step "deb, rpm and archive $1 for $2"
   local deb=$release/$1_${version}_$2.deb rpm=$release/$1-$version-1.${machines[$2]}.rpm
-  same architectures "$2 ${machines[$2]}" "$(dpkg-deb --field "$deb" Architecture) $(rpm --query --queryformat '%{ARCH}' --package "$rpm")"
+  same architectures "$2 ${machines[$2]}" \
+    "$(dpkg-deb --field "$deb" Architecture) $(rpm --query --queryformat '%{ARCH}' --package "$rpm")"
   mkdir rpm archive
   dpkg-deb --extract "$deb" deb
   rpm2archive - <"$rpm" | tar -C rpm -xz
   diff -r deb rpm
-  same "machine of $deb" "${elf_machines[$2]}" "$(readelf --file-header deb/usr/bin/* | sed -n 's/^ *Machine: *//p' | sort -u)"
+  same "machine of $deb" "${elf_machines[$2]}" \
+    "$(readelf --file-header deb/usr/bin/* | sed -n 's/^ *Machine: *//p' | sort -u)"
   tar -C archive -xzf "$release/$1-$version-linux-$2.tar.gz"
-  same 'files that only the packages have' '' "$(diff -rq deb archive | grep '^Only in deb' || true)"
+  same 'files that only the packages have' '' \
+    "$(diff -rq deb archive | grep '^Only in deb' || true)"
   check_programs archive "$1" "$2" ${packaged[$1]}
   rm -r deb rpm archive
 }
 
-# Installs, upgrades and removes a package in a directory in which the commands of systemd only record their arguments.
+# Installs, upgrades and removes a package in a directory in which the commands of systemd only
+# record their arguments.
 test_scripts() { # test_scripts deb|rpm NAME
   step "scripts of the $1 $2"
   local host=$scratch/host architecture command install remove users=
@@ -150,10 +176,12 @@ test_scripts() { # test_scripts deb|rpm NAME
     printf '#!/bin/sh\necho "%s $*" >>/calls\n' $command | install /dev/stdin "$host/bin/$command"
   done
   if [ "$1" = deb ]; then
-    install=(dpkg --root "$host" --log /dev/null --force-depends --install "$release/$2_${version}_$architecture.deb")
+    install=(dpkg --root "$host" --log /dev/null --force-depends
+      --install "$release/$2_${version}_$architecture.deb")
     remove=(dpkg --root "$host" --log /dev/null --remove "$2")
   else
-    install=(rpm --root "$host" --nodeps --upgrade --replacepkgs "$release/$2-$version-1.${machines[$architecture]}.rpm")
+    install=(rpm --root "$host" --nodeps --upgrade
+      --replacepkgs "$release/$2-$version-1.${machines[$architecture]}.rpm")
     remove=(rpm --root "$host" --erase "$2")
   fi
   calls() {
@@ -166,13 +194,16 @@ test_scripts() { # test_scripts deb|rpm NAME
   }
   [ "$2" != tiercel-aggregator ] || users="systemd-sysusers $2.conf;"
 
-  same installation "${users}systemctl daemon-reload;systemctl try-restart $2.service" "$(calls "${install[@]}")"
-  [[ "$(calls "${install[@]}")" = *"try-restart $2.service" ]] || fail 'the upgrade did not end with a restart'
+  same installation "${users}systemctl daemon-reload;systemctl try-restart $2.service" \
+    "$(calls "${install[@]}")"
+  [[ "$(calls "${install[@]}")" = *"try-restart $2.service" ]] ||
+    fail 'the upgrade did not end with a restart'
   # To the scripts, a missing executable looks like one that the agent protects.
   rm "$host/usr/bin/$2"
   [[ "$(calls "${install[@]}")" = *"systemctl stop $2.service;"*"systemctl start $2.service" ]] ||
     fail 'the upgrade did not stop and start a program whose executable cannot be written'
-  same removal "systemctl disable --now $2.service;systemctl daemon-reload" "$(calls "${remove[@]}")"
+  same removal "systemctl disable --now $2.service;systemctl daemon-reload" \
+    "$(calls "${remove[@]}")"
   same 'files that are left' '' "$(find "$host" -path "$host/usr/*tiercel*")"
   rm -r "$host"
 }
@@ -181,8 +212,10 @@ test_tampering() {
   step 'replaced images and charts are refused'
   local name
   for name in tiercel-agent tiercel-aggregator; do
-    skopeo inspect --tls-verify=false --raw "docker://$REGISTRY/$name:$version" | jq '.manifests |= reverse' |
-      curl --fail --silent --show-error --request PUT --header 'Content-Type: application/vnd.oci.image.index.v1+json' --data-binary @- \
+    skopeo inspect --tls-verify=false --raw "docker://$REGISTRY/$name:$version" |
+      jq '.manifests |= reverse' |
+      curl --fail --silent --show-error --request PUT \
+        --header 'Content-Type: application/vnd.oci.image.index.v1+json' --data-binary @- \
         "http://${REGISTRY/\//\/v2\/}/$name/manifests/$version"
     refused 'no signatures found' verify "$REGISTRY/$name:$version"
   done

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Tests the packages in target/packages as the only software of a Debian 12 container with systemd: installs them, lets
-# the host join, reads a protected file, upgrades the agent while alerts wait in its spool, restores a backup, and removes everything.
+# Tests the packages in target/packages as the only software of a Debian 12 container with systemd:
+# installs them, lets the host join, reads a protected file, upgrades the agent while alerts wait in
+# its spool, restores a backup, and removes everything.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source dev/shell.sh
@@ -20,17 +21,22 @@ stop() {
   rm -rf "$root"
 }
 
-# Starts the container and waits for its systemd. It has its own loopback interface and no other network.
+# Starts the container and waits for its systemd. It has its own loopback interface and no other
+# network.
 start() {
   [ -e target/packages/SHA256SUMS ] || fail "no packages; run 'make packages'"
-  [ -e "$base/etc" ] || mmdebstrap --quiet --variant=minbase --include=systemd-sysv,dbus,curl bookworm "$base"
+  [ -e "$base/etc" ] ||
+    mmdebstrap --quiet --variant=minbase --include=systemd-sysv,dbus,curl bookworm "$base"
   rm -rf "$root"
   cp -a "$base" "$root"
   cp -r target/packages/* "$root/root/"
   echo '127.0.0.1 localhost aggregator-1.example.org' >"$root/etc/hosts"
   echo web-1 >"$root/etc/hostname"
-  systemd-nspawn --quiet --directory "$root" --register=no --keep-unit --private-network --console=pipe \
-    --capability=CAP_BPF,CAP_PERFMON --system-call-filter='bpf perf_event_open fanotify_init fanotify_mark' --boot </dev/null >"$root.log" 2>&1 &
+  systemd-nspawn --quiet --directory "$root" --register=no --keep-unit --private-network \
+    --console=pipe \
+    --capability=CAP_BPF,CAP_PERFMON \
+    --system-call-filter='bpf perf_event_open fanotify_init fanotify_mark' \
+    --boot </dev/null >"$root.log" 2>&1 &
   container=$!
   trap stop EXIT
   expect inside systemctl is-active --quiet multi-user.target
@@ -40,11 +46,13 @@ start() {
 inside() {
   local init ca=/root/tiercel-ca
   init=$(pgrep -P "$container")
-  nsenter -t "$init" -a -r -w env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin TIERCEL_SERVER=https://aggregator-1.example.org:2802 \
+  nsenter -t "$init" -a -r -w env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin \
+    TIERCEL_SERVER=https://aggregator-1.example.org:2802 \
     TIERCEL_CA=$ca/ca.pem TIERCEL_CERT=$ca/client-admin.pem TIERCEL_KEY=$ca/client-admin.key "$@"
 }
 
-# follow CHAPTER [TEXT]: runs the commands of a chapter in the container, which is also the host that `ssh` connects to
+# follow CHAPTER [TEXT]: runs the commands of a chapter in the container, which is also the host
+# that `ssh` connects to
 follow() {
   local commands
   commands=$(documented "docs/$1.md" test-packages "${2:-}")
@@ -72,17 +80,22 @@ Environment=TIERCEL_AGENT__OUTPUTS__GRPC__ENABLED=true
 END
 inside systemctl daemon-reload
 token=$(inside tiercelctl agents token create | sed -n 's/.*--token //p')
-! inside tiercel-agent join --server 127.0.0.2:2802 --token "$token" || fail 'the certificate is not for this address'
+! inside tiercel-agent join --server 127.0.0.2:2802 --token "$token" ||
+  fail 'the certificate is not for this address'
 inside tiercel-agent join --server wrong.example.org:2802 --token "$token" | grep 'not joined yet'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null tac /etc/shadow
 follow install 'token create'
 expect has_alert 'tac /etc/shadow'
-inside tiercel-agent join --server aggregator-1.example.org:2802 --token "$token" | grep 'the token was not used'
-refused 'another cluster' inside tiercel-agent join --server aggregator-1.example.org:2802 --token "${token%%:*}:b3RoZXI="
+inside tiercel-agent join --server aggregator-1.example.org:2802 --token "$token" |
+  grep 'the token was not used'
+refused 'another cluster' inside tiercel-agent join --server aggregator-1.example.org:2802 \
+  --token "${token%%:*}:b3RoZXI="
 expect inside sh -c 'tiercelctl agents list | grep -q connected'
-inside systemd-analyze security --threshold=30 tiercel-agent | tail -n 1 || fail 'the agent is exposed more than 3.0'
-inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 || fail 'the aggregator is exposed more than 2.0'
+inside systemd-analyze security --threshold=30 tiercel-agent | tail -n 1 ||
+  fail 'the agent is exposed more than 3.0'
+inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 ||
+  fail 'the aggregator is exposed more than 2.0'
 
 say 'detect'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
@@ -109,7 +122,8 @@ expect has_alert 'tail -n 1 /etc/shadow'
 
 say 'purge'
 inside sh -c 'dpkg --purge tiercel-agent tiercel-aggregator tiercelctl; rm -rf /etc/tiercel /var/backups/tiercel /root/tiercel-ca /etc/systemd/system/tiercel-agent.service.d' >/dev/null
-left=$(inside find / -xdev -name '*tiercel*' -not -path '/root/*' -not -path '/var/lib/dpkg/*' -not -path '/proc/*')
+left=$(inside find / -xdev -name '*tiercel*' -not -path '/root/*' -not -path '/var/lib/dpkg/*' \
+  -not -path '/proc/*')
 [ -z "$left" ] || fail "files are left: $left"
 
 say 'archives, also without any distribution'
@@ -117,5 +131,7 @@ follow install 'tar -C'
 inside tiercel-agent doctor
 mkdir "$root/empty"
 for archive in target/packages/*-linux-*.tar.gz; do tar -C "$root/empty" -xzf "$archive"; done
-for program in "$root"/empty/usr/bin/*; do chroot "$root/empty" "/usr/bin/${program##*/}" --version; done
+for program in "$root"/empty/usr/bin/*; do
+  chroot "$root/empty" "/usr/bin/${program##*/}" --version
+done
 say 'passed'

@@ -2,10 +2,13 @@
 need tar sha256sum rsync
 mkdir data backups
 for number in $(seq 100); do head -c 2k /dev/urandom >"data/$number"; done
-for day in 1 2 3; do tar -czf "backups/$day.tar.gz" data && (cd backups && sha256sum "$day.tar.gz" >"$day.sum"); done
+for day in 1 2 3; do
+  tar -czf "backups/$day.tar.gz" data && (cd backups && sha256sum "$day.tar.gz" >"$day.sum")
+done
 rsync -a --delete backups/ mirror/
 (cd mirror && sha256sum --quiet -c ./*.sum)
 mkdir restored && tar -C restored -xzf mirror/3.tar.gz && diff -r data restored/data
 rm mirror/1.*
 # Without sensitive files, because the default rules report archives of them.
-tar -czf etc.tar.gz --exclude=shadow* --exclude=gshadow* --exclude=opasswd --exclude=sudoers* --exclude=ssl -C / etc
+tar -czf etc.tar.gz --exclude=shadow* --exclude=gshadow* --exclude=opasswd --exclude=sudoers* \
+  --exclude=ssl -C / etc

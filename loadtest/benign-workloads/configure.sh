@@ -5,7 +5,11 @@ for header in stdio.h stdlib.h string.h unistd.h sys/epoll.h sys/event.h no_such
 #include <$header>
 int main(void) { return 0; }
 END
-  if gcc -o conftest conftest.c 2>conftest.err && ./conftest; then echo "HAVE $header"; else echo "no $header"; fi >>config.log
+  if gcc -o conftest conftest.c 2>conftest.err && ./conftest; then
+    echo "HAVE $header"
+  else
+    echo "no $header"
+  fi >>config.log
   rm -f conftest*
 done
 uname -m >>config.log

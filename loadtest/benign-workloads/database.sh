@@ -1,6 +1,7 @@
 # Uses SQLite and Redis.
 need sqlite3
-sqlite3 shop.db "create table orders (id integer primary key, item text); insert into orders (item) values ('a'), ('b'); select count(*) from orders;"
+sqlite3 shop.db \
+  "create table orders (id integer primary key, item text); insert into orders (item) values ('a'), ('b'); select count(*) from orders;"
 sqlite3 shop.db .dump | gzip >backup.sql.gz
 need redis-server redis-cli
 port=$PORT

@@ -2,7 +2,8 @@
 need apt-get dpkg
 mkdir -p "$SHARED/debian"
 if ! ls "$SHARED"/debian/hello_*.deb >/dev/null 2>&1; then
-  (cd "$SHARED/debian" && chmod 755 . && apt-get -q download hello) || { apt-get -q update && (cd "$SHARED/debian" && apt-get -q download hello); } ||
+  (cd "$SHARED/debian" && chmod 755 . && apt-get -q download hello) ||
+    { apt-get -q update && (cd "$SHARED/debian" && apt-get -q download hello); } ||
     skip "package server is unreachable"
 fi
 export DEBIAN_FRONTEND=noninteractive

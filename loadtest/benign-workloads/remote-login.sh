@@ -1,10 +1,13 @@
-# Logs in with SSH, runs a command and copies files. The server listens on loopback with temporary keys.
+# Logs in with SSH, runs a command and copies files. The server listens on loopback with temporary
+# keys.
 need ssh ssh-keygen scp
 [ -x /usr/sbin/sshd ] || skip "sshd is not installed"
-ssh-keygen -q -t ed25519 -N '' -f host && ssh-keygen -q -t ed25519 -N '' -f own && cp own.pub allowed
+ssh-keygen -q -t ed25519 -N '' -f host && ssh-keygen -q -t ed25519 -N '' -f own &&
+  cp own.pub allowed
 mkdir -p /run/sshd
 port=$PORT
-/usr/sbin/sshd -D -e -f /dev/null -h "$T/host" -o Port="$port" -o ListenAddress=127.0.0.1 -o AuthorizedKeysFile="$T/allowed" \
+/usr/sbin/sshd -D -e -f /dev/null -h "$T/host" -o Port="$port" -o ListenAddress=127.0.0.1 \
+  -o AuthorizedKeysFile="$T/allowed" \
   -o StrictModes=no -o PidFile=none -o UsePAM=yes -o Subsystem="sftp internal-sftp" 2>sshd.log &
 trap 'kill %1' EXIT
 options=(-i "$T/own" -o StrictHostKeyChecking=no -o UserKnownHostsFile="$T/known" -o LogLevel=ERROR)

@@ -20,7 +20,8 @@ nginx -c "$T/nginx.conf"
 trap 'nginx -c "$T/nginx.conf" -s quit; until_true "! test -e $T/nginx.pid"' EXIT
 until_true "curl -sf -o /dev/null http://127.0.0.1:$port/"
 for round in 1 2 3 4 5; do
-  curl -s -Z --parallel-max 20 -o /dev/null "http://127.0.0.1:$port/[1-1]?[1-200]" -o /dev/null "http://127.0.0.1:$port/100?[1-100]"
+  curl -s -Z --parallel-max 20 -o /dev/null "http://127.0.0.1:$port/[1-1]?[1-200]" \
+    -o /dev/null "http://127.0.0.1:$port/100?[1-100]"
   [ "$round" != 2 ] || nginx -c "$T/nginx.conf" -s reload
   [ "$round" != 3 ] || {
     mv logs/access.log logs/access.log.1

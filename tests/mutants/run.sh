@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Usage: run.sh [MUTANT...]
-# Applies each patch of this directory, a known bug, to a copy of the source code and runs the test named in the patch.
+# Applies each patch of this directory, a known bug, to a copy of the source code and runs the test
+# named in the patch.
 # Exits with 1 if a test does not detect its mutant, or fails without a mutant.
 set -euo pipefail
 
@@ -29,7 +30,10 @@ build() { (cd "$copy" && cargo test -p "$1" "$2" --no-run) >"$log" 2>&1 || {
   tail -40 "$log" >&2
   return 1
 }; }
-passes() { (cd "$copy" && TIERCEL_SIMULATION_SEEDS=$4 cargo test -p "$1" "$2" "$3" -- --nocapture) >"$log" 2>&1; }
+passes() {
+  (cd "$copy" && TIERCEL_SIMULATION_SEEDS=$4 cargo test -p "$1" "$2" "$3" -- --nocapture) \
+    >"$log" 2>&1
+}
 
 # apply_patch MUTANT [-R]
 apply_patch() { (cd "$copy" && patch --silent -p1 "${@:2}" <"$here/$1.patch"); }
@@ -62,7 +66,8 @@ for mutant in "$@"; do
     detected_by='NOT DETECTED'
     undetected=$((undetected + 1))
   }
-  printf '%-26s %-76s %s\n' "$mutant" "$detected_by" "$(grep -om1 'SEED=[0-9]*' "$log" | cut -d= -f2 || true)"
+  printf '%-26s %-76s %s\n' "$mutant" "$detected_by" \
+    "$(grep -om1 'SEED=[0-9]*' "$log" | cut -d= -f2 || true)"
   apply_patch "$mutant" -R
 done
 rm -rf "$copy"

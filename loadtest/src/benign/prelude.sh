@@ -1,4 +1,5 @@
-# Functions for workloads. $T is a directory of the workload, $SHARED is kept between runs, $PORT is a free port.
+# Functions for workloads. $T is a directory of the workload, $SHARED is kept between runs, $PORT is
+# a free port.
 set -euo pipefail
 
 skip() {

@@ -18,7 +18,8 @@ overlay() {
   mount -t overlay none -o "lowerdir=$1,upperdir=$layer/upper,workdir=$layer/work${3:-}" "$2"
 }
 
-# in_image SCRIPT: runs it with an overlay as root directory, as in most containers. It can change no file of the host.
+# in_image SCRIPT: runs it with an overlay as root directory, as in most containers. It can change
+# no file of the host.
 in_image() {
   private "overlay / image; cd image; mkdir -p .$T; cp $T/ways.py .$T
     mount --rbind /dev dev; mount --rbind /proc proc; mkdir .old; pivot_root . .old; $1"
