@@ -29,7 +29,7 @@ const OPERATORS = [
   "exists",
 ];
 const KEYWORDS = ["and", "or", "not"];
-/** Fields of alerts; those of events contain a dot. */
+/** The names of an alert's own fields. The fields of events are recognised by their dot. */
 const PROPERTIES = new Set([
   "rule",
   "priority",
@@ -44,21 +44,26 @@ const PROPERTIES = new Set([
   "incident",
   "tactic",
 ]);
+/** The groups match: white space, a quoted text, a comparison, a bracket or comma, and a word. */
 const PATTERN =
   /(\s+)|("(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?)|(!=|<=|>=|[=<>])|([(),])|([^\s"'(),=<>!]+|!)/g;
 
+/** Splits a condition into tokens. The condition may be incomplete or invalid. */
 export function tokenize(text: string): Token[] {
   const tokens: Token[] = [];
   let expectsValue = false;
+
   for (const match of text.matchAll(PATTERN)) {
     const [word, space, quoted, symbol, bracket] = match;
     const isOperator = symbol !== undefined || (!expectsValue && OPERATORS.includes(word));
+
     let kind: TokenKind = "value";
     if (space !== undefined) kind = "space";
     else if (isOperator || bracket !== undefined) kind = "operator";
     else if (quoted === undefined && KEYWORDS.includes(word)) kind = "keyword";
     else if (quoted === undefined && !expectsValue && isField(word)) kind = "field";
     tokens.push({ kind, text: word, from: match.index });
+
     if (isOperator) expectsValue = word !== "exists";
     else if (kind === "keyword") expectsValue = false;
   }
@@ -80,24 +85,29 @@ export interface Completion {
   field: string;
 }
 
+/** Returns which kind of word belongs at the caret, and how much of the word is already typed. */
 export function completionAt(text: string, caret: number): Completion {
   const before = tokenize(text.slice(0, caret));
   const last = before.at(-1);
   const isWord = last !== undefined && last.kind !== "space" && !/^[(),=<>!]/.test(last.text);
   const prefix = isWord ? last.text : "";
   const from = caret - prefix.length;
+
+  // The token before the word that is being typed decides what can follow.
   const earlier = before
     .filter((token) => token.kind !== "space")
     .slice(0, isWord ? -1 : undefined);
   const previous = earlier.at(-1);
   const field = earlier.findLast((token) => token.kind === "field")?.text ?? "";
   if (previous?.kind === "field") return { kind: "operator", from, prefix, field };
+
   const isInList =
     previous !== undefined &&
     /^[(,]$/.test(previous.text) &&
     /\bin\s*\([^)]*$/.test(text.slice(0, from));
   const isCompared = previous?.kind === "operator" && !/^([(),]|exists)$/.test(previous.text);
   if (field && (isCompared || isInList)) return { kind: "value", from, prefix, field };
+
   const isComplete =
     previous?.kind === "value" || previous?.text === ")" || previous?.text === "exists";
   return { kind: isComplete ? "keyword" : "field", from, prefix, field };
@@ -126,15 +136,18 @@ export function quote(value: string): string {
   return isPlain ? value : `"${value.replaceAll("\\", "\\\\").replaceAll('"', '\\"')}"`;
 }
 
-/** Adds a term with `and`. An existing `or` keeps its meaning. */
+/** Adds a term to a condition with `and`. A condition that contains `or` is put in parentheses. */
 export function withTerm(condition: string, term: string): string {
   const existing = condition.trim();
   if (!existing) return term;
+
   const tokens = tokenize(existing);
   if (tokens.some(({ kind, text }) => kind === "keyword" && text === "or"))
     return `(${existing}) and ${term}`;
   if (existing === term || existing.endsWith(` and ${term}`)) return existing;
-  // Words are searched as texts only as long as nothing looks like a condition.
+
+  // Plain words are a text search only while the condition has no other syntax. The term adds
+  // syntax, so plain words must be quoted.
   const hasSyntax = /[=<>"(]|^'/.test(existing) || tokens.some(({ kind }) => kind === "keyword");
   if (hasSyntax || (tokens[0]?.kind === "field" && tokens[2]?.kind === "operator"))
     return `${existing} and ${term}`;

@@ -4,9 +4,13 @@ import { signal } from "@preact/signals";
 /** Whether times are shown in UTC instead of the time zone of the viewer. */
 export const isUtc = signal(false);
 
+export function toggleUtc(): void {
+  isUtc.value = !isUtc.value;
+}
+
 const integers = new Intl.NumberFormat("en");
 
-/** In full below a million, then `1.2 million`. */
+/** Formats a number: in full below a million, and otherwise like `1.2 million`. */
 export function count(value: number): string {
   if (value < 1e6) return integers.format(value);
   const [unit, name] = value < 1e9 ? [1e6, "million"] : [1e9, "billion"];
@@ -22,7 +26,7 @@ const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
 const DAY = 24 * HOUR;
 
-/** `40 s`, `4 min`, `2 h 37`, `3 days`. */
+/** Formats a duration like `40 s`, `4 min`, `2 h 37` or `3 days`. */
 export function duration(ms: number): string {
   if (ms < MINUTE) return `${Math.max(0, Math.round(ms / 1000))} s`;
   if (ms < HOUR) return `${Math.floor(ms / MINUTE)} min`;
@@ -37,7 +41,7 @@ export function age(time: string, now = Date.now()): string {
   return duration(now - Date.parse(time));
 }
 
-/** One for each combination of options, because their construction takes longer than the rest of a table row. */
+/** A cache of formats by their options. Creating a format takes longer than rendering a table row. */
 const formats = new Map<string, Intl.DateTimeFormat>();
 
 function parts(time: string | number, options: Intl.DateTimeFormatOptions): string {
@@ -74,12 +78,12 @@ export function dayClock(time: string | number): string {
   return `${date} ${clock(time)}`;
 }
 
-/** The time, with its date unless that is the one of `known`. */
+/** Formats `time` with its date, or without the date if `known` is on the same day. */
 export function clockAfter(known: string, time: string): string {
   return day(time) === day(known) ? clock(time) : dayClock(time);
 }
 
-/** Time of a change: `02:14` today, `Mon 14:02` in the last days, `22 Dec 14:02` before. */
+/** Formats a time as `02:14` today, as `Mon 14:02` within six days, and else as `22 Dec 14:02`. */
 export function moment(time: string, now = Date.now()): string {
   if (day(time) === day(now)) return hourMinute(time);
   if (Math.abs(now - Date.parse(time)) < 6 * DAY) return weekdayTime(time);
@@ -104,11 +108,12 @@ export function zoneName(): string {
 }
 
 /**
- * Makes characters visible that change how text looks: control characters, direction marks and invisible ones, and
- * Cyrillic or Greek letters inside of Latin words. Attackers choose the text of alerts.
+ * Replaces deceptive characters by their code points, because attackers choose the text of alerts.
+ * These are control characters, direction marks, invisible characters, and Cyrillic or Greek letters
+ * inside Latin words.
  */
 export function visible(text: string): string {
-  // The expressions below take long to compile.
+  // Plain ASCII returns early, because the regular expressions below take long to compile.
   if (/^[ -~]*$/.test(text)) return text;
   return text
     .replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}\u115f\u1160\u3164]/gu, codePoint)

@@ -4,7 +4,7 @@ import { useEffect, useRef } from "preact/hooks";
 
 export type Shortcuts = Record<string, (event: KeyboardEvent) => void>;
 
-/** Whether single keys are active. Some people use speech input, which types. */
+/** Whether single-key shortcuts are on. Users of speech input turn them off, because it types. */
 export const areKeysActive = signal(localStorage.getItem("keys") !== "off");
 
 export function toggleKeys(): void {
@@ -12,7 +12,7 @@ export function toggleKeys(): void {
   localStorage.setItem("keys", areKeysActive.value ? "on" : "off");
 }
 
-/** The latest component comes first, so that an opened alert takes precedence over its list. */
+/** The shortcuts of all mounted components, newest first: an opened alert overrides its list. */
 const handlers: { current: Shortcuts }[] = [];
 
 /** Adds shortcuts while a component is mounted. Names are those of `KeyboardEvent.key`, letters in lower case. */
@@ -29,6 +29,7 @@ export function useKeys(shortcuts: Shortcuts): void {
 
 /** Time in which the second key of a sequence such as `G A` has to follow. */
 const SEQUENCE_MS = 1500;
+/** The first key of a sequence that has begun, and when it was pressed. */
 let prefix = { key: "", at: 0 };
 
 export function listenForKeys(): void {
@@ -39,12 +40,15 @@ export function listenForKeys(): void {
     if (event.ctrlKey || event.metaKey || event.altKey) return;
     const isModal = document.querySelector("dialog[open]") !== null;
     if (isField || isModal || !areKeysActive.value || event.defaultPrevented) return;
+
+    // A sequence such as `g a` takes precedence over its last key alone.
     const key = event.key.length === 1 ? event.key.toLowerCase() : event.key;
     const sequence = event.timeStamp - prefix.at < SEQUENCE_MS ? `${prefix.key} ${key}` : key;
     const handler =
       handlers.find(({ current }) => current[sequence]) ??
       handlers.find(({ current }) => current[key]);
     prefix = key === "g" ? { key, at: event.timeStamp } : { key: "", at: 0 };
+
     if (!handler) return;
     event.preventDefault();
     (handler.current[sequence] ?? handler.current[key])?.(event);

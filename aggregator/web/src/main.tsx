@@ -1,3 +1,10 @@
+/**
+ * The entry point of the web UI. It loads the session, and then renders the header and the page that
+ * the URL selects.
+ *
+ * `pages/index.ts` lists the pages. A page keeps its state in the URL (`url.ts`), reads data with
+ * `useData` (`api/data.ts`), and sends changes with `change` (`api/client.ts`).
+ */
 import "./tokens.css";
 import "./base.css";
 import { render } from "preact";
@@ -8,9 +15,10 @@ import { loadSession, session } from "./api/session";
 import { Banners } from "./components/banners";
 import { CommandMenu } from "./components/command-menu";
 import { FindingDialogs } from "./components/finding-actions";
-import { applyTheme, Header, pageLink, toggleUtc } from "./components/header";
+import { applyTheme, Header, pageLink } from "./components/header";
 import { areShortcutsShown, Shortcuts } from "./components/shortcuts";
 import { Message } from "./components/states";
+import { toggleUtc } from "./format";
 import { listenForKeys, useKeys } from "./keys";
 import { PAGES, pageOf } from "./pages";
 import { LoginForm, LoginPage } from "./pages/login";
@@ -23,8 +31,10 @@ function App() {
   useEffect(() => {
     document.title = `${page?.name ?? "Log in"} - Tiercel`;
   }, [page?.name]);
+
   if (session.value === undefined) return <Unavailable />;
   if (session.value === null || path.value === "/login") return <LoginPage />;
+
   return (
     <>
       <Header />
@@ -50,7 +60,7 @@ function Unavailable() {
   );
 }
 
-/** Covers the page, so that unsaved input is kept. */
+/** A login form in a dialog above the page, so that the page keeps its unsaved input. */
 function ExpiredSession() {
   const dialog = useRef<HTMLDialogElement>(null);
   useEffect(() => dialog.current?.showModal(), []);

@@ -1,8 +1,8 @@
 /** The URL is the state of every page: condition, time range, columns and the opened alert. */
 import { computed, signal } from "@preact/signals";
 
-/** Path below which the UI is served, without final slash. The scripts are in its folder `assets`. */
 const script = new URL(import.meta.url).pathname;
+/** The path below which the UI is served, without a final slash. Scripts are in its `assets`. */
 export const basePath = script.slice(0, Math.max(0, script.lastIndexOf("/assets/")));
 
 export interface Place {
@@ -38,7 +38,7 @@ export function navigate(to: string, replace = false): void {
 
 export type Changes = Record<string, string | string[] | null>;
 
-/** Returns the current page with other parameters. Empty ones are removed. */
+/** Returns the URL of the current page with changed parameters. An empty value removes one. */
 export function withParams(changes: Changes, place: Place = current.value): string {
   const next = new URLSearchParams(place.params);
   for (const [name, value] of Object.entries(changes)) {
@@ -52,7 +52,7 @@ export function setParams(changes: Changes, replace = false): void {
   navigate(withParams(changes), replace);
 }
 
-/** Returns path and parameters as one text; `/` and `,` stay readable. */
+/** Joins a path and parameters to a URL. `/`, `,` and `:` are not escaped, to keep it readable. */
 export function link(path: string, params: URLSearchParams | Record<string, string>): string {
   const query = new URLSearchParams(params)
     .toString()
@@ -73,29 +73,31 @@ export function timeRange(): { since: string; until: string } {
   return { since: param("from") || param("since") || "24h", until: param("to") };
 }
 
-/** Address of a page for links. */
+/** Prepends the base path, as the `href` of a link needs it. */
 export function href(to: string): string {
   return basePath + to;
 }
 
-/** Alerts of one finding. */
+/** Returns the URL of the list with the alerts of one finding. */
 export function findingUrl(fingerprint: string): string {
   return link("/alerts", { by: "alert", since: "30days", q: `fingerprint = ${fingerprint}` });
 }
 
-/** Address of the alerts that match a condition from a time on, the oldest first. */
+/** Returns a link to the alerts that match the condition `q` in a time range, the oldest first. */
 export function alertsHref(q: string, from: string, to = ""): string {
   return href(link("/alerts", { by: "alert", order: "oldest", q, from, ...(to && { to }) }));
 }
 
 /**
- * Returns where a URL leads that is short or of an earlier version: `/findings/FINGERPRINT`, `/#rule=...`,
- * `/silences#match=...`, `/live`, `/outbox` and `/notifications`.
+ * Returns the target of a short or former URL, or `null` for any other URL. These URLs are
+ * `/findings/FINGERPRINT`, `/#rule=...`, `/silences#match=...`, `/live`, `/outbox` and
+ * `/notifications`.
  */
 export function redirectOf(path: string, hash: string): string | null {
   if (path.startsWith("/findings/")) return findingUrl(path.slice("/findings/".length));
   if (path === "/live") return link("/alerts", { ...sharedParams(), by: "alert", follow: "1" });
   if (path === "/outbox" || path === "/notifications") return "/receivers";
+
   const old = new URLSearchParams(hash.slice(1));
   if (path === "/silences" && old.has("match")) {
     return link(
@@ -103,6 +105,7 @@ export function redirectOf(path: string, hash: string): string | null {
       new URLSearchParams(old.getAll("match").map((matcher) => ["new", matcher])),
     );
   }
+
   if (path === "/" && [...old].length > 0 && !old.has("link")) {
     const terms = [...old].filter(
       ([name, value]) => value && !["since", "until", "text"].includes(name),
@@ -112,6 +115,7 @@ export function redirectOf(path: string, hash: string): string | null {
       .join(" and ");
     return link("/alerts", { q: condition || (old.get("text") ?? "") });
   }
+
   return null;
 }
 
@@ -120,6 +124,7 @@ export function interceptLinks(): void {
   addEventListener("popstate", () => {
     current.value = read();
   });
+
   document.addEventListener("click", (event) => {
     const anchor = (event.target as Element).closest?.("a");
     const isPlain =
@@ -132,9 +137,11 @@ export function interceptLinks(): void {
       anchor.hasAttribute("download")
     )
       return;
+
     const url = new URL(anchor.href);
     const isOurs = url.origin === location.origin && url.pathname.startsWith(`${basePath}/`);
     if (!isOurs || url.pathname.startsWith(`${basePath}/api/`)) return;
+
     event.preventDefault();
     navigate(url.pathname.slice(basePath.length) + url.search);
   });

@@ -12,12 +12,13 @@ export const PRIORITIES = [
   "Debug",
 ];
 
+/** Returns an output field of an alert as text, or "" if the field is missing. */
 export function field(alert: Alert | null | undefined, name: string): string {
   const value = alert?.output_fields[name];
   return value === null || value === undefined ? "" : String(value);
 }
 
-/** The first of these fields that has a value. Falco writes `<NA>` for none. */
+/** Returns the first value of the named fields that is not empty and not Falco's `<NA>`. */
 export function knownField(alert: Alert | null | undefined, ...names: string[]): string {
   return names.map((name) => field(alert, name)).find((value) => value && value !== "<NA>") ?? "";
 }
@@ -25,7 +26,10 @@ export function knownField(alert: Alert | null | undefined, ...names: string[]):
 /** The field in which a correlation lists its steps, each as a time and a description of the event. */
 export const STEPS = "correlation.steps";
 
-/** Empty for the alert of a rule. Any sender can set the field, so nothing is assumed about its value. */
+/**
+ * Returns the steps of a correlation's alert, or none for the alert of an ordinary rule. Any sender
+ * can set the field, so its value may have any form.
+ */
 export function stepsOf(alert: Alert): { time: string; event: string }[] {
   const steps: unknown = alert.output_fields[STEPS];
   return (Array.isArray(steps) ? steps : []).map(String).map((step) => {
@@ -36,7 +40,7 @@ export function stepsOf(alert: Alert): { time: string; event: string }[] {
   });
 }
 
-/** `namespace/workload`, else the host. */
+/** Returns `namespace/workload` for an alert from a pod, and otherwise the name of the host. */
 export function resourceOf(alert: Alert): string {
   const namespace = field(alert, "k8s.ns.name");
   const pod = field(alert, "k8s.pod.name");
@@ -50,9 +54,13 @@ function workloadOf(pod: string): string {
     .replace(/-(?=[a-z0-9]*\d)[a-z0-9]{5}$/, "");
 }
 
-/** The command, or program and address of a connection, followed by the file unless the command names it. */
+/**
+ * Describes in one line what happened: `command → file`, or `program → address` for a connection.
+ * The file is left out if the command already names it.
+ */
 export function activityOf(alert: Alert | null | undefined): string {
   if (!alert) return "";
+
   const command = field(alert, "proc.cmdline") || field(alert, "proc.name");
   const file = knownField(
     alert,
@@ -62,10 +70,12 @@ export function activityOf(alert: Alert | null | undefined): string {
     "fs.path.name",
     "fd.sip",
   );
+
   if (!command && !file) {
     const [, text = ""] = alert.output.split(`${alert.rule} | `);
     return (text || alert.output).slice(0, 200);
   }
+
   if (!file || command.includes(file)) return command;
   if (field(alert, "fd.type").startsWith("ipv") || file.includes("->")) {
     return `${field(alert, "proc.name") || command} → ${file.split("->").pop()}`;
@@ -73,7 +83,7 @@ export function activityOf(alert: Alert | null | undefined): string {
   return command ? `${command} → ${file}` : file;
 }
 
-/** Who was notified of an alert, or why nobody was. */
+/** Returns the receivers that were notified of an alert, or the reason why none was. */
 export function outcomeOf(alert: Alert): string {
   const { outcome } = alert;
   return outcome.kind === "notified"
@@ -81,6 +91,7 @@ export function outcomeOf(alert: Alert): string {
     : outcome.kind.replaceAll("_", " ");
 }
 
+/** Returns the text of a finding's column "Outcome": its status, or else its notifications. */
 export function notificationOf(finding: Finding): string {
   if (finding.status && finding.status !== "open") return finding.status;
   if (finding.undelivered.length > 0) return `not delivered: ${finding.undelivered.join(", ")}`;
@@ -93,7 +104,7 @@ export function priorityClass(priority: string): string {
   return priority.toLowerCase();
 }
 
-/** Returns the name of a rule without who did it and where, which the context shows. */
+/** Shortens the name of a rule by endings such as "in container", which the page shows anyway. */
 export function labelOf(rule: string): string {
   return rule.replace(/ (by (an? )?unexpected .*|(in|from) (a )?container)$/i, "");
 }

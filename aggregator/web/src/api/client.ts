@@ -21,6 +21,7 @@ export const unavailableSince = signal<number | null>(null);
 /** Set by a response to a request without a valid session. */
 export const isSessionExpired = signal(false);
 
+/** Sends a request and returns the parsed response. Throws a `RequestError` if it fails. */
 export async function request<T>(
   method: string,
   path: string,
@@ -32,14 +33,16 @@ export async function request<T>(
     options.headers = { "Content-Type": "application/json" };
     options.body = JSON.stringify(body);
   }
+
   const response = await send(path, options);
   const text = await response.text();
   if (response.ok) return (text ? JSON.parse(text) : null) as T;
+
   if (response.status === 401) isSessionExpired.value = true;
   throw errorOf(response.status, text);
 }
 
-/** Grows with every change by this page, so that all data is loaded again. */
+/** Counts the changes made in this tab. Incrementing it makes all components reload their data. */
 export const revision = signal(0);
 
 /** Why the last change failed. */
@@ -68,15 +71,19 @@ export function reasonOf(error: unknown): string {
   return error instanceof RequestError ? `${error.message} ${error.hint}` : String(error);
 }
 
-/** When a response was last stale, or `null`. */
+/** The time of the last response that the leader had not confirmed, or `null`. */
 export const staleAt = signal<number | null>(null);
 
-/** Without a leader, it returns the state of the node that responds. A banner then says so. */
+/**
+ * Loads a path. If the cluster has no leader, it repeats the request and accepts the possibly stale
+ * state of the node that responds. A banner then warns of that.
+ */
 export async function get<T>(path: string, abort?: AbortSignal): Promise<T> {
   try {
     return await request<T>("GET", path, undefined, abort);
   } catch (error) {
     if (!(error instanceof RequestError && error.code === "unavailable")) throw error;
+
     const stale = `${path}${path.includes("?") ? "&" : "?"}consistency=stale`;
     const response = await request<T>("GET", stale, undefined, abort).catch(() =>
       Promise.reject(error),
@@ -102,11 +109,14 @@ async function send(path: string, options: RequestInit): Promise<Response> {
   }
 }
 
-/** The aggregator sends parts of sentences, because programs add them to their own messages. */
+/** Turns a message of the aggregator, which has no capital and no period, into a sentence. */
 const sentence = (text: string) =>
   text && text.charAt(0).toUpperCase() + text.slice(1) + (/[.?]$/.test(text) ? "" : ".");
 
-/** The compatible API responds with a plain JSON string, proxies respond with anything. */
+/**
+ * Converts the body of a failed response. The REST API sends an `ErrorResponse`, the
+ * Alertmanager-compatible API sends a JSON string, and a proxy may send anything.
+ */
 function errorOf(status: number, text: string): RequestError {
   try {
     const document: ErrorResponse | string = JSON.parse(text);

@@ -1,4 +1,4 @@
-/** Data of a component: loads it, keeps the old one while loading, and refreshes it. */
+/** Hooks that load data for a component, keep the old data while loading, and refresh it. */
 import { useCallback, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { get, RequestError, revision } from "./client";
 
@@ -12,7 +12,7 @@ export interface Data<T> {
   reload: () => void;
 }
 
-/** Shorter waits are not shown, because flicker disturbs more than it helps. */
+/** Loading is shown only after this time, because flicker disturbs more than it helps. */
 const SHOW_LOADING_MS = 300;
 
 /** Loads `path`, or nothing if it is `null`, and again every `interval` milliseconds while the tab is visible. */
@@ -33,9 +33,11 @@ export function useData<T>(path: string | null, interval?: number): Data<T> {
     running.current?.abort();
     running.current = null;
     if (path === null) return setState({ path, value: null, error: null });
+
     const controller = new AbortController();
     running.current = controller;
     const slow = setTimeout(() => setSlow(true), SHOW_LOADING_MS);
+
     try {
       const value = await get<T>(path, controller.signal);
       if (!controller.signal.aborted) setState({ path, value, error: null });
@@ -52,14 +54,16 @@ export function useData<T>(path: string | null, interval?: number): Data<T> {
     }
   }, [path]);
 
-  // The server works while the browser draws the page.
+  // A layout effect sends the request early, so the server works while the browser draws the page.
   useLayoutEffect(() => {
     load();
     return () => running.current?.abort();
   }, [load, revision.value]);
-  // A request that takes longer than the interval must be able to finish.
+
+  // A refresh is skipped while a request runs. Otherwise a slow request could never finish.
   const refresh = useCallback(() => running.current === null && load(), [load]);
   useInterval(refresh, interval);
+
   return {
     value: state.value,
     error: state.error,

@@ -9,20 +9,21 @@ interface Page {
 
 export interface Pages<T, P> extends Data<P> {
   rows: T[];
-  /** Rows that arrived since, held back until `showNew`. */
+  /** Rows that arrived after the list was loaded. They are held back until `showNew` is called. */
   fresh: T[];
   showNew: () => void;
+  /** Loads the next page. */
   more: () => void;
   /** Whether all rows of the time range are loaded. */
   isComplete: boolean;
 }
 
 const PAGE_ROWS = 200;
-/** Rows that are checked for changes. If all of them are new, they replace the list. */
+/** The number of newest rows that each refresh loads. If all are new, they replace the list. */
 export const RECENT_ROWS = 50;
 const REFRESH_MS = 10_000;
 const FOLLOW_MS = 1_000;
-/** Rows that the browser keeps. Above that, the time range has to be narrowed. */
+/** The most rows that the browser keeps. To see further rows, the user narrows the time range. */
 const ROWS_MAX = 100_000;
 
 interface List<T> {
@@ -31,23 +32,30 @@ interface List<T> {
   cursor: string | null;
 }
 
-/** Loads the list of a path that already has parameters. If it is followed, new rows are shown at once. */
+/**
+ * Loads a list page by page and refreshes its newest rows. `path` must already have a query. With
+ * `isFollowed`, new rows are shown at once.
+ */
 export function usePages<T, P extends Page>(
   path: string,
   rowsOf: (page: P) => T[],
   keyOf: (row: T) => string,
   isFollowed: boolean,
 ): Pages<T, P> {
-  const first = useData<P>(`${path}&limit=${PAGE_ROWS}`);
+  const pagePath = `${path}&limit=${PAGE_ROWS}`;
+  const first = useData<P>(pagePath);
   const [list, setList] = useState<List<T>>({ path: "", rows: [], cursor: null });
   const isLoading = useRef(false);
+
+  // The refreshing begins once the first page of this path is in the list.
   const recentPath = list.path === path ? `${path}&limit=${RECENT_ROWS}` : null;
   const recent = useData<P>(recentPath, isFollowed ? FOLLOW_MS : REFRESH_MS);
   const latest =
     recentPath && recent.value && recent.loadedPath === recentPath ? rowsOf(recent.value) : [];
 
+  // The first page of a new path replaces the list. All other responses update rows in place.
   useEffect(() => {
-    if (!first.value || first.loadedPath !== `${path}&limit=${PAGE_ROWS}`) return;
+    if (!first.value || first.loadedPath !== pagePath) return;
     const { next_cursor } = first.value;
     const rows = rowsOf(first.value);
     setList((old) =>
@@ -61,19 +69,21 @@ export function usePages<T, P extends Page>(
   const showNew = () => {
     if (fresh.length < RECENT_ROWS && list.rows.length < ROWS_MAX)
       return setList((old) => ({ ...old, rows: [...fresh, ...old.rows] }));
-    // There may be further rows between these and the old ones.
+    // There may be a gap between the fresh rows and the old rows, or the list is full: start again.
     setList({ path, rows: fresh, cursor: recent.value?.next_cursor ?? null });
   };
   const isDue = recentPath !== null && (isFollowed || list.rows.length === 0) && fresh.length > 0;
   useEffect(() => {
     if (isDue) showNew();
   }, [isDue]);
+
   const more = async () => {
     const { cursor } = list;
     if (isLoading.current || !cursor || list.path !== path || list.rows.length >= ROWS_MAX) return;
+
     isLoading.current = true;
     try {
-      const page = await get<P>(`${path}&limit=${PAGE_ROWS}&cursor=${encodeURIComponent(cursor)}`);
+      const page = await get<P>(`${pagePath}&cursor=${encodeURIComponent(cursor)}`);
       const added = rowsOf(page).filter((row) => !known.has(keyOf(row)));
       setList((old) =>
         old.cursor === cursor
@@ -86,6 +96,7 @@ export function usePages<T, P extends Page>(
       isLoading.current = false;
     }
   };
+
   return {
     ...first,
     value: recent.value ?? first.value,

@@ -34,7 +34,7 @@ export function may(permission: Permission): boolean {
   return session.value?.permissions.includes(permission) ?? false;
 }
 
-/** Text for a disabled action: which role permits it. */
+/** Returns the tooltip for an action that the user may not perform, or `undefined` if allowed. */
 export function missingPermission(permission: Permission): string | undefined {
   if (may(permission)) return undefined;
   const role = ["silence", "acknowledge", "manage_notifications"].includes(permission)

@@ -1,4 +1,4 @@
-/** What concerns all pages: no connection, no leader, and a change that failed. */
+/** Banners above every page: no connection, no leader, stale data, and a change that failed. */
 import { changeError, revision, staleAt, unavailableSince } from "../api/client";
 import { clusterStatus } from "../api/status";
 import { clock } from "../format";

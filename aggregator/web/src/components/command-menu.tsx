@@ -1,13 +1,12 @@
-/** `Ctrl K`: pages, hosts, rules, saved views and commands by name. */
+/** The menu that `Ctrl K` opens. It finds pages, hosts, rules, saved views and commands by name. */
 import { signal } from "@preact/signals";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useData } from "../api/data";
 import type { Facets, Views } from "../api/types";
 import { equals } from "../condition";
-import { visible } from "../format";
+import { toggleUtc, visible } from "../format";
 import { PAGES } from "../pages";
 import { link, navigate } from "../url";
-import { toggleUtc } from "./header";
 import { areShortcutsShown } from "./shortcuts";
 import "./command-menu.css";
 
@@ -39,11 +38,13 @@ function Palette() {
   const [text, setText] = useState("");
   const [selected, select] = useState(0);
   useLayoutEffect(() => dialog.current?.showModal(), []);
+
   const words = text.toLowerCase().split(/\s+/);
   const commands = useCommands().filter(({ name, kind }) =>
     words.every((word) => `${kind} ${name}`.toLowerCase().includes(word)),
   );
   const shown = commands.slice(0, SHOWN_MAX);
+
   const close = () => {
     dialog.current?.close();
     isCommandMenuOpen.value = false;
@@ -52,6 +53,7 @@ function Palette() {
     close();
     command?.run();
   };
+
   return (
     <dialog ref={dialog} class="command-menu" aria-label="Go to" onCancel={close}>
       <input
@@ -92,21 +94,21 @@ function Palette() {
   );
 }
 
+function goTo(kind: string, name: string, url: string): Command {
+  return { kind, name, run: () => navigate(url) };
+}
+
 function useCommands(): Command[] {
   const views = useData<Views>("/v1/views").value?.views ?? [];
   const facets =
     useData<Facets>("/v1/facets?field=hostname&field=rule&since=7days&top=100").value?.facets ?? [];
-  const to = (kind: string, name: string, url: string): Command => ({
-    kind,
-    name,
-    run: () => navigate(url),
-  });
+
   return [
-    ...PAGES.map(({ name, path }) => to("page", name, path)),
-    ...views.map(({ name, url }) => to("saved view", name, url)),
+    ...PAGES.map(({ name, path }) => goTo("page", name, path)),
+    ...views.map(({ name, url }) => goTo("saved view", name, url)),
     ...facets.flatMap(({ field, values }) =>
       values.map(({ value }) =>
-        to(`alerts of ${field}`, value, link("/alerts", { q: equals(field, value) })),
+        goTo(`alerts of ${field}`, value, link("/alerts", { q: equals(field, value) })),
       ),
     ),
     { kind: "command", name: "Switch between UTC and local time", run: toggleUtc },
@@ -117,6 +119,6 @@ function useCommands(): Command[] {
         areShortcutsShown.value = true;
       },
     },
-    to("command", "New silence", "/silences"),
+    goTo("command", "New silence", "/silences"),
   ];
 }

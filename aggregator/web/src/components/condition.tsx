@@ -3,15 +3,22 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { get, query, request } from "../api/client";
 import { useData } from "../api/data";
 import type { Alerts, ConditionCheck, ConditionError, Facets, Field, Fields } from "../api/types";
-import { type Completion, completionAt, operatorsFor, quote, tokenize } from "../condition";
+import {
+  type Completion,
+  completionAt,
+  operatorsFor,
+  quote,
+  type Token,
+  tokenize,
+} from "../condition";
 import { count, visible } from "../format";
 import { useKeys } from "../keys";
 import { param, setParams, timeRange } from "../url";
 import "./condition.css";
 
-/** After the last key, the condition is checked and applied. */
+/** The condition is checked and applied this long after the last key press. */
 const TYPING_MS = 250;
-/** Conditions that Arrow up shows in an empty field. */
+/** The number of recent conditions that are stored. Arrow up lists them in an empty field. */
 const RECENT_MAX = 50;
 const SUGGESTIONS_MAX = 8;
 
@@ -22,14 +29,20 @@ interface Suggestion {
   description?: string;
 }
 
+/**
+ * The input for a condition. An `<input>` cannot colour its text, so a highlighted copy of the text
+ * is drawn in the same place.
+ */
 export function ConditionField({ hint, error: requestError }: { hint?: string; error?: string }) {
   const input = useRef<HTMLInputElement>(null);
   const highlighted = useRef<HTMLDivElement>(null);
   const applied = param("q");
   const [text, setText] = useState(applied);
   const [errors, setErrors] = useState<ConditionError[]>([]);
+  // The list of suggestions is closed while `caret` is null.
   const [caret, setCaret] = useState<number | null>(null);
   const [selected, select] = useState(-1);
+  // The names of the fields are loaded only after the input has had the focus.
   const [isUsed, setUsed] = useState(false);
   const fields = useData<Fields>(isUsed ? "/v1/fields" : null).value?.fields ?? [];
   const suggestions = useSuggestions(text, caret, fields);
@@ -43,14 +56,18 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
   }, [text, applied]);
   useKeys({ "/": () => input.current?.focus() });
 
+  // Puts a valid condition into the URL. `isFinal` means that the user pressed Enter.
   const apply = async (isFinal: boolean) => {
     const found = text.trim() ? await check(text) : [];
-    if (input.current?.value !== text) return;
+    if (input.current?.value !== text) return; // The user has typed on during the check.
     setErrors(found);
     if (found.length > 0) return;
+
     if (isFinal) remember(text.trim());
     if (text.trim() !== applied) setParams({ q: text.trim() || null }, !isFinal);
   };
+
+  // Replaces the word before the caret by a suggestion.
   const accept = (suggestion: Suggestion) => {
     const { from } = completionAt(text, caret ?? text.length);
     const before = text.slice(0, from) + suggestion.insert;
@@ -61,40 +78,37 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
       setCaret(before.length);
     });
   };
+
   const onKeyDown = (event: KeyboardEvent) => {
     const chosen = suggestions[selected];
     if (isOpen && (event.key === "ArrowDown" || event.key === "ArrowUp")) {
       const step = event.key === "ArrowDown" ? 1 : -1;
       select((selected + step + suggestions.length) % suggestions.length);
-    } else if (isOpen && event.key === "Tab" && !event.shiftKey)
+    } else if (isOpen && event.key === "Tab" && !event.shiftKey) {
       accept(chosen ?? (suggestions[0] as Suggestion));
-    else if (event.key === "Enter") {
-      if (chosen) accept(chosen);
-      else {
-        setCaret(null);
-        apply(true);
-      }
+    } else if (event.key === "Enter" && chosen) {
+      accept(chosen);
+    } else if (event.key === "Enter") {
+      setCaret(null);
+      apply(true);
     } else if (event.key === "Escape") {
       if (isOpen) setCaret(null);
       else input.current?.blur();
     } else if ((event.key === " " && event.ctrlKey) || (event.key === "ArrowUp" && !text)) {
       setCaret(input.current?.selectionStart ?? 0);
-    } else return;
+    } else {
+      return;
+    }
     event.preventDefault();
   };
+
   const error = errors[0];
+
   return (
     <div class={error || requestError ? "condition invalid" : "condition"}>
       <div class="highlighted" ref={highlighted} aria-hidden="true">
         {tokenize(text).map((token) => (
-          <span
-            key={token.from}
-            class={
-              error && token.from < error.to && token.from + token.text.length > error.from
-                ? "wrong"
-                : token.kind
-            }
-          >
+          <span key={token.from} class={error && overlaps(token, error) ? "wrong" : token.kind}>
             {token.text}
           </span>
         ))}
@@ -118,12 +132,7 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
           setCaret(event.currentTarget.selectionStart);
           select(-1);
         }}
-        onPaste={(event) => {
-          const pasted = event.clipboardData?.getData("text/plain") ?? "";
-          if (!pasted.includes("\n")) return;
-          event.preventDefault();
-          document.execCommand("insertText", false, pasted.replace(/\s*\n\s*/g, " ").trim());
-        }}
+        onPaste={pasteAsOneLine}
         onKeyDown={onKeyDown}
         onScroll={(event) => highlighted.current?.scrollTo(event.currentTarget.scrollLeft, 0)}
         onFocus={() => setUsed(true)}
@@ -135,6 +144,19 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
       {!error && requestError && !isOpen && <p class="problem">{requestError}</p>}
     </div>
   );
+}
+
+function overlaps(token: Token, error: ConditionError): boolean {
+  return token.from < error.to && token.from + token.text.length > error.from;
+}
+
+/** Joins pasted lines with spaces, because conditions in rule files often span several lines. */
+function pasteAsOneLine(event: ClipboardEvent): void {
+  const pasted = event.clipboardData?.getData("text/plain") ?? "";
+  if (!pasted.includes("\n")) return;
+
+  event.preventDefault();
+  document.execCommand("insertText", false, pasted.replace(/\s*\n\s*/g, " ").trim());
 }
 
 function Suggestions({
@@ -221,22 +243,26 @@ function remember(condition: string): void {
   localStorage.setItem("conditions", JSON.stringify([condition, ...others].slice(0, RECENT_MAX)));
 }
 
-/** Suggestions for the text at the caret; `null` closes the list. */
+/** Returns the suggestions for the text at the caret, or none if `caret` is `null`. */
 function useSuggestions(text: string, caret: number | null, fields: Field[]): Suggestion[] {
   const completion = caret === null ? null : completionAt(text, caret);
   const values = useValues(completion?.kind === "value" ? completion : null);
   const recentAlerts = useData<Alerts>(completion && "/v1/alerts?limit=200").value?.alerts ?? [];
+
   if (!completion) return [];
   if (!text) return recent().map((condition) => ({ text: condition, insert: condition }));
   if (completion.kind === "value") return values;
   if (completion.kind === "field" && completion.prefix.length < 2) return [];
+
   const all = completion.kind === "field" ? fields.map(fieldSuggestion) : words(completion, fields);
   const matching = all.filter(
     (item) => item.text.includes(completion.prefix) && item.text !== completion.prefix,
   );
+
+  // Names that start with the typed text come first, then the fields that recent alerts use most.
   const startsWith = (item: Suggestion) => Number(item.text.startsWith(completion.prefix));
   const uses = ({ text }: Suggestion) =>
-    recentAlerts.filter((it) => text in it || text in it.output_fields).length;
+    recentAlerts.filter((alert) => text in alert || text in alert.output_fields).length;
   return matching
     .sort((left, right) => startsWith(right) - startsWith(left) || uses(right) - uses(left))
     .slice(0, SUGGESTIONS_MAX);
@@ -246,19 +272,22 @@ function fieldSuggestion({ name, type, description }: Field): Suggestion {
   return { text: name, insert: `${name} `, type, description };
 }
 
+/** Suggests the operators for the type of a field, or the keywords that join two terms. */
 function words({ kind, field }: Completion, fields: Field[]): Suggestion[] {
   const type = fields.find(({ name }) => name === field)?.type ?? "text";
   const names = kind === "operator" ? operatorsFor(type) : ["and", "or", "and not"];
   return names.map((name) => ({ text: name, insert: `${name} ` }));
 }
 
-/** The most frequent values of a field in the current result. */
+/** Suggests the most frequent values of a field in the selected time range. */
 function useValues(completion: Completion | null): Suggestion[] {
   const [values, setValues] = useState<Suggestion[]>([]);
   const prefix = completion?.prefix.replace(/^["']/, "") ?? "";
+
   useEffect(() => {
     setValues([]);
     if (!completion) return;
+
     const controller = new AbortController();
     const path = query("/v1/facets", {
       field: completion.field,
@@ -272,9 +301,10 @@ function useValues(completion: Completion | null): Suggestion[] {
           (facets[0]?.values ?? []).filter(({ value }) => value !== prefix).map(valueSuggestion),
         ),
       )
-      .catch(() => undefined); // without suggestions the value is typed
+      .catch(() => undefined); // The user can still type the value.
     return () => controller.abort();
   }, [completion?.field, prefix]);
+
   return values;
 }
 

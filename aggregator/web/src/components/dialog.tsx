@@ -12,15 +12,18 @@ interface Props {
 
 export function Dialog({ title, onClose, onSubmit, children }: Props) {
   const dialog = useRef<HTMLDialogElement>(null);
-  // Before the next key arrives, which is often the first letter of a note.
+
+  // A layout effect opens the dialog before the next key press, which often begins a note.
   useLayoutEffect(() => {
     const element = dialog.current;
     changeError.value = "";
     element?.showModal();
-    // Returns the focus.
+    // Closing the dialog returns the focus to the element that had it before.
     return () => element?.close();
   }, []);
-  // `close` is fired later than `cancel`, when the next key may have opened another dialog.
+
+  // The handler is on `cancel`, because `close` is fired later, when the next key press may already
+  // have opened another dialog.
   return (
     <dialog ref={dialog} aria-labelledby="dialog-title" onCancel={onClose}>
       <form

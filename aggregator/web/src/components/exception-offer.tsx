@@ -1,4 +1,7 @@
-/** The narrowest exception for findings, which the user can widen. Each change is tested against the history. */
+/**
+ * Offers the narrowest exception that covers some findings. The user can widen the exception, and
+ * sees after each change what it would match in the history.
+ */
 import { useEffect, useState } from "preact/hooks";
 import { reasonOf, request } from "../api/client";
 import type { ExceptionPreview } from "../api/types";
@@ -6,10 +9,10 @@ import { plural, visible } from "../format";
 import { alertsHref, findingUrl, href } from "../url";
 import "./exception-offer.css";
 
-/** The exceptions that have not failed their test, by rule. */
+/** The exceptions to propose when the dialog is submitted, by rule. Rejected ones are removed. */
 export type Proposals = Map<string, { fingerprints: string[]; without: string[] }>;
 
-/** Limit of the API. */
+/** The most findings that the API accepts for one exception. */
 const FINDINGS_MAX = 200;
 
 interface Props {
@@ -19,18 +22,22 @@ interface Props {
 }
 
 export function ExceptionOffer({ rule, findings, proposals }: Props) {
+  // The fields that the user has removed from the exception, which makes it wider.
   const [without, setWithout] = useState<string[]>([]);
   const [tested, setTested] = useState<{ without: string[]; preview: ExceptionPreview } | null>(
     null,
   );
   const [error, setError] = useState("");
+
   useEffect(() => {
     const proposal = {
       fingerprints: findings.slice(0, FINDINGS_MAX).map(({ fingerprint }) => fingerprint),
       without,
     };
     const controller = new AbortController();
-    // The server tests a proposal again, so one that is submitted early is not lost.
+
+    // The proposal is registered before its preview arrives, so that an early submit does not lose
+    // it. That is safe, because the server tests each submitted proposal again.
     proposals.set(rule, proposal);
     setError("");
     request<ExceptionPreview>("POST", "/v1/exceptions/preview", proposal, controller.signal).then(
@@ -44,13 +51,18 @@ export function ExceptionOffer({ rule, findings, proposals }: Props) {
         setError(reasonOf(failure));
       },
     );
+
     return () => {
       controller.abort();
       proposals.delete(rule);
     };
   }, [without]);
+
   const toggle = (name: string) =>
-    setWithout(without.includes(name) ? without.filter((it) => it !== name) : [...without, name]);
+    setWithout(
+      without.includes(name) ? without.filter((other) => other !== name) : [...without, name],
+    );
+
   return (
     <div class="exception-offer">
       {tested?.preview.fields.map(({ name, operator, value, required }) => (

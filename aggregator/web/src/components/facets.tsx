@@ -1,4 +1,4 @@
-/** The most frequent values of the fields that divide the current result best. */
+/** The facets beside the list of alerts: the most frequent values of a few fields, as filters. */
 import { useData } from "../api/data";
 import type { Facet, Facets as FacetsType } from "../api/types";
 import { equals, excludes, withTerm } from "../condition";
@@ -17,15 +17,17 @@ const TITLES: Record<string, string> = {
   "proc.name": "Program",
   tactic: "Tactic",
 };
+const REFRESH_MS = 30_000;
 const SHOWN_MAX = 5;
 
 export function Facets() {
   const facets = useData<FacetsType>(
     alertsPath("/facets", { field: Object.keys(TITLES), top: 5 }),
-    30_000,
+    REFRESH_MS,
   );
   // The condition field shows why a condition is invalid.
   if (facets.error?.status === 404 || facets.error?.status === 400) return null;
+
   return (
     <section class="facets" aria-label="Most frequent values">
       <Loaded data={facets} rows={12}>
@@ -39,7 +41,7 @@ export function Facets() {
   );
 }
 
-/** A field whose values are all equal does not divide the result, nor does one that most alerts lack. */
+/** Selects the fields that filter best: those that most alerts have, with more than one value. */
 function mostUseful({ facets, alerts }: FacetsType): Facet[] {
   const coverage = (facet: Facet) =>
     facet.values.reduce((sum, value) => sum + value.alerts, 0) / Math.max(1, alerts);
@@ -51,6 +53,7 @@ function mostUseful({ facets, alerts }: FacetsType): Facet[] {
 
 function Values({ facet, total }: { facet: Facet; total: number }) {
   const apply = (term: string) => setParams({ q: withTerm(param("q"), term), open: null });
+
   return (
     <section>
       <h2>

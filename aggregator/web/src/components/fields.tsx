@@ -8,15 +8,20 @@ import "./fields.css";
 
 /** Longer values are cut. Copying takes the whole value. */
 const VALUE_MAX = 400;
-/** Fields with these prefixes come first: who did it, then where. */
+/** Fields with these prefixes are listed first, in this order. */
 const FIRST = ["proc", "user", "fd", "container", "k8s"];
 
+/** Returns the position of a field's prefix in `FIRST`. All other fields rank last. */
+function rank(name: string): number {
+  const position = FIRST.indexOf(name.split(".")[0] ?? "");
+  return position === -1 ? FIRST.length : position;
+}
+
 export function Fields({ alert }: { alert: Alert }) {
-  const rank = (name: string) =>
-    (FIRST.indexOf(name.split(".")[0] ?? "") + FIRST.length + 1) % (FIRST.length + 1);
   const names = Object.keys(alert.output_fields)
     .filter((name) => alert.output_fields[name] !== null && name !== STEPS)
     .sort((left, right) => rank(left) - rank(right) || left.localeCompare(right));
+
   return (
     <section>
       <h2>
@@ -35,6 +40,7 @@ function FieldRow({ name, value }: { name: string; value: string }) {
   const columns = param("columns").split(",").filter(Boolean);
   const filter = (term: string) => setParams({ q: withTerm(param("q"), term) });
   const shown = value.length > VALUE_MAX ? `${value.slice(0, VALUE_MAX)}…` : value;
+
   return (
     <div>
       <dt>{name}</dt>

@@ -1,7 +1,7 @@
-/** Acknowledge, resolve, silence and annotate findings: one key on every page. */
+/** Buttons, keys and dialogs that acknowledge, resolve, silence and annotate findings. */
 import { signal } from "@preact/signals";
 import { useRef, useState } from "preact/hooks";
-import { field } from "../api/alerts";
+import { field, knownField } from "../api/alerts";
 import { change, changeError, get, query, reasonOf } from "../api/client";
 import { may, missingPermission } from "../api/session";
 import type { Alert, Finding, Findings } from "../api/types";
@@ -16,11 +16,11 @@ import { ExceptionOffer, type Proposals } from "./exception-offer";
 export interface Subject {
   name: string;
   findings: { fingerprint: string; rule: string }[];
-  /** ID of the incident that gets notes. */
+  /** If set, a note is added to this incident instead of to each finding. */
   incident?: string;
   /** Incidents with more findings than are listed, and the condition with which the page shows them. */
   largeIncidents?: { id: string; last_seen: string; status?: string; condition?: string }[];
-  /** From which a silence is derived. */
+  /** The alert from which the matchers of a silence are derived. */
   latest?: Alert | null;
 }
 
@@ -30,16 +30,21 @@ export function subjectOf(findings: Pick<Finding, "fingerprint" | "rule" | "late
   return { name, findings, latest: first?.latest ?? null };
 }
 
-/** Limit of the API. */
+/** The most findings that the API changes in one request. */
 const CHANGED_MAX = 1_000;
 
 const dialog = signal<{ kind: "resolve" | "note"; subject: Subject } | null>(null);
 let isSending = false;
 
-/** Adds the findings that large incidents had when they were shown. Resolved ones are added only if their incident is. */
+/**
+ * Returns the fingerprints of all findings of a subject. For a large incident, it loads the findings
+ * that the incident had when it was shown. Resolved findings are included only if the incident is
+ * resolved. `isComplete` is false if a part of the history was not searched.
+ */
 async function fingerprintsOf({ findings, largeIncidents = [] }: Subject) {
   let isComplete = true;
   const all = [...findings];
+
   for (const { id, last_seen, status, condition = "" } of largeIncidents) {
     const search = {
       condition: withTerm(condition, `incident = ${id}`),
@@ -47,16 +52,23 @@ async function fingerprintsOf({ findings, largeIncidents = [] }: Subject) {
       until: new Date(Date.parse(last_seen) + 1).toISOString(),
       limit: CHANGED_MAX,
     };
+
     for (let cursor: string | null = ""; cursor !== null; ) {
       const page: Findings = await get(query("/v1/findings", { ...search, cursor }));
-      all.push(...page.findings.filter((it) => it.status !== "resolved" || status === "resolved"));
+      all.push(
+        ...page.findings.filter(
+          (finding) => finding.status !== "resolved" || status === "resolved",
+        ),
+      );
       isComplete &&= page.complete;
       cursor = page.next_cursor;
     }
   }
+
   return { all: [...new Set(all.map(({ fingerprint }) => fingerprint))], isComplete };
 }
 
+/** Changes the status of all findings of a subject. Returns false if a request failed. */
 export async function setStatus(
   subject: Subject,
   status: string,
@@ -66,31 +78,37 @@ export async function setStatus(
     changeError.value = `Failed to list the findings: ${reasonOf(error)}`;
   });
   if (!found) return false;
+
   const { all, isComplete } = found;
-  const what = `${{ acknowledged: "acknowledge", resolved: "resolve" }[status] ?? "reopen"} ${plural(all.length, "finding")}`;
+  const verb = { acknowledged: "acknowledge", resolved: "resolve" }[status] ?? "reopen";
+  const what = `${verb} ${plural(all.length, "finding")}`;
   for (let start = 0; start < all.length; start += CHANGED_MAX) {
-    // An acknowledgement lasts as long as the finding.
     const body = {
       fingerprints: all.slice(start, start + CHANGED_MAX),
       status,
+      // With this timeout, an acknowledgement lasts as long as its finding.
       idle_timeout: "30days",
       ...more,
     };
     if (!(await change(what, "POST", "/v1/findings/status", body))) return false;
   }
+
   if (!isComplete)
     changeError.value = "Some findings may be unchanged: a part of the history was not searched.";
   return true;
 }
 
-/** Returns the rule, the place and the program of a finding. Only a namespace is the same place on all hosts. */
+/**
+ * Returns the matchers that silence a finding: its rule, its place and its program. The place is
+ * the Kubernetes namespace if there is one, and otherwise the host and the container.
+ */
 export function silenceMatchers({ rule, latest }: Pick<Finding, "rule" | "latest">): string[] {
-  const known = (name: string) =>
-    ["<NA>", "host"].includes(field(latest, name)) ? "" : field(latest, name);
-  const namespace = field(latest, "k8s.ns.name") !== "<NA>" && field(latest, "k8s.ns.name");
+  const namespace = knownField(latest, "k8s.ns.name");
+  const container = knownField(latest, "container.name");
   const place = namespace
     ? { "k8s.ns.name": namespace }
-    : { hostname: latest?.hostname, "container.name": known("container.name") };
+    : { hostname: latest?.hostname, "container.name": container === "host" ? "" : container };
+
   const values = Object.entries({ rule, ...place, "proc.name": field(latest, "proc.name") });
   return values.flatMap(([name, value]) => (value ? [`${name} = ${quote(value)}`] : []));
 }
@@ -100,7 +118,7 @@ function silence(latest: Alert) {
   navigate(link("/silences", new URLSearchParams(matchers.map((matcher) => ["new", matcher]))));
 }
 
-/** Shortcuts for what is selected. */
+/** Binds the keys A, R, S and N to the actions on the selected findings. */
 export function useFindingKeys(subject: Subject | null) {
   useKeys({
     a: () => subject && may("acknowledge") && setStatus(subject, "acknowledged"),
@@ -118,6 +136,7 @@ export function FindingButtons({ subject, status }: { subject: Subject; status: 
   const denied = missingPermission("acknowledge");
   const permitted = { disabled: denied !== undefined, title: denied };
   const { latest } = subject;
+
   return (
     <>
       {status === "acknowledged" || status === "resolved" ? (
@@ -154,7 +173,7 @@ export function FindingButtons({ subject, status }: { subject: Subject; status: 
   );
 }
 
-/** The dialogs that the actions open. Mounted once. */
+/** Renders the dialog that an action has opened. The app mounts this component once. */
 export function FindingDialogs() {
   if (!dialog.value) return null;
   const { kind, subject } = dialog.value;
@@ -169,14 +188,18 @@ function close() {
   dialog.value = null;
 }
 
-/** After a failure the dialog stays open, with what was written. */
-const submitWith =
-  (send: (text: string, data: FormData) => Promise<unknown>) => async (data: FormData) => {
+/**
+ * Returns the submit handler of a dialog. The dialog closes only if `send` succeeds, so that a
+ * failure does not lose what the user wrote.
+ */
+function submitWith(send: (text: string, data: FormData) => Promise<unknown>) {
+  return async (data: FormData) => {
     if (isSending) return;
     isSending = true;
     if (await send(String(data.get("text")), data)) close();
     isSending = false;
   };
+}
 
 function Buttons({ name }: { name: string }) {
   return (
@@ -195,12 +218,14 @@ function NoteDialog({ subject: { name, findings, incident } }: { subject: Subjec
   const subjects = incident
     ? [["alert", incident]]
     : findings.map(({ fingerprint }) => ["finding", fingerprint]);
+
   const submit = submitWith(async (text) => {
     const notes = subjects.map(([about, subject]) =>
       change("add the note", "POST", "/v1/notes", { about, subject, text }),
     );
     return (await Promise.all(notes)).every(Boolean);
   });
+
   return (
     <Dialog title={`Note on ${visible(name)}`} onClose={close} onSubmit={submit}>
       <label class="field">
@@ -227,28 +252,31 @@ const RESOLUTIONS = [
 
 function ResolveDialog({ subject }: { subject: Subject }) {
   const [resolution, choose] = useState("");
+  // The rules for which the user has ticked "Propose an exception".
   const [offered, setOffered] = useState<string[]>([]);
   const proposals = useRef<Proposals>(new Map()).current;
   const isExpected = resolution === "benign";
   const byRule = Map.groupBy(subject.findings, ({ rule }) => rule);
+
   const submit = submitWith(async (note, data) => {
     const classification = isExpected && data.has("wrong") ? "false_positive" : resolution;
     if (!(await setStatus(subject, "resolved", { classification, note }))) return false;
+
     for (const [rule, proposal] of proposals) {
-      if (
-        !(await change("propose the exception", "POST", "/v1/exceptions", {
-          ...proposal,
-          reason: note,
-        }))
-      )
-        return false;
+      const body = { ...proposal, reason: note };
+      if (!(await change("propose the exception", "POST", "/v1/exceptions", body))) return false;
+      // If a later proposal fails and the user submits again, this proposal is not sent twice.
       proposals.delete(rule);
     }
     return true;
   });
+
   const toggle = (rule: string) =>
-    setOffered(offered.includes(rule) ? offered.filter((it) => it !== rule) : [...offered, rule]);
+    setOffered(
+      offered.includes(rule) ? offered.filter((other) => other !== rule) : [...offered, rule],
+    );
   const needsReason = isExpected && offered.length > 0;
+
   return (
     <Dialog title={`Resolve ${visible(subject.name)}`} onClose={close} onSubmit={submit}>
       <fieldset class="field resolutions">

@@ -1,10 +1,10 @@
-/** One line: pages, with a number only where action is needed, the time, and the user. */
+/** The header of every page: links to the pages with their counts, the clock, and the user's menu. */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useData } from "../api/data";
 import { logOut, session } from "../api/session";
 import { clusterStatus } from "../api/status";
 import type { Agents, Silence, Status } from "../api/types";
-import { dayClock, isUtc, visible, zoneName } from "../format";
+import { dayClock, toggleUtc, visible, zoneName } from "../format";
 import { areKeysActive, toggleKeys } from "../keys";
 import { PAGES, type Page, pageOf } from "../pages";
 import { href, link, path, sharedParams } from "../url";
@@ -18,6 +18,22 @@ export function pageLink(page: Page): string {
   return link(page.path, page.isSearch ? sharedParams() : {});
 }
 
+/** Returns a badge with the number of components that are not healthy, or `null` if all are. */
+function healthBadge(components: Status["components"]) {
+  const unhealthy = components.filter(({ state }) => state !== "ok");
+  if (unhealthy.length === 0) return null;
+
+  const reasons = unhealthy.map(
+    ({ name, state, since, reason }) => `${name}: ${state} since ${since}: ${reason}`,
+  );
+  const worst = unhealthy.some(({ state }) => state === "failed") ? "failed" : "degraded";
+  return (
+    <span class="n bad" title={reasons.map(visible).join("\n")}>
+      {unhealthy.length} {worst}
+    </span>
+  );
+}
+
 export function Header() {
   const agents = useData<Agents>("/v1/agents?limit=1", REFRESH_MS).value;
   const silences = useData<Silence[]>("/v2/silences", REFRESH_MS).value;
@@ -25,37 +41,26 @@ export function Header() {
   useLayoutEffect(() => {
     clusterStatus.value = status;
   }, [status]);
+
   const components = status?.components ?? [];
-  const unhealthy = (isOfReceiver: boolean) => {
-    const found = components.filter(
-      ({ state, node }) => state !== "ok" && (node === null) === isOfReceiver,
-    );
-    const reasons = found.map(
-      ({ name, state, since, reason }) => `${name}: ${state} since ${since}: ${reason}`,
-    );
-    return (
-      found.length > 0 && (
-        <span class="n bad" title={reasons.map(visible).join("\n")}>
-          {found.length} {found.some(({ state }) => state === "failed") ? "failed" : "degraded"}
-        </span>
-      )
-    );
-  };
   const offline = agents?.counts.offline ?? 0;
   const active = silences?.filter(({ status }) => status.state === "active").length ?? 0;
   const numbers: Record<string, preact.ComponentChild> = {
     Silences: active > 0 && <span class="n">{active}</span>,
     Agents: offline > 0 && <span class="n bad">{offline} offline</span>,
-    Receivers: unhealthy(true),
-    Cluster: unhealthy(false),
+    // The components that belong to no node are receivers.
+    Receivers: healthBadge(components.filter(({ node }) => node === null)),
+    Cluster: healthBadge(components.filter(({ node }) => node !== null)),
   };
+
   const current = pageOf(path.value)?.path;
   const pages = useRef<HTMLElement>(null);
-  // A phone shows only some of the names.
+  // On a phone not all links fit, so the link of the current page is scrolled into view.
   useEffect(() => {
     const link = pages.current?.querySelector<HTMLElement>("[aria-current]");
     if (link) pages.current?.scrollTo({ left: link.offsetLeft - innerWidth / 2 });
   }, [current]);
+
   return (
     <header class="bar">
       <a class="brand" href={href("/")}>
@@ -104,10 +109,6 @@ function Clock() {
   );
 }
 
-export function toggleUtc(): void {
-  isUtc.value = !isUtc.value;
-}
-
 const THEMES = [
   ["", "System theme"],
   ["light", "Light theme"],
@@ -128,6 +129,7 @@ function UserMenu() {
     role: "",
     kind: "",
   };
+
   return (
     <div class="user">
       <Menu label={visible(display_name)}>

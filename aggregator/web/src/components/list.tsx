@@ -5,13 +5,13 @@ import { useKeys } from "../keys";
 
 export interface Column<T> {
   title: string;
-  /** In pixels. One column without width takes the rest. */
+  /** The width in pixels. A column without a width takes the remaining space. */
   width?: number;
   class?: string;
-  /** Name of the order that the title selects. */
+  /** The sort order that a click on the title selects. */
   sort?: string;
   cell: (row: T) => ComponentChildren;
-  /** The whole value, which the pointer shows when it is truncated. */
+  /** Returns the whole value for the tooltip of a cell, whose text may be cut off. */
   text?: (row: T) => string;
 }
 
@@ -23,7 +23,7 @@ interface Props<T> {
   rowClass: (row: T) => string;
   /** Heading above a row, such as its day. Rows with the same heading share it. */
   groupOf: (row: T) => string;
-  /** Heading that is left out at the top. */
+  /** The heading that is left out if the list begins with it, such as today's date. */
   firstGroup: string;
   sort: string;
   isAscending: boolean;
@@ -48,13 +48,16 @@ export function List<T>(props: Props<T>) {
   const { rows, columns, keyOf, opened, onOpen, selected, onSelect } = props;
   const box = useRef<HTMLDivElement>(null);
   const [view, setView] = useState({ top: 0, height: 800 });
-  // The key of a row, because its position changes when rows are added.
+  // The keyboard cursor is the key of a row, because positions change when rows are added.
   const [cursor, setCursor] = useState("");
+
+  // Only the items from `first` to `last` are rendered. Spacers take the place of the others.
   const rowHeight = matchMedia("(max-width: 700px)").matches ? 40 : 28;
   const items = withHeadings(rows, props.groupOf, props.firstGroup);
   const first = Math.max(0, Math.floor(view.top / rowHeight) - OVERSCAN);
   const last = Math.min(items.length, Math.ceil((view.top + view.height) / rowHeight) + OVERSCAN);
 
+  // Records the visible part, and requests more rows when the end is near.
   const measure = () => {
     const element = box.current;
     if (!element) return;
@@ -63,28 +66,33 @@ export function List<T>(props: Props<T>) {
       props.onEnd();
   };
   useEffect(measure, [rows.length]);
+
   useEffect(() => {
-    // The parent includes the button that announces new rows and can cover the row under the pointer.
+    // The parent is tested because it includes the button for new rows, which can cover a row.
     const isUsed = box.current?.parentElement?.matches(":hover, :focus-within");
     const isIdle = box.current?.scrollTop === 0 && !isUsed && selected.size === 0;
     if (isIdle && !opened) props.onIdleAtTop?.();
   });
 
+  // Moves the cursor to a row and scrolls it into view. If a row is opened, this row replaces it.
   const moveTo = (index: number) => {
     const target = Math.max(0, Math.min(rows.length - 1, index));
     const row = rows[target];
     if (!row || !box.current) return;
     setCursor(keyOf(row));
+
     const item = items.findIndex((candidate) => "row" in candidate && candidate.index === target);
     const top = item * rowHeight;
     const bottom = top + 2 * rowHeight - box.current.clientHeight + 26;
     if (box.current.scrollTop > top) box.current.scrollTop = top;
     else if (box.current.scrollTop < bottom) box.current.scrollTop = bottom;
+
     requestAnimationFrame(() =>
       box.current?.querySelector<HTMLElement>(`[data-index="${target}"]`)?.focus(),
     );
     if (opened) onOpen(row);
   };
+
   const toggle = (index: number) => {
     const row = rows[index];
     if (!row) return;
@@ -92,12 +100,14 @@ export function List<T>(props: Props<T>) {
     if (!next.delete(keyOf(row))) next.add(keyOf(row));
     onSelect(next);
   };
+
   const current = Math.max(
     0,
     rows.findIndex((row) => keyOf(row) === (opened || cursor)),
   );
   const step = (by: number) => (event: KeyboardEvent) => {
     if (event.shiftKey) toggle(current);
+    // If the focus is outside the list, the first key press only focuses the current row.
     const isFirst = !opened && !box.current?.contains(document.activeElement);
     moveTo(isFirst ? current : current + by);
   };
@@ -122,6 +132,7 @@ export function List<T>(props: Props<T>) {
     const { row, index } = item;
     const key = keyOf(row);
     const priority = props.rowClass(row);
+
     return (
       <tr
         key={key}
@@ -152,10 +163,13 @@ export function List<T>(props: Props<T>) {
       </tr>
     );
   };
+
+  const direction = props.isAscending ? "ascending" : "descending";
   const spacer = (count: number) =>
     count > 0 ? (
       <tr aria-hidden="true" class="spacer" style={{ height: `${count * rowHeight}px` }} />
     ) : null;
+
   return (
     <div class="list" ref={box} onScroll={measure}>
       <table role="grid" aria-label={props.label} aria-rowcount={rows.length + 1}>
@@ -168,13 +182,7 @@ export function List<T>(props: Props<T>) {
               <th
                 key={column.title}
                 class={column.class}
-                aria-sort={
-                  column.sort === props.sort
-                    ? props.isAscending
-                      ? "ascending"
-                      : "descending"
-                    : undefined
-                }
+                aria-sort={column.sort === props.sort ? direction : undefined}
                 style={column.width ? { width: `${column.width}px` } : {}}
               >
                 <Title column={column} {...props} />
@@ -192,6 +200,7 @@ export function List<T>(props: Props<T>) {
   );
 }
 
+/** The title of a column. It is a button if the list can be sorted by the column. */
 function Title<T>({ column, sort, isAscending, onSort }: Props<T> & { column: Column<T> }) {
   const { title, sort: own } = column;
   if (!own) return <>{title}</>;

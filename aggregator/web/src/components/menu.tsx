@@ -11,15 +11,19 @@ export function Menu({
   children: ComponentChildren;
 }) {
   const details = useRef<HTMLDetailsElement>(null);
+
+  // Escape or a click outside of the menu closes the panel.
   useEffect(() => {
     const close = (event: Event) => {
       const isInside =
         event.type === "pointerdown" && details.current?.contains(event.target as Node);
       const isOtherKey = event instanceof KeyboardEvent && event.key !== "Escape";
       if (!details.current?.open || isInside || isOtherKey) return;
+
       details.current.open = false;
       if (event instanceof KeyboardEvent) details.current.querySelector("summary")?.focus();
     };
+
     addEventListener("pointerdown", close);
     addEventListener("keydown", close);
     return () => {
@@ -27,6 +31,7 @@ export function Menu({
       removeEventListener("keydown", close);
     };
   }, []);
+
   return (
     <details class="menu" ref={details}>
       <summary class="button">{label}</summary>

@@ -1,4 +1,4 @@
-/** Who was notified of an alert, and why, in the order in which the aggregator decided. */
+/** Explains who was notified of an alert, and why: the aggregator's decisions, in their order. */
 import { useState } from "preact/hooks";
 import { query } from "../api/client";
 import { useData } from "../api/data";
@@ -15,6 +15,7 @@ import { href } from "../url";
 import { Loaded } from "./states";
 import "./notification-history.css";
 
+/** The text for each step that did not stop the notification. */
 const NOT_APPLIED: Record<string, string> = {
   silence: "not silenced",
   acknowledgement: "not acknowledged",
@@ -28,6 +29,7 @@ const NOT_APPLIED: Record<string, string> = {
 export function NotificationHistory({ alert, finding }: { alert: Alert; finding: Finding | null }) {
   const history = useData<AlertNotifications>(`/v1/alerts/${alert.id}/notifications`);
   const [isTesting, test] = useState(false);
+
   return (
     <section>
       <h2>
@@ -78,6 +80,7 @@ function Steps({
     .filter(({ decided }) => !decided)
     .map(({ kind }) => NOT_APPLIED[kind] ?? kind);
   const duplicates = (finding?.alerts ?? 1) - 1;
+
   return (
     <ul class="steps">
       {passed.length > 0 && (
@@ -130,11 +133,13 @@ function Decision({ step }: { step: Step }) {
 function Delivery({ notification, alert }: { notification: AlertNotification; alert: Alert }) {
   const { receiver, about, state, attempts } = notification;
   const last = attempts.at(-1);
+  const unfinishedMark = state === "failed" ? "✕" : "…";
   const latency = last?.ended_at ? Date.parse(last.ended_at) - Date.parse(alert.received_at) : null;
+
   return (
     <li>
       <i class={state === "delivered" ? "" : "off"}>
-        {state === "delivered" ? "✓" : state === "failed" ? "✕" : "…"}
+        {state === "delivered" ? "✓" : unfinishedMark}
       </i>
       <span>
         {state === "delivered" ? "Notified" : `Notification ${state}:`} <b>{visible(receiver)}</b>
@@ -142,12 +147,13 @@ function Delivery({ notification, alert }: { notification: AlertNotification; al
           `, ${about.startsWith("group incident=") ? "in a reply about its incident" : visible(about)}`}
         {last?.error && <code class="bad"> {visible(last.error)}</code>}
       </span>
-      <span class="latency">
-        {latency !== null &&
-          `after ${latency < 10_000 ? `${(latency / 1000).toFixed(2)} s` : duration(latency)}`}
-      </span>
+      <span class="latency">{latency !== null && `after ${latencyText(latency)}`}</span>
     </li>
   );
+}
+
+function latencyText(ms: number): string {
+  return ms < 10_000 ? `${(ms / 1000).toFixed(2)} s` : duration(ms);
 }
 
 function CurrentRouting({ id }: { id: string }) {

@@ -1,4 +1,4 @@
-/** The processes that raised alerts, and the ones that started them. */
+/** A tree of the processes that raised alerts, with their ancestors. */
 import { useState } from "preact/hooks";
 import { labelOf, priorityClass } from "../api/alerts";
 import type { ProcessTree as Tree } from "../api/types";
@@ -6,10 +6,13 @@ import { visible } from "../format";
 import { href } from "../url";
 import "./process-tree.css";
 
-/** Longer trees are collapsed. */
+/** A tree with more processes than this is collapsed. */
 const LINES_MAX = 12;
 
-/** Returns for each process and each of its levels whether the line of that level continues below. */
+/**
+ * Returns the vertical lines to the left of each process: for each level of indentation, whether
+ * the line continues to the next row, because a sibling follows at that level.
+ */
 export function railsOf({ processes }: Tree): boolean[][] {
   const rails: boolean[][] = [];
   for (const [index, { parent }] of processes.entries()) {
@@ -20,7 +23,10 @@ export function railsOf({ processes }: Tree): boolean[][] {
   return rails;
 }
 
-/** Returns which processes a collapsed tree keeps. It hides only the middle of chains, and none above the marked one. */
+/**
+ * Returns for each process whether it stays visible in a collapsed tree. Only processes without
+ * alerts in the middle of a chain are hidden, and never an ancestor of the marked process.
+ */
 export function keptOf({ processes }: Tree, marked: number | null): boolean[] {
   const kept = processes.map(({ alerts, parent }, index) => {
     const children = processes.filter((other) => other.parent === index);
@@ -28,9 +34,11 @@ export function keptOf({ processes }: Tree, marked: number | null): boolean[] {
     const isLink = children.length === 1 && children[0]?.alerts.length === 0;
     return alerts.length > 0 || isService || !isLink || processes.length <= LINES_MAX;
   });
+
   for (let index = marked; index !== null; index = processes[index]?.parent ?? null)
     kept[index] = true;
-  // The line that stands for hidden processes must save room.
+
+  // A single process is not hidden, because the line that replaces it would take as much room.
   return kept.map(
     (isKept, index) => isKept || (kept[index - 1] !== false && kept[index + 1] !== false),
   );
@@ -39,8 +47,14 @@ export function keptOf({ processes }: Tree, marked: number | null): boolean[] {
 interface Props {
   tree: Tree;
   marked: number | null;
-  /** Gets the ID of an alert, and the index of its process. */
+  /** Called with the ID of the clicked alert and the index of its process. */
   onOpen: (alert: string, process: number) => void;
+}
+
+/** Returns the CSS class that draws one level of indentation: ├ (t), └ (l), │ (v) or nothing. */
+function railClass(continues: boolean, isInnermost: boolean): string {
+  if (isInnermost) return continues ? "t" : "l";
+  return continues ? "v" : "";
 }
 
 export function ProcessTree({ tree, marked, onOpen }: Props) {
@@ -48,30 +62,35 @@ export function ProcessTree({ tree, marked, onOpen }: Props) {
   const rails = railsOf(tree);
   const kept = keptOf(tree, marked).map((isKept) => isKept || isFull);
   const hasSeveralHosts = new Set(tree.processes.map(({ agent }) => agent)).size > 1;
+
+  // A user is named only if it differs from the user of the previous row or of the parent.
   let user = "";
   return (
     <ol class="tree" tabIndex={0} aria-label="Processes">
       {tree.processes.map((process, index) => {
+        // The first of several hidden processes is rendered as a button that stands for all of them.
         if (!kept[index] && !kept[index - 1]) return null;
+
         const indentation = rails[index]?.map((continues, level, { length }) => (
-          <i
-            key={level}
-            class={level === length - 1 ? (continues ? "t" : "l") : continues ? "v" : ""}
-          />
+          <i key={level} class={railClass(continues, level === length - 1)} />
         ));
+
         if (!kept[index]) {
+          const nextKept = [...kept, true].indexOf(true, index);
           return (
             <li key={index}>
               {indentation}
               <button type="button" class="link" onClick={() => setFull(true)}>
-                {[...kept, true].indexOf(true, index) - index} processes without alerts
+                {nextKept - index} processes without alerts
               </button>
             </li>
           );
         }
+
         const isOtherUser =
           process.user !== user || process.user !== tree.processes[process.parent ?? -1]?.user;
         user = process.user;
+
         return (
           <li key={index} class={index === marked ? "alerted" : ""}>
             {indentation}

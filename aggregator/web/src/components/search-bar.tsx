@@ -36,10 +36,11 @@ const RANGES: [string, string][] = [
   ["30days", "Last 30 days"],
 ];
 
-/** The selected time range in milliseconds. */
+/** Returns the start and the end of the selected time range, in milliseconds since 1970. */
 function bounds(): [number, number] {
   const { since, until } = timeRange();
   const end = until ? Date.parse(until) : Date.now();
+
   const age = /^(\d+)(m|h|days?)$/.exec(since);
   if (!age) return [Date.parse(since), end];
   const unit = { m: 60_000, h: 3_600_000 }[age[2] ?? ""] ?? 86_400_000;
@@ -51,6 +52,7 @@ export function selectRange(from: number, to: number): void {
 }
 
 export function TimeRange() {
+  // Moves the range by a fraction of its length, but not into the future.
   const shift = (parts: number) => {
     const [from, to] = bounds();
     const step = (to - from) * parts;
@@ -61,10 +63,12 @@ export function TimeRange() {
     selectRange(from - (to - from) / 2, Math.min(Date.now(), to + (to - from) / 2));
   };
   useKeys({ "[": () => shift(-0.5), "]": () => shift(0.5), z: zoomOut });
+
   const from = param("from");
   const since = param("since") || "24h";
   const to = param("to");
   const absolute = from && `${weekdayTime(from)} – ${to ? weekdayTime(to) : "now"}`;
+
   return (
     <Menu label={absolute || (RANGES.find(([value]) => value === since)?.[1] ?? `Last ${since}`)}>
       {RANGES.map(([value, name]) => (
@@ -92,9 +96,11 @@ export function TimeRange() {
   );
 }
 
+/** A form for an exact start and end. Its default end is rounded up to a whole minute. */
 function TypedRange() {
   const [[from, to]] = useState(bounds);
   const [start, setStart] = useState(toInputTime(from || Date.now()));
+
   return (
     <form
       onSubmit={(event) => {
@@ -135,6 +141,7 @@ function TypedRange() {
 function SavedViews() {
   const views = useData<Views>("/v1/views");
   if (views.error?.status === 404) return null;
+
   return (
     <Menu label="Save view">
       {views.value?.views.map((view) => (
@@ -173,7 +180,7 @@ function SavedViews() {
   );
 }
 
-/** Parameters that select alerts. */
+/** Returns the query parameters for the page's condition and time range, together with `extra`. */
 export function selection(
   extra: Record<string, string | number | boolean | string[] | undefined> = {},
 ) {

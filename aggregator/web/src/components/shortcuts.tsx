@@ -1,4 +1,4 @@
-/** `?`: all keyboard shortcuts. */
+/** The dialog that lists all keyboard shortcuts. The key `?` opens it. */
 import { signal } from "@preact/signals";
 import { Dialog } from "./dialog";
 

@@ -28,7 +28,7 @@ export function Notice({
   );
 }
 
-/** Grey rows, after 0.3 s. */
+/** Grey rows that stand for content while it loads. They appear after 0.3 s, to avoid flicker. */
 export function Placeholder({ rows = 6 }: { rows?: number }) {
   const [isShown, show] = useState(false);
   useEffect(() => {
@@ -36,6 +36,7 @@ export function Placeholder({ rows = 6 }: { rows?: number }) {
     return () => clearTimeout(timer);
   }, []);
   if (!isShown) return null;
+
   return (
     <div class="placeholder" role="status" aria-label="Loading">
       {Array.from({ length: rows }, (_, row) => (

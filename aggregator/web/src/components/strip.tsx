@@ -6,7 +6,7 @@ interface Props {
   highest?: number;
 }
 
-/** A small bar chart in a table row. Its numbers stand beside it as text. */
+/** A small bar chart for a table row. Screen readers skip it, so show its numbers as text too. */
 export function Strip({
   values,
   width = 72,
@@ -16,10 +16,15 @@ export function Strip({
   const step = width / Math.max(1, values.length);
   const bars = values.map((value, index) => {
     const size = value > 0 ? Math.max(1.5, (value / highest) * (height - 1)) : 0;
-    return size
-      ? `M${(index * step).toFixed(1)} ${height}v-${size.toFixed(1)}h${Math.max(1, step - 0.6).toFixed(1)}v${size.toFixed(1)}z`
-      : "";
+    if (!size) return "";
+
+    // The SVG path of a rectangle that stands on the base line.
+    const left = (index * step).toFixed(1);
+    const barWidth = Math.max(1, step - 0.6).toFixed(1);
+    const barHeight = size.toFixed(1);
+    return `M${left} ${height}v-${barHeight}h${barWidth}v${barHeight}z`;
   });
+
   return (
     <svg
       class="strip"

@@ -1,4 +1,7 @@
-/** Alerts over time, stacked by priority with the highest at the bottom, where heights compare best. */
+/**
+ * A bar chart of alerts over time, stacked by priority. The highest priority is at the bottom, where
+ * heights are easiest to compare.
+ */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { priorityClass } from "../api/alerts";
 import type { Histogram } from "../api/types";
@@ -20,6 +23,7 @@ interface Layer {
   total: number;
 }
 
+/** Adds up the counts of a histogram into one series for each colour of the chart. */
 export function layersOf(histogram: Histogram): Layer[] {
   return LAYERS.map(([name, priorities]) => {
     const series = Object.entries(histogram.alerts).filter(([priority]) =>
@@ -51,8 +55,10 @@ interface Props {
 export function Timeline({ histogram, height, onSelect }: Props) {
   const box = useRef<HTMLDivElement>(null);
   const width = useWidth(box);
+  // The selected bars: where the selection began, and where it ends now.
   const [range, setRange] = useState<[number, number] | null>(null);
   const [hovered, setHovered] = useState<number | null>(null);
+
   const layers = layersOf(histogram);
   const steps = layers[0]?.values.length ?? 0;
   const sums = Array.from({ length: steps }, (_, step) =>
@@ -61,15 +67,18 @@ export function Timeline({ histogram, height, onSelect }: Props) {
   const highest = Math.max(1, ...sums, ...(histogram.baseline ?? []));
   const scale = { x: width / Math.max(1, steps), y: (height - 2) / highest, height };
   const from = Date.parse(histogram.from);
+
   const stepAt = (event: PointerEvent) => {
     const left = box.current?.getBoundingClientRect().left ?? 0;
     return Math.max(0, Math.min(steps - 1, Math.floor((event.clientX - left) / scale.x)));
   };
+
   const apply = (selected: [number, number]) => {
     const [first, last] = selected[0] <= selected[1] ? selected : [selected[1], selected[0]];
     setRange(null);
     onSelect?.(from + first * histogram.step_ms, from + (last + 1) * histogram.step_ms);
   };
+
   const onKeyDown = (event: KeyboardEvent) => {
     const direction = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
     if (direction) {
@@ -77,14 +86,20 @@ export function Timeline({ histogram, height, onSelect }: Props) {
       const next = Math.max(0, Math.min(steps - 1, end + direction));
       setRange([event.shiftKey ? start : next, next]);
       setHovered(next);
-    } else if (event.key === "Enter" && range) apply(range);
-    else if (event.key === "Escape" && range) setRange(null);
-    else return;
+    } else if (event.key === "Enter" && range) {
+      apply(range);
+    } else if (event.key === "Escape" && range) {
+      setRange(null);
+    } else {
+      return;
+    }
     event.preventDefault();
     event.stopPropagation();
   };
+
   const total = sums.reduce((sum, value) => sum + value, 0);
   const label = `${count(total)} alerts from ${weekdayTime(from)}. Arrows move by one bar, Shift extends, Enter applies.`;
+
   return (
     <div class="timeline" ref={box}>
       <div
@@ -140,6 +155,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
   );
 }
 
+/** Describes one bar: its time range, its total, and its alerts by priority. */
 function describe(histogram: Histogram, sums: number[], step: number): string {
   const start = Date.parse(histogram.from) + step * histogram.step_ms;
   const counts = layersOf(histogram).filter((layer) => layer.values[step]);
@@ -153,7 +169,7 @@ interface Scale {
   height: number;
 }
 
-/** One path for each layer, on top of those below. */
+/** Returns an SVG path for each layer, whose bars stand on the bars of the layers before it. */
 function stack(layers: Layer[], { x, y, height }: Scale): string[] {
   const tops = layers[0]?.values.map(() => height) ?? [];
   const bar = Math.max(1, x - 1).toFixed(1);
@@ -168,6 +184,7 @@ function stack(layers: Layer[], { x, y, height }: Scale): string[] {
   );
 }
 
+/** Returns an SVG path that follows the tops of bars with these values. */
 function outline(values: number[], { x, y, height }: Scale): string {
   const points = values.map(
     (value, step) => `V${(height - value * y).toFixed(1)}H${((step + 1) * x).toFixed(1)}`,
@@ -178,17 +195,23 @@ function outline(values: number[], { x, y, height }: Scale): string {
 const HOUR = 3_600_000;
 const TICK_STEPS = [1 / 12, 1 / 4, 1 / 2, 1, 3, 6, 12, 24, 72, 168].map((hours) => hours * HOUR);
 
-/** Start and end, and round times in between that do not touch them. */
+/**
+ * Returns the labels of the time axis: the start, the end, and round times that are not too close
+ * to either. `at` is the position, from 0 to 1.
+ */
 export function ticks(from: number, length: number): { at: number; text: string }[] {
   const step = TICK_STEPS.find((size) => length / size <= 8) ?? length;
+  // Ticks are at round times of the local time zone.
   const offset = new Date(from).getTimezoneOffset() * 60_000;
   const first = Math.ceil((from - offset) / step) * step + offset;
+
   const all = [{ at: 0, text: weekdayTime(from) }];
   for (let time = first; time < from + length; time += step) {
     const at = (time - from) / length;
     if (at > 0.07 && at < 0.95)
       all.push({ at, text: step < 24 * HOUR ? hourMinute(time) : weekdayTime(time) });
   }
+
   const end = from + length;
   return [
     ...all,

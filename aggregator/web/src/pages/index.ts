@@ -14,10 +14,10 @@ import { SilencesPage } from "./silences";
 export interface Page {
   name: string;
   path: string;
-  /** Second key after `G`. */
+  /** The key that opens the page when it is pressed after `G`. */
   key: string;
   component: ComponentType;
-  /** Whether condition and time range stay when switching to it. */
+  /** Whether the condition and the time range are kept when the user switches to this page. */
   isSearch?: boolean;
 }
 

@@ -1,4 +1,4 @@
-/** Users and tokens for admins, the own password and tokens for everybody. */
+/** The page on which admins manage users, and every user manages their password and tokens. */
 import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
@@ -25,13 +25,28 @@ export function AdminPage() {
   );
 }
 
-function UserList() {
-  const users = useData<Users>("/v1/users");
-  const [link, setLink] = useState("");
-  const show = (result: PasswordLink | null) =>
-    setLink(result?.link ? `${location.origin}${href(`/${result.link.replace(/^\//, "")}`)}` : "");
-  const userPath = (name: string) => `/v1/users/${encodeURIComponent(name)}`;
-  const actions = (user: User) => (
+const userPath = (name: string) => `/v1/users/${encodeURIComponent(name)}`;
+
+/** Sends the fields of a submitted form as JSON, and clears the form if the change succeeded. */
+async function postForm<T>(what: string, path: string, form: HTMLFormElement): Promise<T | null> {
+  const result = await change<T>(what, "POST", path, Object.fromEntries(new FormData(form)));
+  if (result) form.reset();
+  return result;
+}
+
+interface UserProps {
+  user: User;
+  /** Shows the one-time link with which the user sets a new password. */
+  showLink: (result: PasswordLink | null) => void;
+}
+
+function UserActions({ user, showLink }: UserProps) {
+  const resetPassword = async () => {
+    const path = `${userPath(user.name)}/reset-password`;
+    showLink(await change("reset the password", "POST", path, {}));
+  };
+
+  return (
     <>
       <button
         type="button"
@@ -43,20 +58,7 @@ function UserList() {
         {user.disabled ? "Enable" : "Disable"}
       </button>{" "}
       {!user.oidc && (
-        <button
-          type="button"
-          class="link"
-          onClick={async () =>
-            show(
-              await change(
-                "reset the password",
-                "POST",
-                `${userPath(user.name)}/reset-password`,
-                {},
-              ),
-            )
-          }
-        >
+        <button type="button" class="link" onClick={resetPassword}>
           Reset password
         </button>
       )}{" "}
@@ -72,6 +74,51 @@ function UserList() {
       </button>
     </>
   );
+}
+
+function UserRow({ user, showLink }: UserProps) {
+  const changeRole = (role: string) =>
+    change("change the role", "PATCH", userPath(user.name), { role });
+
+  return (
+    <tr class={user.disabled ? "disabled" : ""}>
+      <td>
+        <b>{visible(user.name)}</b> {user.disabled && <span class="warn">disabled</span>}
+      </td>
+      <td>
+        <select
+          aria-label={`Role of ${user.name}`}
+          value={user.role}
+          onChange={(event) => changeRole(event.currentTarget.value)}
+        >
+          {ROLES.map((role) => (
+            <option key={role}>{role}</option>
+          ))}
+        </select>
+      </td>
+      <td class="mono only-wide">{visible(user.scope) || "all alerts"}</td>
+      <td
+        class="quiet only-wide"
+        title={user.oidc ? visible(`${user.oidc.subject} at ${user.oidc.issuer}`) : undefined}
+      >
+        {user.login} {user.oidc && `as ${visible(user.oidc.name)}`}
+      </td>
+      <td class="quiet only-wide">
+        {user.last_used_at ? `${age(user.last_used_at)} ago` : "never"}
+      </td>
+      <td class="num">
+        <UserActions user={user} showLink={showLink} />
+      </td>
+    </tr>
+  );
+}
+
+function UserList() {
+  const users = useData<Users>("/v1/users");
+  const [link, setLink] = useState("");
+  const showLink = (result: PasswordLink | null) =>
+    setLink(result?.link ? `${location.origin}${href(`/${result.link.replace(/^\//, "")}`)}` : "");
+
   return (
     <section>
       <h2>Users</h2>
@@ -92,40 +139,7 @@ function UserList() {
             </thead>
             <tbody>
               {list.map((user) => (
-                <tr key={user.name} class={user.disabled ? "disabled" : ""}>
-                  <td>
-                    <b>{visible(user.name)}</b>{" "}
-                    {user.disabled && <span class="warn">disabled</span>}
-                  </td>
-                  <td>
-                    <select
-                      aria-label={`Role of ${user.name}`}
-                      value={user.role}
-                      onChange={(event) =>
-                        change("change the role", "PATCH", userPath(user.name), {
-                          role: event.currentTarget.value,
-                        })
-                      }
-                    >
-                      {ROLES.map((role) => (
-                        <option key={role}>{role}</option>
-                      ))}
-                    </select>
-                  </td>
-                  <td class="mono only-wide">{visible(user.scope) || "all alerts"}</td>
-                  <td
-                    class="quiet only-wide"
-                    title={
-                      user.oidc ? visible(`${user.oidc.subject} at ${user.oidc.issuer}`) : undefined
-                    }
-                  >
-                    {user.login} {user.oidc && `as ${visible(user.oidc.name)}`}
-                  </td>
-                  <td class="quiet only-wide">
-                    {user.last_used_at ? `${age(user.last_used_at)} ago` : "never"}
-                  </td>
-                  <td class="num">{actions(user)}</td>
-                </tr>
+                <UserRow key={user.name} user={user} showLink={showLink} />
               ))}
             </tbody>
           </table>
@@ -135,15 +149,7 @@ function UserList() {
         class="inline-form"
         onSubmit={async (event) => {
           event.preventDefault();
-          const form = event.currentTarget;
-          const result = await change<PasswordLink>(
-            "add the user",
-            "POST",
-            "/v1/users",
-            Object.fromEntries(new FormData(form)),
-          );
-          if (result) form.reset();
-          show(result);
+          showLink(await postForm<PasswordLink>("add the user", "/v1/users", event.currentTarget));
         }}
       >
         <input name="name" aria-label="Name of the new user" placeholder="Name" required />
@@ -156,7 +162,7 @@ function UserList() {
   );
 }
 
-/** Offers the roles up to the own one. */
+/** Offers the roles that are not higher than the role of the logged-in user. */
 function RoleSelect() {
   return (
     <select name="role" aria-label="Role">
@@ -167,11 +173,9 @@ function RoleSelect() {
   );
 }
 
-function TokenList() {
-  const tokens = useData<Tokens>("/v1/tokens");
-  const [added, setAdded] = useState("");
-  const row = (token: Token) => (
-    <tr key={`${token.user}/${token.name}`}>
+function TokenRow({ token }: { token: Token }) {
+  return (
+    <tr>
       <td>
         {visible(token.user)}/<b>{visible(token.name)}</b>
       </td>
@@ -199,6 +203,12 @@ function TokenList() {
       </td>
     </tr>
   );
+}
+
+function TokenList() {
+  const tokens = useData<Tokens>("/v1/tokens");
+  const [added, setAdded] = useState("");
+
   return (
     <section>
       <h2>API tokens</h2>
@@ -208,7 +218,11 @@ function TokenList() {
             <p class="quiet">No tokens.</p>
           ) : (
             <table>
-              <tbody>{list.map(row)}</tbody>
+              <tbody>
+                {list.map((token) => (
+                  <TokenRow key={`${token.user}/${token.name}`} token={token} />
+                ))}
+              </tbody>
             </table>
           )
         }
@@ -218,14 +232,11 @@ function TokenList() {
           class="inline-form"
           onSubmit={async (event) => {
             event.preventDefault();
-            const form = event.currentTarget;
-            const result = await change<TokenAdded>(
+            const result = await postForm<TokenAdded>(
               "create the token",
-              "POST",
               "/v1/tokens",
-              Object.fromEntries(new FormData(form)),
+              event.currentTarget,
             );
-            if (result) form.reset();
             setAdded(result?.token ?? "");
           }}
         >
@@ -241,6 +252,7 @@ function TokenList() {
 
 function Password() {
   const [isChanged, setChanged] = useState(false);
+
   return (
     <section>
       <h2>Password</h2>
@@ -248,14 +260,11 @@ function Password() {
         class="inline-form"
         onSubmit={async (event) => {
           event.preventDefault();
-          const form = event.currentTarget;
-          const result = await change(
+          const result = await postForm(
             "change the password",
-            "POST",
             "/v1/session/password",
-            Object.fromEntries(new FormData(form)),
+            event.currentTarget,
           );
-          if (result) form.reset();
           setChanged(result !== null);
         }}
       >

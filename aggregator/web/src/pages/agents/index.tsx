@@ -1,4 +1,4 @@
-/** Agents: the whole fleet at a glance, then those that differ. */
+/** The page of agents: a small mark for each agent, then a table with the most urgent ones first. */
 import { useState } from "preact/hooks";
 import { change, query } from "../../api/client";
 import { useData } from "../../api/data";
@@ -15,13 +15,13 @@ import { type AgentState, commonVersion, describe, eventRate, STATES, stateOf } 
 import "./agents.css";
 
 const REFRESH_MS = 15_000;
-/** Agents that the table shows. */
+/** The most agents that the table shows. */
 const ROWS_MAX = 500;
-/** Agents in these states are one row until somebody searches for them. */
+/** The agents in each of these states share one summary row, unless the user searches for them. */
 const SUMMARISED: AgentState[] = ["outdated", "healthy"];
-/** Smaller fleets are shown completely. */
+/** With at most this many agents, every agent has its own row. */
 const SMALL_FLEET = 20;
-/** Each trend is a search in the history. Further rows get theirs when they are expanded. */
+/** Each trend needs a search of the history, so later rows get a trend only when expanded. */
 const TRENDS_MAX = 20;
 
 interface Row {
@@ -58,25 +58,28 @@ function Fleet({ agents }: { agents: Agent[] }) {
   const byName = rows.toSorted((left, right) =>
     left.agent.name.localeCompare(right.agent.name, "en", { numeric: true }),
   );
+
   const monitored = rows.filter(
     ({ agent, state }) => agent.state === "connected" && state !== "failed",
   ).length;
   const rate = eventRate(agents);
   const dropped = agents.reduce((sum, agent) => sum + agent.dropped, 0);
+
   const search = param("q");
   const wanted = param("state");
   const selected = path.value.slice("/agents/".length);
   const summarised = agents.length > SMALL_FLEET ? SUMMARISED : [];
+
   const order = STATES.map(([state]) => state);
+  const isListed = ({ agent, state }: Row) => {
+    if (!agent.name.includes(search)) return false;
+    if (wanted) return state === wanted;
+    return !summarised.includes(state) || search !== "" || agent.name === selected;
+  };
   const shown = rows
-    .filter(
-      ({ agent, state }) =>
-        agent.name.includes(search) &&
-        (wanted
-          ? state === wanted
-          : !summarised.includes(state) || search || agent.name === selected),
-    )
+    .filter(isListed)
     .sort((left, right) => order.indexOf(left.state) - order.indexOf(right.state));
+
   return (
     <>
       <div class="page-head">
@@ -112,25 +115,7 @@ function Fleet({ agents }: { agents: Agent[] }) {
           </a>
         ))}
       </div>
-      <p class="states">
-        {STATES.map(([state, name]) => {
-          const number = rows.filter((row) => row.state === state).length;
-          return (
-            number > 0 && (
-              <button
-                key={state}
-                type="button"
-                class="link"
-                aria-pressed={wanted === state}
-                onClick={() => setParams({ state: wanted === state ? null : state })}
-              >
-                <Mark state={state} />
-                <b>{count(number)}</b> {name}
-              </button>
-            )
-          );
-        })}
-      </p>
+      <StateFilter rows={rows} wanted={wanted} />
       <table>
         <thead>
           <tr>
@@ -172,6 +157,30 @@ function Fleet({ agents }: { agents: Agent[] }) {
   );
 }
 
+/** For each state that occurs, a button with the number of its agents, which filters the table. */
+function StateFilter({ rows, wanted }: { rows: Row[]; wanted: string }) {
+  return (
+    <p class="states">
+      {STATES.map(([state, name]) => {
+        const number = rows.filter((row) => row.state === state).length;
+        if (number === 0) return null;
+        return (
+          <button
+            key={state}
+            type="button"
+            class="link"
+            aria-pressed={wanted === state}
+            onClick={() => setParams({ state: wanted === state ? null : state })}
+          >
+            <Mark state={state} />
+            <b>{count(number)}</b> {name}
+          </button>
+        );
+      })}
+    </p>
+  );
+}
+
 /** One row for all agents of a state. */
 function Summary({ state, rows }: { state: AgentState; rows: Row[] }) {
   const [first] = rows;
@@ -204,6 +213,7 @@ function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowP
   const name = STATES.find(([known]) => known === state)?.[1];
   const isExpanded = isOpen || isSelected;
   const rate = eventRate([agent]);
+
   return (
     <>
       <tr class={state} data-open={isExpanded}>
@@ -251,6 +261,7 @@ function Trend({ hostname }: { hostname: string }) {
     query("/v1/histogram", { hostname, since: "24h", steps: 24 }),
   ).value;
   if (!histogram) return null;
+
   const hours = totalsOf(histogram);
   const alerts = hours.reduce((sum, number) => sum + number, 0);
   const text = `${histogram.complete ? "" : "at least "}${plural(alerts, "alert")}`;

@@ -1,4 +1,4 @@
-/** State of an agent as the page shows it: one of nine, most urgent first. */
+/** The nine states in which the page shows an agent, the most urgent first. */
 import type { Agent } from "../../api/types";
 import { visible } from "../../format";
 
@@ -16,6 +16,7 @@ export const STATES = [
 
 export type AgentState = (typeof STATES)[number][0];
 
+/** Returns the most urgent state that applies. An agent with another `version` is outdated. */
 export function stateOf(agent: Agent, version: string): AgentState {
   if (agent.state === "offline" || agent.state === "stopped") return agent.state;
   if (hasFailed(agent)) return "failed";
@@ -26,7 +27,7 @@ export function stateOf(agent: Agent, version: string): AgentState {
   return agent.version === version ? "healthy" : "outdated";
 }
 
-/** Whether it misses events or cannot keep alerts. Missing hooks have a state of their own. */
+/** Returns whether a component has failed. Capture is left out: missing hooks are their own state. */
 function hasFailed(agent: Agent): boolean {
   return agent.components.some(({ name, state }) => state === "failed" && name !== "capture");
 }

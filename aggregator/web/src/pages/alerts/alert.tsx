@@ -1,4 +1,4 @@
-/** One alert with everything that is known about it. No tabs: hidden content is not read. */
+/** Everything that is known about one alert. There are no tabs, because readers overlook them. */
 import type { ComponentChildren } from "preact";
 import { field, priorityClass, stepsOf } from "../../api/alerts";
 import { query } from "../../api/client";
@@ -47,12 +47,16 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
   const condition = `fingerprint = ${alert.fingerprint}`;
   const findings = useData<Findings>(query("/v1/findings", { condition, since: "30days" }));
   const finding = findings.value?.findings[0] ?? null;
+
   const subject = subjectOf([{ ...alert, latest: alert }]);
   const permalink = () =>
     navigator.clipboard.writeText(`${location.origin}${href(`/alerts/${alert.id}`)}`);
   useFindingKeys(subject);
   useKeys({ l: permalink, c: () => navigator.clipboard.writeText(JSON.stringify(alert, null, 2)) });
+
   const place = [alert.hostname, workload(alert)].filter(Boolean).join(", ");
+  const arrivedLate = Math.abs(Date.parse(alert.received_at) - Date.parse(alert.time)) > 60_000;
+
   return (
     <>
       <header class={priorityClass(alert.priority)}>
@@ -66,8 +70,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
           <time dateTime={alert.time} title={`${alert.time} (UTC)`}>
             {clock(alert.time)}
           </time>
-          {Math.abs(Date.parse(alert.received_at) - Date.parse(alert.time)) > 60_000 &&
-            ` (received ${moment(alert.received_at)})`}
+          {arrivedLate && ` (received ${moment(alert.received_at)})`}
           {finding &&
             finding.alerts > 1 &&
             `, ${plural(finding.alerts, "alert")} since ${moment(finding.first_seen)}`}
@@ -127,6 +130,7 @@ function PartOfIncident({ id }: { id: string | null }) {
 
 function FindingStatus({ finding }: { finding: Finding | null }) {
   if (!finding?.status || finding.status === "open") return null;
+
   const { status, owner, status_since, classification, note } = finding;
   return (
     <section>
@@ -143,9 +147,10 @@ function FindingStatus({ finding }: { finding: Finding | null }) {
   );
 }
 
-/** Attackers open files through links whose names look harmless. */
+/** Shows the path as given beside the resolved path: attackers use links that look harmless. */
 function ResolvedPath({ alert }: { alert: AlertType }) {
-  const [given, resolved] = [field(alert, "fd.nameraw"), field(alert, "fd.name")];
+  const given = field(alert, "fd.nameraw");
+  const resolved = field(alert, "fd.name");
   if (!given || !resolved || given === resolved) return null;
   return (
     <section>
@@ -172,6 +177,7 @@ function Description({ rule }: { rule: string }) {
 function Steps({ alert }: { alert: AlertType }) {
   const steps = stepsOf(alert);
   if (steps.length === 0) return null;
+
   return (
     <section>
       <h2>
@@ -196,6 +202,8 @@ function Steps({ alert }: { alert: AlertType }) {
 
 function Processes({ alert }: { alert: AlertType }) {
   const tree = useData<Tree>(`/v1/alerts/${alert.id}/process-tree`);
+
+  // Without a process tree, the names of the ancestors in the alert's fields are shown.
   const names = [5, 4, 3, 2].map((level) => field(alert, `proc.aname[${level}]`));
   const chain = [...names, field(alert, "proc.pname"), field(alert, "proc.name")].filter(Boolean);
   if (tree.error?.status === 404 || tree.value?.processes.length === 0) {
@@ -207,6 +215,7 @@ function Processes({ alert }: { alert: AlertType }) {
       </section>
     );
   }
+
   const alerts =
     tree.value?.processes.reduce((sum, process) => sum + process.alerts.length, 0) ?? 0;
   return (
@@ -239,6 +248,7 @@ function Earlier({ condition, finding }: { condition: string; finding: Finding |
     query("/v1/histogram", { condition, since: "30days", steps: 30 }),
   ).value;
   if (!histogram || !finding) return null;
+
   return (
     <section>
       <h2>

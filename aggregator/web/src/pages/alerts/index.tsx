@@ -32,7 +32,7 @@ interface Row {
   alert: AlertType | null;
 }
 
-/** An opened alert pauses the list. */
+/** Returns whether new rows appear at once. Opening an alert pauses that. */
 const isFollowed = () => param("follow") !== "" && param("open") === "";
 const isOldestFirst = () => param("by") === "alert" && param("order") === "oldest";
 
@@ -55,6 +55,7 @@ function FindingsList() {
     alert: finding.latest,
   });
   const rowsOf = (page: Findings) => page.findings.map(rowOf);
+
   const sort = param("sort") || "last_seen";
   const pages = usePages<Row, Findings>(
     alertsPath("/findings", { sort }),
@@ -63,6 +64,7 @@ function FindingsList() {
     isFollowed(),
   );
   const total = pages.value && plural(pages.value.total, "finding");
+
   return (
     <Layout
       pages={pages}
@@ -108,15 +110,16 @@ const rule: Column<Row> = {
   text: ({ finding, alert }) => visible(finding?.rule ?? alert?.rule ?? ""),
 };
 
-/** Findings of one resource can differ in nothing else that a row shows. */
+/**
+ * Returns the resource of a finding with its host and login user. Without these two, several
+ * findings of one resource could look the same.
+ */
 function placeOf({ finding, alert }: Row): string {
-  const { resource = "", hostnames: [host = "", other] = [] } = finding ?? {};
+  const { resource = "", hostnames = [] } = finding ?? {};
+  const [host = "", secondHost] = hostnames;
+  const onHost = secondHost || resource.includes(host) ? "" : ` on ${host}`;
   const login = knownField(alert, "user.loginname");
-  return visible(
-    resource +
-      (other || resource.includes(host) ? "" : ` on ${host}`) +
-      (login && `, login ${login}`),
-  );
+  return visible(resource + onHost + (login && `, login ${login}`));
 }
 
 const FINDING_COLUMNS: Column<Row>[] = [
@@ -202,6 +205,7 @@ interface LayoutProps {
   columns: Column<Row>[];
 }
 
+/** The page around both kinds of list: search bar, timeline, facets, and the opened alert. */
 function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
   const [selected, select] = useState(new Set<string>());
   const histogram = useData<Histogram>(
@@ -209,29 +213,30 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
     isFollowed() ? 5_000 : 30_000,
   );
   const isByTime = !isByFinding || ["", "last_seen"].includes(param("sort"));
+
+  // The parameter `open` is the ID of the alert that is shown beside the list.
   const opened = param("open");
   const openedIndex = pages.rows.findIndex((row) => row.id === opened);
   const openedRow = pages.rows[openedIndex];
   const open = (row: Row) => setParams({ open: row.id }, opened !== "");
-  const findings = pages.rows.flatMap((row) =>
+
+  const selectedFindings = pages.rows.flatMap((row) =>
     row.finding && selected.has(keyOf(row)) ? [row.finding] : [],
   );
-  useFindingKeys(findings.length > 0 ? subjectOf(findings) : null);
+  useFindingKeys(selectedFindings.length > 0 ? subjectOf(selectedFindings) : null);
   useKeys({
     Escape: () => (opened ? setParams({ open: null }) : select(new Set())),
     ".": pages.showNew,
     f: toggleFollow,
   });
-  const alerts =
-    histogram.value &&
-    Object.values(histogram.value.alerts)
-      .flat()
-      .reduce((sum, value) => sum + value, 0);
-  const hint = [
-    total,
-    alerts !== null && `${histogram.value?.complete ? "" : "at least "}${plural(alerts, "alert")}`,
-  ];
+
+  const changeSort = (sort: string) => {
+    if (isByFinding) setParams({ sort: sort === "last_seen" ? null : sort });
+    else setParams({ order: isOldestFirst() ? null : "oldest", follow: null });
+  };
+  const hint = [total, histogram.value && describeTotal(histogram.value)];
   const invalid = pages.error?.status === 400 ? `${pages.error.message} ${pages.error.hint}` : "";
+
   return (
     <>
       <SearchBar hint={hint.filter(Boolean).join(" in ")} error={invalid}>
@@ -299,13 +304,7 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
               firstGroup={isByTime ? day(Date.now()) : ""}
               sort={(isByFinding && param("sort")) || "last_seen"}
               isAscending={isOldestFirst()}
-              onSort={(sort) =>
-                setParams(
-                  isByFinding
-                    ? { sort: sort === "last_seen" ? null : sort }
-                    : { order: isOldestFirst() ? null : "oldest", follow: null },
-                )
-              }
+              onSort={changeSort}
               opened={openedRow ? keyOf(openedRow) : ""}
               onOpen={open}
               onEnd={pages.more}
@@ -336,6 +335,12 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
   );
 }
 
+function describeTotal({ alerts, complete }: Histogram): string {
+  const counts = Object.values(alerts).flat();
+  const total = counts.reduce((sum, value) => sum + value, 0);
+  return `${complete ? "" : "at least "}${plural(total, "alert")}`;
+}
+
 function describeNew(fresh: Row[]): string {
   const critical = fresh.filter(
     ({ finding, alert }) => (finding ?? alert)?.priority === "Critical",
@@ -353,7 +358,9 @@ function Navigation({
   index: number;
   open: (row: Row) => void;
 }) {
-  const [previous, next] = [rows[index - 1], rows[index + 1]];
+  const previous = rows[index - 1];
+  const next = rows[index + 1];
+
   return (
     <>
       {index >= 0 && <span class="dim only-wide">{`${index + 1} of ${count(rows.length)}`}</span>}
@@ -426,6 +433,7 @@ function Export() {
     href(
       `/api${alertsPath("/alerts/export", { format, columns: format === "csv" ? columns : "" })}`,
     );
+
   return (
     <Menu label="Export">
       <a href={target("ndjson")} download="alerts.ndjson">

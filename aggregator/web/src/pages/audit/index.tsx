@@ -20,6 +20,7 @@ export function AuditPage() {
     query("/v1/audit", { by: param("by"), since: param("since") }),
     REFRESH_MS,
   );
+
   return (
     <main class="page audit-page" tabIndex={0}>
       <div class="page-head">

@@ -14,6 +14,7 @@ const FIELDS = [
 export function AddNode({ onClose }: { onClose: () => void }) {
   const [added, setAdded] = useState<ClusterChange | null>(null);
   const [error, setError] = useState("");
+
   const submit = async (data: FormData) => {
     try {
       setAdded(
@@ -24,6 +25,7 @@ export function AddNode({ onClose }: { onClose: () => void }) {
       setError(reasonOf(failure));
     }
   };
+
   return (
     <Dialog title="Add node" onClose={onClose} onSubmit={submit}>
       {added ? (

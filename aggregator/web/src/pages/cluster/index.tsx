@@ -1,4 +1,4 @@
-/** Cluster: its nodes, what will fail next, and whether all alerts are accounted for. */
+/** The page of the cluster: the health of its nodes, the accounting of alerts, and the audit log. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { change } from "../../api/client";
@@ -13,7 +13,7 @@ import { AddNode } from "./add-node";
 import "./cluster.css";
 
 const REFRESH_MS = 10_000;
-/** Values above these are coloured. They are those of the cluster's own warnings. */
+/** Values beyond these limits are highlighted. The cluster's own warnings use the same limits. */
 const CERTIFICATE_MS = 30 * 86_400_000;
 const FSYNC_US = 10_000;
 const SKEW_MS = 1_000;
@@ -34,12 +34,13 @@ export function ClusterPage() {
 }
 
 function headline({ nodes, voters, majority }: HealthReport, status: Status | null): string {
-  const reachable = nodes.filter((node) => node.voter && node.reachable).length;
   if (status && status.leader === null) return "The cluster has no leader";
-  const spare =
-    ["no", "one", "two", "three"][Math.max(0, reachable - majority)] ??
-    String(reachable - majority);
-  const failures = `node failure${spare === "no" || spare === "one" ? "" : "s"}`;
+
+  const reachable = nodes.filter((node) => node.voter && node.reachable).length;
+  const tolerated = Math.max(0, reachable - majority);
+  const spare = ["no", "one", "two", "three"][tolerated] ?? String(tolerated);
+  const failures = tolerated <= 1 ? "node failure" : "node failures";
+
   if (reachable < voters)
     return `${plural(voters - reachable, "node")} unavailable, tolerates ${spare} further ${failures}`;
   return `Cluster healthy, tolerates ${spare} ${failures}`;
@@ -48,6 +49,7 @@ function headline({ nodes, voters, majority }: HealthReport, status: Status | nu
 function Nodes({ report, status }: { report: HealthReport; status: Status | null }) {
   const [isAdding, setAdding] = useState(false);
   const ready = report.nodes.filter(({ reachable }) => reachable).length;
+
   return (
     <>
       <div class="page-head">
@@ -120,6 +122,10 @@ function Nodes({ report, status }: { report: HealthReport; status: Status | null
   );
 }
 
+function formatMicroseconds(us: number | null | undefined): string {
+  return us ? `${(us / 1000).toFixed(1)} ms` : "–";
+}
+
 function NodeRow({
   node,
   report,
@@ -129,10 +135,11 @@ function NodeRow({
   report: HealthReport;
   status: Status | null;
 }) {
-  const highest = Math.max(...report.nodes.map(({ applied_index }) => applied_index ?? 0));
+  const highestIndex = Math.max(...report.nodes.map(({ applied_index }) => applied_index ?? 0));
   const isLeader = status?.leader === node.id;
   const name =
     node.name ?? status?.members.find(({ id }) => id === node.id)?.name ?? `node ${node.id}`;
+
   if (!node.reachable) {
     return (
       <tr>
@@ -146,35 +153,38 @@ function NodeRow({
       </tr>
     );
   }
-  const role = isLeader ? "leader" : node.voter ? "follower" : "learner";
-  const remaining = node.certificate_ends_at
+
+  const otherRole = node.voter ? "follower" : "learner";
+  const role = isLeader ? "leader" : otherRole;
+  const certificateLeft = node.certificate_ends_at
     ? Date.parse(node.certificate_ends_at) - Date.now()
     : null;
-  const milliseconds = (us: number | null | undefined) =>
-    us ? `${(us / 1000).toFixed(1)} ms` : "–";
-  const version = report.nodes.find(({ id }) => id === status?.leader)?.version;
+  const leaderVersion = report.nodes.find(({ id }) => id === status?.leader)?.version;
+  // Round trips and clock skews are measured from the node that made the report.
+  const isReporter = node.id === report.asked;
+
   return (
     <tr>
       <td>
         <b>{visible(name)}</b>
       </td>
       <td class={isLeader ? "" : "quiet"}>{role}</td>
-      <Value isNormal={!version || node.version === version}>{node.version}</Value>
-      <td class="num quiet">{count(Math.max(0, highest - (node.applied_index ?? 0)))}</td>
-      <Value isNumber>{node.id === report.asked ? "–" : milliseconds(node.round_trip_us)}</Value>
+      <Value isNormal={!leaderVersion || node.version === leaderVersion}>{node.version}</Value>
+      <td class="num quiet">{count(Math.max(0, highestIndex - (node.applied_index ?? 0)))}</td>
+      <Value isNumber>{isReporter ? "–" : formatMicroseconds(node.round_trip_us)}</Value>
       <Trend values={node.log_write_trend_us} unit="µs" />
       <Value isNumber isNormal={(node.log_write_p99_us ?? 0) < FSYNC_US}>
-        {milliseconds(node.log_write_p99_us)}
+        {formatMicroseconds(node.log_write_p99_us)}
       </Value>
       <Trend values={node.disk_used_trend_percent} unit="%" highest={100} />
       <Value isNumber isNormal={(node.disk_used_percent ?? 0) < DISK_PERCENT}>
         {node.disk_used_percent === null ? "–" : `${node.disk_used_percent} %`}
       </Value>
       <Value isNumber isNormal={Math.abs(node.clock_skew_ms) < SKEW_MS}>
-        {node.id === report.asked ? "–" : `${node.clock_skew_ms} ms`}
+        {isReporter ? "–" : `${node.clock_skew_ms} ms`}
       </Value>
-      <Value isNumber isNormal={remaining === null || remaining > CERTIFICATE_MS}>
-        {remaining === null ? "–" : duration(remaining)}
+      <Value isNumber isNormal={certificateLeft === null || certificateLeft > CERTIFICATE_MS}>
+        {certificateLeft === null ? "–" : duration(certificateLeft)}
       </Value>
       <Value isNumber>{node.agents === null ? "–" : count(node.agents)}</Value>
       <td class="num">
@@ -197,7 +207,7 @@ function NodeRow({
   );
 }
 
-/** Only values out of range stand out. */
+/** A table cell that is highlighted if its value is outside the normal range. */
 function Value({
   isNormal = true,
   isNumber,
@@ -214,7 +224,7 @@ function Value({
   );
 }
 
-/** The last 24 hours. */
+/** A table cell with a bar for each of the last 24 hours. Missing hours at the start are empty. */
 function Trend({ values, unit, highest }: { values: number[]; unit: string; highest?: number }) {
   const shown = [...Array(Math.max(0, 24 - values.length)).fill(0), ...values];
   return (
@@ -293,7 +303,7 @@ function Sum({ name, rows }: { name: string; rows: [string, number][] }) {
   );
 }
 
-/** Findings and silences are described by their content, because their IDs say nothing. */
+/** Describes an audit entry. The IDs of findings and silences are replaced by their content. */
 function describe({ action, object, before, after }: AuditLog["entries"][number]): string {
   if (!object || /^[0-9a-f-]{32}/.test(object))
     return `${action}: ${[before, after].filter(Boolean).join(", ")}`;

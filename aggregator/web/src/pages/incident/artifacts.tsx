@@ -12,26 +12,38 @@ const KINDS = [
   ["program", "Programs"],
   ["file", "Files"],
   ["address", "Addresses"],
-];
+] as const;
 
+/** The link "Around" shows the alerts from this long before the incident to this long after it. */
 const AROUND_MS = 600_000;
 
-/** What packages have installed is new only to the history. */
-export const isRemarkable = (it: Artifact) =>
-  it.new && !(it.kind === "program" && /^\/(usr\/)?(s?bin|lib)/.test(it.value));
+/**
+ * Returns whether an artifact is highlighted as new. Programs in system directories are not: they
+ * usually come from packages, even if no earlier alert names them.
+ */
+export function isRemarkable(artifact: Artifact): boolean {
+  const isSystemProgram =
+    artifact.kind === "program" && /^\/(usr\/)?(s?bin|lib)/.test(artifact.value);
+  return artifact.new && !isSystemProgram;
+}
 
-/** Each request searches the whole history, so it is repeated only when the number of findings changes. */
+/**
+ * Loads the artifacts of an incident. Each request searches the whole history, so the request is
+ * repeated only when the number of findings changes.
+ */
 export function useArtifacts(
   id: string,
   findings: number | undefined,
   kind?: string,
 ): Data<ArtifactsType> {
   const data = useData<ArtifactsType>(query(`/v1/incidents/${id}/artifacts`, { kind }));
+
   const known = useRef(findings);
   useEffect(() => {
     if (known.current !== undefined && known.current !== findings) data.reload();
     known.current = findings;
   }, [findings]);
+
   return data;
 }
 
@@ -39,8 +51,10 @@ export function Artifacts({
   incident,
   data,
 }: Pick<IncidentDetails, "incident"> & { data: Data<ArtifactsType> }) {
-  const shifted = (time: string, by: number) => new Date(Date.parse(time) + by).toISOString();
   const hosts = `hostname in (${incident.hostnames.map(quote).join(", ")})`;
+  const from = new Date(Date.parse(incident.first_seen) - AROUND_MS).toISOString();
+  const to = new Date(Date.parse(incident.last_seen) + AROUND_MS).toISOString();
+
   return (
     <section class="artifacts">
       <h2>
@@ -53,29 +67,17 @@ export function Artifacts({
       <Loaded data={data} rows={3}>
         {({ artifacts }) => (
           <dl>
-            {KINDS.filter(([kind]) => artifacts.some((it) => it.kind === kind)).map(
-              ([kind, name]) => (
-                <div key={kind}>
-                  <dt>{name}</dt>
-                  {artifacts
-                    .filter((it) => it.kind === kind)
-                    .sort((left, right) => Number(isRemarkable(right)) - Number(isRemarkable(left)))
-                    .map((it) => (
-                      <Line key={it.value} {...it} />
-                    ))}
-                </div>
-              ),
-            )}
+            {KINDS.map(([kind, title]) => (
+              <Group
+                key={kind}
+                title={title}
+                artifacts={artifacts.filter((artifact) => artifact.kind === kind)}
+              />
+            ))}
             <div>
               <dt>Around</dt>
               <dd>
-                <a
-                  href={alertsHref(
-                    hosts,
-                    shifted(incident.first_seen, -AROUND_MS),
-                    shifted(incident.last_seen, AROUND_MS),
-                  )}
-                >
+                <a href={alertsHref(hosts, from, to)}>
                   All alerts of {visible(incident.hostnames.join(", "))}, 10 minutes before and
                   after
                 </a>
@@ -86,6 +88,28 @@ export function Artifacts({
       </Loaded>
     </section>
   );
+}
+
+/** The artifacts of one kind, with the highlighted ones first. */
+function Group({ title, artifacts }: { title: string; artifacts: Artifact[] }) {
+  if (artifacts.length === 0) return null;
+
+  const sorted = artifacts.toSorted(
+    (left, right) => Number(isRemarkable(right)) - Number(isRemarkable(left)),
+  );
+  return (
+    <div>
+      <dt>{title}</dt>
+      {sorted.map((artifact) => (
+        <Line key={artifact.value} {...artifact} />
+      ))}
+    </div>
+  );
+}
+
+/** Lists the names if all of them are known. Otherwise returns a count such as `7 other hosts`. */
+function namesOrCount(total: number, names: string[], noun: string): string {
+  return total > names.length ? plural(total, `other ${noun}`) : visible(names.join(", "));
 }
 
 function Line(artifact: Artifact) {
@@ -99,13 +123,13 @@ function Line(artifact: Artifact) {
     other_workloads,
     other_workload_names,
   } = artifact;
-  const list = (total: number, names: string[], kind: string) =>
-    total > names.length ? plural(total, `other ${kind}`) : visible(names.join(", "));
+
   const others = [
-    other_hosts > 0 && `on ${list(other_hosts, other_hostnames, "host")}`,
-    other_workloads > 0 && `in ${list(other_workloads, other_workload_names, "workload")}`,
+    other_hosts > 0 && `on ${namesOrCount(other_hosts, other_hostnames, "host")}`,
+    other_workloads > 0 && `in ${namesOrCount(other_workloads, other_workload_names, "workload")}`,
   ].filter(Boolean);
   const since = artifact.new ? "in no earlier alert" : `since ${moment(first_seen)}`;
+
   return (
     <dd>
       <a class="mono" href={alertsHref(condition, first_seen)}>

@@ -24,10 +24,13 @@ export function IncidentPage() {
   const id = path.value.slice("/incidents/".length);
   const details = useData<IncidentDetails>(`/v1/incidents/${id}`, REFRESH_MS);
   const artifacts = useArtifacts(id, details.value?.timeline.length);
-  // The first message links here before it is known whether further findings will follow.
+
+  // The first notification links to this page before it is known whether the alert will grow into
+  // an incident. If there is no incident with this ID, the alert is shown.
   useEffect(() => {
     if (details.error?.status === 404) navigate(`/alerts/${id}`, true);
   }, [details.error]);
+
   return (
     <main class="incident page">
       <Loaded data={details} rows={10}>
@@ -37,11 +40,15 @@ export function IncidentPage() {
   );
 }
 
-/** A decision leaves the findings alone that were resolved by themselves. */
+/**
+ * Returns the findings to which an action on the incident applies. Findings that were resolved
+ * separately are left out, unless the whole incident is resolved.
+ */
 function subjectOf({ incident }: IncidentDetails): Subject {
   const findings = incident.findings.filter(
     ({ status }) => status !== "resolved" || incident.status === "resolved",
   );
+
   return {
     name: incident.name,
     findings,
@@ -57,22 +64,12 @@ function Report({
   details: IncidentDetails;
   artifacts: Data<ArtifactsType>;
 }) {
-  const { incident, origin, notified, timeline, tree, notes, missing } = details;
+  const { incident, tree, missing } = details;
+  // The index of the process that is highlighted, both in the tree and in the timeline.
   const [marked, mark] = useState<number | null>(null);
   const subject = subjectOf(details);
   useFindingKeys(subject);
-  const condition = `incident = ${incident.id}`;
-  const [first, last] = [
-    timeline[0]?.alert.time ?? incident.first_seen,
-    timeline
-      .map((it) => it.last_time)
-      .toSorted()
-      .at(-1) ?? incident.last_seen,
-  ];
-  const lines = [
-    ...timeline.map((entry) => ({ at: entry.alert.time, entry })),
-    ...notes.map((note) => ({ at: note.at, note })),
-  ];
+
   return (
     <>
       <header class={priorityClass(incident.priority)}>
@@ -86,29 +83,10 @@ function Report({
           </span>
           <div class="end buttons">
             <FindingButtons subject={subject} status={incident.status} />
-            <Menu label="Export">
-              <a href={href(`/api/v1/incidents/${incident.id}/export`)} download="incident.md">
-                Report as Markdown
-              </a>
-              <a
-                href={href(
-                  `/api${query("/v1/alerts/export", { condition, since: incident.first_seen, format: "ndjson" })}`,
-                )}
-                download="incident.ndjson"
-              >
-                Alerts as NDJSON
-              </a>
-            </Menu>
+            <ExportMenu incident={incident} />
           </div>
         </div>
-        <p class="story">
-          {dayClock(first)} to {clockAfter(first, last)}. <b>{visible(origin)}</b>{" "}
-          {notified.length > 0 ? (
-            `Notified: ${[...Map.groupBy(notified, ({ at }) => clockAfter(first, at))].map(([at, all]) => `${visible(all.map((it) => it.receiver).join(", "))} at ${at}`).join("; ")}.`
-          ) : (
-            <span class="warn">No notification was delivered.</span>
-          )}
-        </p>
+        <Story details={details} />
       </header>
       {missing && (
         <Notice kind="notice">
@@ -119,27 +97,11 @@ function Report({
         <div>
           <h2>
             Timeline{" "}
-            <a href={alertsHref(condition, incident.first_seen)}>
+            <a href={alertsHref(`incident = ${incident.id}`, incident.first_seen)}>
               {plural(incident.alerts, "alert")}
             </a>
           </h2>
-          <ol class="entries">
-            {lines
-              .sort((left, right) => Date.parse(left.at) - Date.parse(right.at))
-              .map((line) =>
-                "note" in line ? (
-                  <NoteLine key={line.note.id} {...line.note} />
-                ) : (
-                  <Step
-                    key={line.entry.alert.id}
-                    entry={line.entry}
-                    details={details}
-                    marked={marked}
-                    mark={mark}
-                  />
-                ),
-              )}
-          </ol>
+          <Entries details={details} marked={marked} mark={mark} />
           <Artifacts incident={incident} data={artifacts} />
         </div>
         {tree.processes.length > 0 && (
@@ -153,13 +115,89 @@ function Report({
   );
 }
 
-interface StepProps {
-  entry: TimelineEntry;
+function ExportMenu({ incident }: Pick<IncidentDetails, "incident">) {
+  const alertsExport = query("/v1/alerts/export", {
+    condition: `incident = ${incident.id}`,
+    since: incident.first_seen,
+    format: "ndjson",
+  });
+
+  return (
+    <Menu label="Export">
+      <a href={href(`/api/v1/incidents/${incident.id}/export`)} download="incident.md">
+        Report as Markdown
+      </a>
+      <a href={href(`/api${alertsExport}`)} download="incident.ndjson">
+        Alerts as NDJSON
+      </a>
+    </Menu>
+  );
+}
+
+/** The summary below the title: when the incident happened, its origin, and who was notified. */
+function Story({ details }: { details: IncidentDetails }) {
+  const { incident, origin, notified, timeline } = details;
+  const start = timeline[0]?.alert.time ?? incident.first_seen;
+  const lastTimes = timeline.map((entry) => entry.last_time);
+  const end = lastTimes.toSorted().at(-1) ?? incident.last_seen;
+
+  const notifiedByTime = Map.groupBy(notified, ({ at }) => clockAfter(start, at));
+  const deliveries = [...notifiedByTime].map(([time, notifications]) => {
+    const receivers = notifications.map(({ receiver }) => receiver).join(", ");
+    return `${visible(receivers)} at ${time}`;
+  });
+
+  return (
+    <p class="story">
+      {dayClock(start)} to {clockAfter(start, end)}. <b>{visible(origin)}</b>{" "}
+      {notified.length > 0 ? (
+        `Notified: ${deliveries.join("; ")}.`
+      ) : (
+        <span class="warn">No notification was delivered.</span>
+      )}
+    </p>
+  );
+}
+
+interface EntriesProps {
   details: IncidentDetails;
+  /** The index of the highlighted process in the process tree. */
   marked: number | null;
   mark: (process: number | null) => void;
 }
 
+/** The findings and the notes of an incident in one list, ordered by time. */
+function Entries({ details, marked, mark }: EntriesProps) {
+  const lines = [
+    ...details.timeline.map((entry) => ({ at: entry.alert.time, entry })),
+    ...details.notes.map((note) => ({ at: note.at, note })),
+  ];
+  lines.sort((left, right) => Date.parse(left.at) - Date.parse(right.at));
+
+  return (
+    <ol class="entries">
+      {lines.map((line) =>
+        "note" in line ? (
+          <NoteLine key={line.note.id} {...line.note} />
+        ) : (
+          <Step
+            key={line.entry.alert.id}
+            entry={line.entry}
+            details={details}
+            marked={marked}
+            mark={mark}
+          />
+        ),
+      )}
+    </ol>
+  );
+}
+
+interface StepProps extends EntriesProps {
+  entry: TimelineEntry;
+}
+
+/** One finding in the timeline, shown by its first alert. */
 function Step({
   entry: { alert, alerts, last_time, activity, user, status, process },
   details,
@@ -167,11 +205,14 @@ function Step({
   mark,
 }: StepProps) {
   const { incident, tree } = details;
-  // The process of a repetition marks its finding too.
-  const isRepeated =
+
+  // An entry names only the process of its first alert. If no entry names the marked process, that
+  // process raised a repeated alert, and its entry is found by the rule.
+  const isRepetitionMarked =
     tree.processes[marked ?? -1]?.alerts.some(({ rule }) => rule === alert.rule) &&
-    details.timeline.every((it) => it.process !== marked);
-  const isMarked = marked !== null && (process === marked || (alerts > 1 && isRepeated));
+    details.timeline.every((entry) => entry.process !== marked);
+  const isMarked = marked !== null && (process === marked || (alerts > 1 && isRepetitionMarked));
+
   const tactics = alert.tags
     .filter((tag) => tag.startsWith("mitre_"))
     .map((tag) => title(tag.slice("mitre_".length)));
@@ -182,6 +223,7 @@ function Step({
     tactics.join(", "),
     status !== incident.status && status !== "open" && status,
   ];
+
   return (
     <li
       class={`${priorityClass(alert.priority)}${isMarked ? " marked" : ""}`}

@@ -1,6 +1,6 @@
 /** Login with a password, a one-time link or single sign-on. */
 import { useState } from "preact/hooks";
-import { RequestError, request } from "../../api/client";
+import { RequestError, reasonOf, request } from "../../api/client";
 import { useData } from "../../api/data";
 import { loadSession } from "../../api/session";
 import type { LoginOptions } from "../../api/types";
@@ -29,34 +29,39 @@ export function LoginForm() {
   const [link] = useState(linkSecret);
   // Name and initial password of a user who has to choose a new one.
   const [initial, setInitial] = useState<{ name: string; password: string }>();
+  // Whether the form sets a new password instead of asking for the current one.
   const isNew = Boolean(link || initial);
   const [error, setError] = useState("");
   const [isBusy, setBusy] = useState(false);
   const oidc = useData<LoginOptions>("/v1/login").value?.oidc;
+
   const submit = async (data: FormData) => {
     const name = String(data.get("name"));
     const password = String(data.get("password"));
     if (isNew && password !== data.get("repeated")) return setError("The passwords differ.");
+
     setBusy(true);
     try {
       if (link) await request("POST", "/v1/session/link", { link, password });
       else if (initial)
         await request("POST", "/v1/session", { ...initial, new_password: password });
       else await request("POST", "/v1/session", { name, password });
+
       await loadSession();
-      if (path.value === "/login" || link)
-        navigate(path.value === "/login" ? "/" : path.value, true);
+      // Leave the login page, and remove the secret of a one-time link from the URL.
+      if (path.value === "/login") navigate("/", true);
+      else if (link) navigate(path.value, true);
     } catch (reason) {
       if (reason instanceof RequestError && reason.code === "password_change_required") {
         setInitial({ name, password });
         setError("");
-      } else
-        setError(
-          reason instanceof RequestError ? `${reason.message} ${reason.hint}` : String(reason),
-        );
+      } else {
+        setError(reasonOf(reason));
+      }
     }
     setBusy(false);
   };
+
   return (
     <form
       class="login-form"

@@ -1,4 +1,7 @@
-/** Whether no alerts means no attack: agents, receivers and nodes that do not work. */
+/**
+ * Shows which agents, receivers and cluster nodes do not work, so that the reader can tell whether
+ * "no alerts" means "no attack".
+ */
 
 import { useData } from "../../api/data";
 import { clusterStatus } from "../../api/status";
@@ -7,11 +10,12 @@ import { age, count, visible } from "../../format";
 import { href } from "../../url";
 import { type AgentState, stateOf } from "../agents/state";
 import { isFailing } from "../receivers/state";
-import { REFRESH_MS } from "./index";
+import { REFRESH_MS } from "./refresh";
 
 /** Names of agents that the page lists for each state. */
 const NAMES_MAX = 3;
 
+/** A row with the names of the agents that are in one state. */
 function Names({
   label,
   state,
@@ -23,8 +27,10 @@ function Names({
 }) {
   const found = agents?.agents.filter((agent) => stateOf(agent, agent.version) === state) ?? [];
   if (found.length === 0) return null;
+
   const names = found.slice(0, NAMES_MAX).map(({ name }) => visible(name));
   if (found.length > NAMES_MAX) names.push(`${found.length - NAMES_MAX} more`);
+
   return (
     <>
       <dt>{label}</dt>
@@ -39,15 +45,18 @@ function Names({
 
 export function Coverage() {
   const agents = useData<Agents>("/v1/agents?limit=100", REFRESH_MS).value;
-  // In the whole list, stopped agents come before them.
+  // Connected agents need their own request: in the full list, stopped agents come before them and
+  // could use up the limit.
   const connected = useData<Agents>("/v1/agents?state=connected&limit=100", REFRESH_MS).value;
   const receivers = useData<Receivers>("/v1/receivers", REFRESH_MS).value?.receivers;
   const status = clusterStatus.value;
+
   const dropped = agents?.agents.reduce((sum, agent) => sum + agent.dropped, 0) ?? 0;
   const total = Object.values(agents?.counts ?? {}).reduce((sum, number) => sum + number, 0);
   const pending = receivers?.reduce((sum, receiver) => sum + receiver.pending, 0) ?? 0;
   const oldest = receivers?.flatMap(({ oldest_at }) => oldest_at ?? []).sort()[0];
   const healthy = receivers?.filter((receiver) => !isFailing(receiver)).length;
+
   return (
     <section>
       <h2>Coverage</h2>

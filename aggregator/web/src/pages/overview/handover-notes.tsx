@@ -4,11 +4,12 @@ import { useData } from "../../api/data";
 import { may } from "../../api/session";
 import type { Notes as List } from "../../api/types";
 import { Notes } from "../../components/notes";
-import { REFRESH_MS } from "./index";
+import { REFRESH_MS } from "./refresh";
 
 export function HandoverNotes() {
   const notes = useData<List>("/v1/notes?about=shift", REFRESH_MS);
   if (notes.error?.status === 404) return null;
+
   return (
     <section>
       <h2>Handover notes</h2>

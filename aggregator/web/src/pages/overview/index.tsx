@@ -1,4 +1,4 @@
-/** Overview: what needs a decision first, then where alerts come from, and whether everything is monitored. */
+/** The start page: the queue of decisions, a chart of the alerts, and the state of monitoring. */
 
 import { type Data, useData } from "../../api/data";
 import type { Facets, Histogram } from "../../api/types";
@@ -11,9 +11,8 @@ import { href, link, param, sharedParams } from "../../url";
 import { Coverage } from "./coverage";
 import { HandoverNotes } from "./handover-notes";
 import { Queue } from "./queue";
+import { REFRESH_MS } from "./refresh";
 import "./overview.css";
-
-export const REFRESH_MS = 15_000;
 
 export function OverviewPage() {
   const facets = useData<Facets>(alertsPath("/facets", { field: "rule", top: 8 }), REFRESH_MS);
@@ -35,7 +34,7 @@ export function OverviewPage() {
   );
 }
 
-/** Link to the alerts that match a further term. */
+/** Returns a link to the alerts that match the current condition and also `term`. */
 function alertsWith(term: string): string {
   return href(link("/alerts", { ...sharedParams(), by: "alert", q: withTerm(param("q"), term) }));
 }
@@ -45,6 +44,7 @@ function AlertTimeline() {
     alertsPath("/histogram", { steps: 144, baseline: true }),
     REFRESH_MS,
   );
+
   return (
     <figure class="over-time">
       <Loaded data={histogram} rows={3}>

@@ -1,8 +1,11 @@
-/** What needs a decision, whatever its age: incidents, other findings, and what somebody is working on. */
+/**
+ * The queue of the overview: open incidents and findings of any age that need a decision, followed
+ * by those that somebody has acknowledged.
+ */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { activityOf, knownField, labelOf, PRIORITIES, priorityClass } from "../../api/alerts";
 import { query, revision } from "../../api/client";
-import { useData } from "../../api/data";
+import { type Data, useData } from "../../api/data";
 import { may } from "../../api/session";
 import type { Agents, QueueRow, Queue as QueueType } from "../../api/types";
 import {
@@ -16,7 +19,7 @@ import { age, plural, visible } from "../../format";
 import { useKeys } from "../../keys";
 import { href, link, navigate, param } from "../../url";
 import { isRemarkable, useArtifacts } from "../incident/artifacts";
-import { REFRESH_MS } from "./index";
+import { REFRESH_MS } from "./refresh";
 
 const SECTIONS = [
   ["incidents", "Incidents"],
@@ -24,18 +27,19 @@ const SECTIONS = [
   ["acknowledged", "In progress"],
 ] as const;
 
-/** Each row that says what is new searches the whole history. */
+/** Only this many rows show their new programs, because each needs a search of the history. */
 const WITH_ARTIFACTS_MAX = 3;
 
-/** Rows that fill a screen. They are drawn before the others, and before those searches begin. */
+/** About one screen of rows. These rows are drawn first, so that the page appears quickly. */
 const FIRST_ROWS = 20;
 
+/** A row of the queue, with its place on the page. */
 export interface Line {
-  /** Changes when the row moves to another section. */
+  /** The key includes the section, so it changes when the row moves to another section. */
   key: string;
   section: (typeof SECTIONS)[number][0];
   row: QueueRow;
-  /** Somebody else has decided. */
+  /** The row has left its section, and is shown only so that the rows below it do not move. */
   isGone?: boolean;
 }
 
@@ -45,25 +49,31 @@ function linesOf(queue: QueueType): Line[] {
   );
 }
 
-/** Returns the lines that are shown with their current content, so that none of them moves. */
+/** Updates the content of the shown lines, but adds, removes and moves none of them. */
 export function keepPlaces(shown: Line[], current: Line[]): Line[] {
   return shown.map(
     (line) => current.find(({ key }) => key === line.key) ?? { ...line, isGone: true },
   );
 }
 
-export function Queue() {
-  const queue = useData<QueueType>(query("/v1/queue", { condition: param("q") }), REFRESH_MS);
-  const section = useRef<HTMLElement>(null);
+/**
+ * Returns the lines to show. While the pointer or the focus is in the table, lines keep their
+ * places, so that a click cannot hit another row than the intended one. New open lines are held
+ * back meanwhile, until `showHeld` is called.
+ */
+function useSteadyLines(queue: Data<QueueType>, section: { current: HTMLElement | null }) {
+  // What the previous render showed.
   const shown = useRef({
     lines: [] as Line[],
     value: queue.value,
     revision: revision.value,
     path: queue.loadedPath,
   });
-  const [, showAll] = useState(0);
+  const [, rerender] = useState(0);
   const current = queue.value ? linesOf(queue.value) : [];
-  // The response after a decision on this page is what the user waits for.
+
+  // After the user's own decision or a change of the condition, the user waits for the response,
+  // so the response is shown at once.
   const isRequested =
     shown.current.value !== queue.value &&
     (shown.current.revision !== revision.value || shown.current.path !== queue.loadedPath);
@@ -75,21 +85,36 @@ export function Queue() {
     revision: isRequested ? revision.value : shown.current.revision,
     path: queue.loadedPath,
   };
+
   const held = current.filter(
     ({ key, section }) => section !== "acknowledged" && !lines.some((line) => line.key === key),
   );
-  const highest = PRIORITIES.find((priority) => held.some(({ row }) => row.priority === priority));
   const showHeld = () => {
     shown.current.lines = current;
-    showAll(Date.now());
+    rerender(Date.now());
   };
+  return { lines, held, showHeld };
+}
+
+export function Queue() {
+  const queue = useData<QueueType>(query("/v1/queue", { condition: param("q") }), REFRESH_MS);
+  const section = useRef<HTMLElement>(null);
+  const { lines, held, showHeld } = useSteadyLines(queue, section);
+  const highestHeld = PRIORITIES.find((priority) =>
+    held.some(({ row }) => row.priority === priority),
+  );
   useKeys({ ".": showHeld });
-  const [incidents = 0, findings = 0] = [queue.value?.incidents.items, queue.value?.findings.items];
+
+  // One row can stand for several incidents or findings with the same activity.
+  const incidents = queue.value?.incidents.items ?? 0;
+  const findings = queue.value?.findings.items ?? 0;
   const rows = queue.value ? queue.value.incidents.total + queue.value.findings.total : 0;
   const inProgress = queue.value?.acknowledged.items ?? 0;
+
   useEffect(() => {
     document.title = `${rows ? `(${rows}) ` : ""}Overview - Tiercel`;
   }, [rows]);
+
   return (
     <section ref={section}>
       <div class="page-head">
@@ -113,7 +138,7 @@ export function Queue() {
         )}
         {held.length > 0 && (
           <button type="button" class="link bad" onClick={showHeld}>
-            {held.length} new, {highest?.toLowerCase()}: show <kbd>.</kbd>
+            {held.length} new, {highestHeld?.toLowerCase()}: show <kbd>.</kbd>
           </button>
         )}
       </div>
@@ -137,6 +162,7 @@ function Empty() {
       </Message>
     );
   }
+
   return (
     <Message title="Nothing needs a decision">
       <p>
@@ -148,19 +174,29 @@ function Empty() {
   );
 }
 
-function subjectOf({ kind, items, rules: [rule = ""], latest }: QueueRow): Subject {
-  // Incidents at different times can have the same findings.
-  const findings = [
-    ...new Map(items.flatMap((it) => it.findings).map((it) => [it.fingerprint, it])).values(),
-  ];
-  const [{ id = "", name = "" } = {}] = items;
-  const all = items.length > 1 ? `${plural(items.length, "incident")} such as ${name}` : name;
-  const largeIncidents = items
-    .filter((it) => it.has_more_findings)
-    .map((it) => ({ ...it, condition: param("q") }));
-  if (kind === "incident") return { name: all, findings, incident: id, largeIncidents };
+/** Returns the findings to which an action on a row applies, and a name for them. */
+function subjectOf({ kind, items, rules, latest }: QueueRow): Subject {
+  // Incidents at different times can have the same findings, so duplicates are removed.
+  const listed = items.flatMap((item) => item.findings);
+  const byFingerprint = new Map(listed.map((finding) => [finding.fingerprint, finding]));
+  const findings = [...byFingerprint.values()];
+  const { id = "", name = "" } = items[0] ?? {};
+
+  if (kind === "incident") {
+    const largeIncidents = items
+      .filter((item) => item.has_more_findings)
+      .map((item) => ({ ...item, condition: param("q") }));
+    return {
+      name: items.length > 1 ? `${plural(items.length, "incident")} such as ${name}` : name,
+      findings,
+      incident: id,
+      largeIncidents,
+    };
+  }
+
+  const where = items.length > 1 ? `in ${plural(items.length, "place")}` : `on ${name}`;
   return {
-    name: `${rule} ${items.length > 1 ? `in ${plural(items.length, "place")}` : `on ${name}`}`,
+    name: `${rules[0] ?? ""} ${where}`,
     findings,
     latest,
   };
@@ -170,20 +206,23 @@ const pageOf = (row: QueueRow, id: string) =>
   row.kind === "incident" ? `/incidents/${id}` : link("/alerts", { since: "30days", open: id });
 
 function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
-  // A key: with a position, an action would apply to whatever has moved there.
+  // The selection is a key and not a position, so that an action cannot apply to another row that
+  // has moved to that position.
   const [selected, select] = useState("");
   const cursor = lines.findIndex(({ key }) => key === selected);
   const current = lines[cursor]?.isGone ? undefined : lines[cursor]?.row;
-  const move = (by: number) => () =>
-    document
-      .querySelector<HTMLElement>(
-        `.queue [data-index="${Math.max(0, Math.min(lines.length - 1, cursor + by))}"]`,
-      )
-      ?.focus();
+
+  const move = (by: number) => () => {
+    const index = Math.max(0, Math.min(lines.length - 1, cursor + by));
+    document.querySelector<HTMLElement>(`.queue [data-index="${index}"]`)?.focus();
+  };
   useKeys({ j: move(1), k: move(-1), ArrowDown: move(1), ArrowUp: move(-1) });
   useFindingKeys(current ? subjectOf(current) : null);
+
+  // The first render shows only FIRST_ROWS rows. The other rows follow in a second render.
   const [isDrawn, setDrawn] = useState(false);
   useEffect(() => setDrawn(true), []);
+
   return (
     <table class="queue" aria-label="Queue">
       <colgroup>
@@ -239,15 +278,17 @@ interface RowProps {
 }
 
 function Row({ line: { row, isGone }, index, isDrawn, onFocus }: RowProps) {
-  const [{ id = "", name = "", findings = [], has_more_findings = false } = {}] = row.items;
+  const { id = "", name = "", findings = [], has_more_findings = false } = row.items[0] ?? {};
   const isIncident = row.kind === "incident";
   const priority = priorityClass(row.priority);
   const activity = visible(activityOf(row.latest));
   const login = knownField(row.latest, "user.loginname");
   const page = pageOf(row, id);
+
   const undelivered = row.undelivered.length > 0 && `not delivered: ${row.undelivered.join(", ")}`;
   const status = isGone ? "decided" : undelivered || visible(row.owner ?? "open");
   const statusClass = undelivered ? "bad" : "quiet";
+
   return (
     <tr
       class={isGone ? `${priority} gone` : priority}
@@ -319,11 +360,11 @@ function Buttons({ row }: { row: QueueRow }) {
   );
 }
 
-/** The same activity on several resources, or at several times. */
+/** The items of a row that stands for the same activity on several resources or at several times. */
 function Items({ row }: { row: QueueRow }) {
   const places = new Set(row.items.map(({ name }) => name)).size;
   const times = places < row.total ? `${plural(row.total, "time")} ` : "";
-  // A row can have hundreds.
+  // A row can have hundreds of items, so they are rendered only while the list is open.
   const [isOpen, setOpen] = useState(false);
   return (
     <details onToggle={(event) => setOpen(event.currentTarget.open)}>

@@ -1,4 +1,4 @@
-/** Who changed routes and receivers. The configuration itself can contain secrets. */
+/** Lists who changed routes and receivers. The configuration is not shown: it can hold secrets. */
 import { useData } from "../../api/data";
 import type { ConfigVersions as Versions } from "../../api/types";
 import { Loaded } from "../../components/states";

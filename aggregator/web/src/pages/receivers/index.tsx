@@ -1,4 +1,4 @@
-/** Receivers: whether notifications arrive, and those that did not. */
+/** The page of receivers: whether their notifications arrive, the routes, and the dead letters. */
 import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
@@ -27,6 +27,7 @@ export function ReceiversPage() {
   const all = receivers.value?.receivers ?? [];
   const healthy = all.filter((receiver) => !isFailing(receiver)).length;
   const selected = path.value.slice("/receivers/".length);
+
   return (
     <main class="page receivers">
       <div class="page-head">
@@ -86,12 +87,14 @@ function ReceiverRow({ receiver, isOpen }: { receiver: Receiver; isOpen: boolean
   const isArchive = receiver.mode === "archive";
   const denied = missingPermission("manage_notifications");
   const [test, setTest] = useState<ReceiverTest | "running" | null>(null);
+
   const send = async () => {
     setTest("running");
     setTest(
       await change<ReceiverTest>("test the receiver", "POST", `${pathOf(receiver)}/test`, {}),
     );
   };
+
   return (
     <>
       <tr data-open={isOpen || test !== null}>
@@ -182,6 +185,7 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
   );
   const { local_attempts, last_error, last_error_at } = receiver;
   const denied = missingPermission("manage_notifications");
+
   return (
     <div class="details">
       <dl class="facts">
@@ -229,13 +233,14 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
   );
 }
 
-function DeadLetters() {
-  const failed = useData<Notifications>("/v1/notifications?state=failed", REFRESH_MS);
+const resend = (selection: object) =>
+  change("resend notifications", "POST", "/v1/notifications/resend", selection);
+
+function DeadLetter({ notification }: { notification: Notification }) {
   const denied = missingPermission("manage_notifications");
-  const resend = (selection: object) =>
-    change("resend notifications", "POST", "/v1/notifications/resend", selection);
-  const row = (notification: Notification) => (
-    <tr key={notification.id}>
+
+  return (
+    <tr>
       <td class="quiet" title={notification.at}>
         {moment(notification.at)}
       </td>
@@ -258,6 +263,12 @@ function DeadLetters() {
       </td>
     </tr>
   );
+}
+
+function DeadLetters() {
+  const failed = useData<Notifications>("/v1/notifications?state=failed", REFRESH_MS);
+  const denied = missingPermission("manage_notifications");
+
   return (
     <section class="dead-letters">
       <h2>
@@ -285,7 +296,11 @@ function DeadLetters() {
                   </th>
                 </tr>
               </thead>
-              <tbody>{notifications.slice(0, 100).map(row)}</tbody>
+              <tbody>
+                {notifications.slice(0, 100).map((notification) => (
+                  <DeadLetter key={notification.id} notification={notification} />
+                ))}
+              </tbody>
             </table>
           )
         }

@@ -7,9 +7,15 @@ import { Loaded } from "../../components/states";
 import { duration, moment, title, visible } from "../../format";
 import { routeName } from "./routes";
 
+/** Returns the ID from a link to an alert. An ID without a link is returned as it is. */
+function alertIdOf(text: string): string {
+  return text.replace(/^.*(\/alerts\/|[?&]open=)/, "").replace(/[&#].*/, "");
+}
+
 export function RouteTest() {
   const [id, setId] = useState("");
   const result = useData<Result>(id ? query("/v1/routes/test", { alert: id }) : null);
+
   return (
     <section>
       <h2>
@@ -20,7 +26,7 @@ export function RouteTest() {
         onSubmit={(event) => {
           event.preventDefault();
           const text = String(new FormData(event.currentTarget).get("id")).trim();
-          setId(text.replace(/^.*(\/alerts\/|[?&]open=)/, "").replace(/[&#].*/, ""));
+          setId(alertIdOf(text));
         }}
       >
         <input

@@ -9,9 +9,9 @@ import { Loaded } from "../../components/states";
 import { count, moment, plural, visible } from "../../format";
 import { href, link } from "../../url";
 
-/** Older bundles are listed only while agents get them. */
+/** The table lists this many of the newest bundles, and older bundles only while they are in use. */
 const LATEST = 3;
-/** The first bundle of a pool adds thousands of lines. */
+/** The most lines of a diff that are shown. The first bundle of a pool adds thousands of lines. */
 const LINES_MAX = 2_000;
 const STATE_CLASSES: Record<string, string> = { active: "good", replaced: "dim", withdrawn: "bad" };
 const LINE_CLASSES: Record<string, string> = { "+": "good", "-": "bad", "@": "dim" };
@@ -27,6 +27,7 @@ export function BundleTable({
 }) {
   const [showsAll, showAll] = useState(false);
   const shown = bundles.filter((bundle, index) => showsAll || index < LATEST || isInUse(bundle));
+
   return (
     <section class="bundles">
       <h2>
@@ -74,6 +75,7 @@ export function BundleTable({
 export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
   const { version, state, remark, author, at, comment, selector, canary, failures } = bundle;
   const diff = useData<RuleBundleDiff>(`/v1/rule-bundles/${version}/diff`);
+
   return (
     <>
       <section>
@@ -107,6 +109,7 @@ export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
 
 function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
   const [isOpen, open] = useState(false);
+
   const rollBack = async () => {
     await change(
       `roll back version ${version}`,
@@ -116,6 +119,7 @@ function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
     );
     open(false);
   };
+
   return (
     <div class="rollback">
       <button
@@ -151,8 +155,9 @@ function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
 }
 
 function Diff({ version, previous, diff }: RuleBundleDiff) {
-  // Both header lines of a file have the same name.
+  // The `---` and `+++` lines of a file have the same name, so only the `+++` line is kept.
   const lines = diff.split("\n").filter((line) => line && !line.startsWith("--- "));
+
   return (
     <>
       <h2>{previous ? `Changes since version ${previous}` : "Content"}</h2>

@@ -39,6 +39,7 @@ interface Props {
 function Definition({ rule, definition, isFirst }: Props) {
   const { priority, tags, file, line, agents, agents_total, description } = definition;
   const [isExpanded, expand] = useState(false);
+
   return (
     <>
       <section class={priorityClass(priority)}>
@@ -106,6 +107,7 @@ function Condition({ text, definition }: { text: string; definition: RuleDefinit
   const lines = text
     .split(/\n(?=step \d by )/)
     .map((line) => visible(line.trim().replace(/\s+/g, " ")));
+
   return (
     <pre class="rule-condition">
       {tokenize(lines.join("\n")).map((token) => {

@@ -1,4 +1,4 @@
-/** Rules: first those that need review, because a wrong rule costs more than a wrong alert. */
+/** The page of rules. Rules that need review come first, because they cause many wrong alerts. */
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
@@ -13,7 +13,7 @@ import "./rules.css";
 
 const REFRESH_MS = 60_000;
 const BUNDLES_REFRESH_MS = 5_000;
-/** Resolved findings whose classifications are counted. */
+/** The most resolved findings that are loaded to count their classifications. */
 const FINDINGS_MAX = 1_000;
 
 export function RulesPage() {
@@ -25,10 +25,14 @@ export function RulesPage() {
   const bundles =
     useData<RuleBundles>("/v1/rule-bundles?consistency=stale", BUNDLES_REFRESH_MS).value?.bundles ??
     [];
+
   const bundle = bundles.find(({ version }) => String(version) === param("bundle"));
-  const mayDiffer = bundles.some((it) => isInUse(it) && (it.selector || it.state === "canary"));
+  const mayDiffer = bundles.some(
+    (other) => isInUse(other) && (other.selector || other.state === "canary"),
+  );
   const selected = decodeURIComponent(path.value.slice("/rules/".length));
   const classified = Map.groupBy(resolved.value?.findings ?? [], ({ rule }) => rule);
+
   return (
     <div class={selected || bundle ? "split rules" : "rules"}>
       <main>
@@ -63,7 +67,7 @@ interface Row {
   findings: Finding[];
   /** Why the rule needs review. */
   remark: string;
-  /** How it differs between agents. */
+  /** How the rule differs between agents, or "" if all agents have the same rule. */
   difference: string;
 }
 
@@ -77,6 +81,11 @@ function remarkOf(findings: Finding[]): string {
     ({ classification }) => classification && classification !== "true_positive",
   ).length;
   return wrong > findings.length / 2 ? "mostly benign or false positive" : "";
+}
+
+function headline(rules: number, toReview: number): string {
+  if (toReview > 0) return `${toReview} of ${plural(rules, "rule")} need review`;
+  return rules > 0 ? plural(rules, "rule") : "Rules";
 }
 
 function RuleTable({
@@ -104,6 +113,7 @@ function RuleTable({
         remark: (!mayDiffer && difference) || remarkOf(findings),
       };
     });
+
   const review = rows.filter(({ remark }) => remark);
   const others = rows.filter(({ remark }) => !remark);
   const groups: [string, Row[]][] = [
@@ -113,16 +123,11 @@ function RuleTable({
   const render = (row: Row) => (
     <RuleRow key={row.rule.name} row={row} isSelected={row.rule.name === selected} />
   );
+
   return (
     <>
       <div class="page-head">
-        <h1>
-          {review.length > 0
-            ? `${review.length} of ${plural(rows.length, "rule")} need review`
-            : rows.length > 0
-              ? plural(rows.length, "rule")
-              : "Rules"}
-        </h1>
+        <h1>{headline(rows.length, review.length)}</h1>
         <span class="legend">
           <span class="true-positive">attack</span>
           <span class="benign">expected</span>

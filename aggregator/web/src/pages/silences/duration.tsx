@@ -19,13 +19,15 @@ const chosenStart = () => Date.parse(param("start")) || Date.now();
 /** A recurring silence without a chosen end lasts this long, so that it is not forgotten for ever. */
 const RECURRING_MS = 90 * 24 * HOUR;
 
-/** Returns the end. Its milliseconds are the current ones, by which the form finds its silence after a failure. */
+/**
+ * Returns the end of the silence. Its milliseconds are taken from the clock, which makes the end
+ * nearly unique: after a failed request, the form uses it to check whether the silence exists.
+ */
 export function chosenEnd(): string {
-  const until = Date.parse(param("until"));
-  const end =
-    until ||
-    Math.max(chosenStart(), param("every") ? Date.now() : 0) +
-      (param("every") ? RECURRING_MS : chosenLength());
+  const defaultEnd = param("every")
+    ? Math.max(chosenStart(), Date.now()) + RECURRING_MS
+    : Math.max(chosenStart(), 0) + chosenLength();
+  const end = Date.parse(param("until")) || defaultEnd;
   return new Date(end - (end % 1000) + (Date.now() % 1000)).toISOString();
 }
 
@@ -40,20 +42,21 @@ export function chosenTimes() {
 }
 
 interface TimeInputProps {
-  /** `NaN` for none. */
+  /** The time in milliseconds since 1970, or `NaN` for an empty input. */
   time: number;
   onChange: (time: number) => void;
   required?: boolean;
   min?: string;
 }
 
-/** Shows the time that will be submitted, but leaves one alone that is only partly typed. */
+/** An input for a time. It is overwritten only when `time` changes, so typing is not disturbed. */
 function TimeInput({ time, onChange, ...limits }: TimeInputProps) {
   const input = useRef<HTMLInputElement>(null);
   const text = time ? toInputTime(time) : "";
   useLayoutEffect(() => {
     if (input.current && input.current.value !== text) input.current.value = text;
   }, [text]);
+
   return (
     <input
       ref={input}
@@ -69,11 +72,23 @@ export function Duration() {
   const until = Date.parse(param("until"));
   const every = param("every");
   const period = every && param("period");
+
   const setUntil = (time: number) =>
     time &&
     setParams({ until: new Date(time).toISOString(), ...(!every && { duration: null }) }, true);
   const setStart = (time: number) =>
     setParams({ start: time ? new Date(time).toISOString() : null }, true);
+
+  // Each period of a recurring silence must be shorter than the interval between the periods.
+  const durations = DURATIONS.filter(
+    ([, value]) => !every || value < 24 * HOUR || (every === "7days" && value < 168 * HOUR),
+  );
+  const isChosen = (name: string, value: number) => {
+    // An edited silence has its period as the API writes it, such as `30m` or `2h`.
+    if (period) return period === name.replace(" ", "").replace("min", "m");
+    return (Boolean(every) || !until) && value === chosenLength();
+  };
+
   return (
     <>
       <div class="schedule">
@@ -99,17 +114,11 @@ export function Duration() {
       <fieldset class="field">
         <legend>{every ? "Length of each period" : "Duration"}</legend>
         <div class="choice">
-          {DURATIONS.filter(
-            ([, value]) => !every || value < 24 * HOUR || (every === "7days" && value < 168 * HOUR),
-          ).map(([name, value]) => (
+          {durations.map(([name, value]) => (
             <button
               key={name}
               type="button"
-              aria-pressed={
-                period
-                  ? period === name.replace(" ", "").replace("min", "m")
-                  : (Boolean(every) || !until) && value === chosenLength()
-              }
+              aria-pressed={isChosen(name, value)}
               onClick={() =>
                 setParams(
                   { duration: String(value), period: null, ...(!every && { until: null }) },

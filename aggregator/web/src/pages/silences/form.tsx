@@ -1,4 +1,7 @@
-/** A new or changed silence. The URL contains the form, so that somebody else can submit it. */
+/**
+ * The form that creates or edits a silence. Its values are kept in the URL, so that a user without
+ * the permission can send the link to somebody who has it.
+ */
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { change, changeError, get, query, revision } from "../../api/client";
 import { useData } from "../../api/data";
@@ -11,10 +14,13 @@ import { chosenEnd, chosenTimes, Duration } from "./duration";
 import { Preview } from "./preview";
 
 const CHECK_MS = 1000;
-/** Longer than the election of a leader. */
+/** The checks together last longer than the election of a leader. */
 const CHECKS_MAX = 60;
 
-/** Returns whether a silence exists whose creation failed: the connection or the leader may have failed afterwards. */
+/**
+ * Checks whether a silence was created although its request failed, which happens if the connection
+ * or the leader fails just afterwards. Returns `null` if the aggregator never responds.
+ */
 async function exists({ endsAt }: { endsAt: string }): Promise<boolean | null> {
   for (let check = 0; check < CHECKS_MAX; check++) {
     try {
@@ -37,20 +43,25 @@ export function SilenceForm() {
   const preview = useData<PreviewType>(
     matchers.length ? query("/v1/silences/preview", { match: matchers, since: "24h" }) : null,
   );
+  // A silence that matches nearly all alerts needs a confirmation.
   const isBroad = preview.value?.selective === false;
+
   // A form that is already filled needs only a reason.
   useLayoutEffect(() => {
     if (matchers.length > 0) comment.current?.focus();
   }, []);
+
   const add = () => {
     const matcher = added.trim();
     if (!matcher) return;
     setParams({ new: [...matchers, matcher] }, true);
     setAdded("");
   };
+
   const submit = async () => {
     const all = added.trim() ? [...matchers, added.trim()] : matchers;
     if (all.length === 0) return setError("Add at least one matcher, such as hostname = web-3.");
+
     const silence = {
       id: param("id") || undefined,
       matchers: all,
@@ -63,6 +74,8 @@ export function SilenceForm() {
       `/v2/silences${isBroad ? "?force=true" : ""}`,
       silence,
     );
+
+    // A request that failed may still have been applied.
     if (!result) {
       setError("Checking whether the silence was created.");
       const isCreated = await exists(silence);
@@ -71,11 +84,13 @@ export function SilenceForm() {
       changeError.value = "";
       revision.value++;
     }
+
     setError("");
     confirm(false);
     setAdded("");
     navigate("/silences");
   };
+
   return (
     <form
       class="silence-form"

@@ -13,7 +13,7 @@ import "./silences.css";
 const REFRESH_MS = 15_000;
 /** A silence without a match for this long is probably wrong or no longer needed. */
 const UNUSED_MS = 3 * 86_400_000;
-/** Each last match is a search in the history, so only the first rows have one, and it is refreshed less often. */
+/** Only the first rows show their last match, because each needs a search of the history. */
 const LAST_MATCHES_MAX = 30;
 const LAST_MATCH_REFRESH_MS = 60_000;
 
@@ -21,6 +21,7 @@ export function SilencesPage() {
   const silences = useData<Silence[]>("/v2/silences", REFRESH_MS);
   const active = silences.value?.filter(({ status }) => status.state === "active") ?? [];
   const silenced = active.reduce((sum, { alerts }) => sum + alerts, 0);
+
   return (
     <div class="split silences">
       <main>
@@ -70,12 +71,20 @@ export function SilencesPage() {
   );
 }
 
+function describeRecurrence({ duration, every }: NonNullable<Silence["recurrence"]>): string {
+  const interval = every.replace(/^1day$/, "day").replace(/^7days$/, "week");
+  return `for ${duration} every ${interval}`;
+}
+
 function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolean }) {
   const { state } = silence.status;
-  const [start, end] = [Date.parse(silence.startsAt), Date.parse(silence.endsAt)];
+  const start = Date.parse(silence.startsAt);
+  const end = Date.parse(silence.endsAt);
   const isUnused = state === "active" && silence.alerts === 0 && Date.now() - start > UNUSED_MS;
+  // For a recurring silence the row shows the final end, also between two of its periods.
   const phase = silence.recurrence && state === "pending" ? "active" : state;
   const ending = describeEnd(phase, start, end);
+
   return (
     <tr class={state}>
       <td>{state === "active" ? <TimeLeft start={start} end={end} /> : state}</td>
@@ -86,7 +95,7 @@ function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolea
         <p>
           {visible(silence.comment)} <span class="dim">by {visible(silence.createdBy)}</span>
           {silence.recurrence &&
-            `, for ${silence.recurrence.duration} every ${silence.recurrence.every.replace(/^1day$/, "day").replace(/^7days$/, "week")} from ${weekdayTime(start)}`}
+            `, ${describeRecurrence(silence.recurrence)} from ${weekdayTime(start)}`}
           <span class="only-narrow">, {phase === "active" ? `ends ${ending}` : ending}</span>
           {isUnused && <span class="warn"> No matches in {age(silence.startsAt)}</span>}
         </p>
@@ -116,6 +125,7 @@ function LastMatch({ silence: { matchers, startsAt, endsAt, status } }: { silenc
   return alert ? <a href={href(`/alerts/${alert.id}`)}>{age(alert.received_at)} ago</a> : null;
 }
 
+/** A bar that shows how much of a silence's time is left. */
 function TimeLeft({ start, end }: { start: number; end: number }) {
   const left = 40 * Math.min(1, Math.max(0.05, (end - Date.now()) / (end - start)));
   return (
@@ -167,6 +177,7 @@ function Actions({ silence }: { silence: Silence }) {
       </button>
     );
   }
+
   const { id, comment, startsAt: start, endsAt: until, recurrence } = silence;
   const edited = {
     id,
@@ -177,6 +188,7 @@ function Actions({ silence }: { silence: Silence }) {
     every: recurrence?.every ?? null,
     period: recurrence?.duration ?? null,
   };
+
   return (
     <>
       <button type="button" class="link" onClick={() => setParams(edited)}>

@@ -1,4 +1,4 @@
-/** The parts of matchers, for their colours. */
+/** Splits a matcher into name, operator and value, so that each part can have its own colour. */
 
 const PATTERN = /^\s*([\w.[\]]+)\s*(=~|!~|!=|<=|>=|=|<|>)\s*(.*?)\s*$/;
 

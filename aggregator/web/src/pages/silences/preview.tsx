@@ -1,5 +1,5 @@
 /** Which alerts and findings a silence would hide. */
-import type { useData } from "../../api/data";
+import type { Data } from "../../api/data";
 import type { Preview as PreviewType } from "../../api/types";
 import { Loaded, Notice } from "../../components/states";
 import { Timeline } from "../../components/timeline";
@@ -8,7 +8,7 @@ import { href, link, param } from "../../url";
 
 const SHOWN_MAX = 5;
 
-export function Preview({ preview }: { preview: ReturnType<typeof useData<PreviewType>> }) {
+export function Preview({ preview }: { preview: Data<PreviewType> }) {
   return (
     <section class="preview">
       <Loaded data={preview}>
@@ -73,7 +73,7 @@ export function Preview({ preview }: { preview: ReturnType<typeof useData<Previe
   );
 }
 
-/** `pager (12), mail (3)` */
+/** Lists receivers with their numbers of alerts, the highest first: `pager (12), mail (3)`. */
 function list(receivers: PreviewType["receivers"]): string {
   const entries = Object.entries(receivers).sort(([, left], [, right]) => right - left);
   return entries.map(([name, alerts]) => `${visible(name)} (${count(alerts)})`).join(", ");
