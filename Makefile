@@ -175,9 +175,16 @@ fuzz: ## fuzz all parsers of external input, FUZZ_SECONDS (600) each
 check: check-format check-workflows check-dependencies check-web ## check format, workflows, dependencies, the web UI and lints; changes nothing
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
+# The settings of shfmt are in .editorconfig, those of clang-format in .clang-format.
+# `shfmt --find` also recognises scripts by their first line.
+LIST_SCRIPTS := set -o pipefail; git ls-files -z | xargs -0 shfmt --find
+LIST_C_FILES := set -o pipefail; git ls-files '*.c' '*.h'
+
 check-format:
 	@dev/setup.sh check
 	$(CARGO) fmt --all --check
+	$(LIST_SCRIPTS) | xargs shfmt --diff
+	$(LIST_C_FILES) | xargs clang-format-19 --dry-run --Werror
 
 check-workflows: export PATH := $(PATH):$(CURDIR)/.tools/actionlint/bin
 check-workflows:
@@ -196,5 +203,8 @@ check-web:
 	cd aggregator/web && npm run --silent check
 
 fix: ## format the code and apply lint suggestions
+	@dev/setup.sh check
 	$(CARGO) fmt --all
+	$(LIST_SCRIPTS) | xargs shfmt --write
+	$(LIST_C_FILES) | xargs clang-format-19 -i
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged

@@ -149,6 +149,12 @@ need_packages() {
     need node nodejs
     need npm npm
   fi
+  if [ "$purpose" = check ]; then
+    need git git
+    need shfmt shfmt
+    # Each major version of clang-format breaks lines differently.
+    need clang-format-19 clang-format-19
+  fi
 }
 
 install_packages() {
