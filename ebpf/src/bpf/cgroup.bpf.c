@@ -5,6 +5,7 @@
  */
 #include "ring_buffer.h"
 
+/* `made` is 1 if the cgroup was created, and 0 if it was removed. */
 static __always_inline int record_cgroup(u64 *ctx, u32 made)
 {
 	struct scratch *scratch = scratch_of_cpu();
@@ -14,12 +15,14 @@ static __always_inline int record_cgroup(u64 *ctx, u32 made)
 
 	if (!scratch || !in_scope())
 		return 0;
+
 	/*
 	 * Arguments are (cgroup, path). The path is not used: it is relative to the root of the
 	 * hierarchy, which may be below the real root.
 	 */
 	bpf_probe_read_kernel(&cgroup, sizeof(cgroup), &ctx[0]);
 	directory = BPF_CORE_READ(cgroup, kn);
+
 	record = START_RECORD(cgroup_record, scratch);
 	fill_header(&record->header, RECORD_CGROUP, CLASS_NORMAL, 0, 0);
 	record->id = BPF_CORE_READ(directory, id);

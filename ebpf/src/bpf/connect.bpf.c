@@ -6,9 +6,9 @@
 #define TCP_SYN_SENT 2
 
 /*
- * Returns whether the current thread is in connect(2), whose end removes the socket from the map.
- * Requests of io_uring have their own socket and no end of a system call. Kernels before 5.15 do
- * not provide the registers; there the descriptor is used.
+ * Returns whether the current thread is in connect(2). Only then may its socket be stored, because
+ * the end of that system call removes the socket from the map, and requests of io_uring have no
+ * such end. Kernels before 5.15 do not provide the registers; there the descriptor is used.
  */
 static __always_inline bool is_in_connect(void)
 {
@@ -17,6 +17,7 @@ static __always_inline bool is_in_connect(void)
 
 	if (!bpf_core_enum_value_exists(enum bpf_func_id, BPF_FUNC_task_pt_regs))
 		return false;
+
 	number = call_number((struct pt_regs *)bpf_task_pt_regs(bpf_get_current_task_btf()));
 	row = bpf_map_lookup_elem(&calls, &number);
 	if (row && is_compat()) {

@@ -35,6 +35,7 @@ static __always_inline struct file *file_of_fd(s32 fd)
 
 	if (fd < 0)
 		return NULL;
+
 	if (TASK_IS_TYPED) {
 		table = bpf_get_current_task_btf()->files->fdt;
 		files_max = table->max_fds;
@@ -44,6 +45,7 @@ static __always_inline struct file *file_of_fd(s32 fd)
 		files_max = BPF_CORE_READ(table, max_fds);
 		files = BPF_CORE_READ(table, fd);
 	}
+
 	if ((u32)fd >= files_max)
 		return NULL;
 	read_kernel(&file, sizeof(file), &files[fd]);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * The descriptors of the current process. A short command has exited before user space could read
- * them.
+ * Records the descriptors of the current process. They are read in the kernel, because a short
+ * command exits before user space could read them from /proc.
  */
 #pragma once
 
@@ -19,21 +19,24 @@ static __always_inline void fill_descriptor(struct file_object *out, struct sock
 		fill_open_file(out, file);
 }
 
-/* Appends the file or the socket of a descriptor. The file of a closed one is not present. */
+/* Appends the file or socket of a descriptor. A closed descriptor gives a zeroed `file_object`. */
 __noinline u32 append_stream(s32 number)
 {
 	struct scratch *scratch = scratch_of_cpu();
 
 	if (!scratch)
 		return 0;
+
 	__builtin_memset(&scratch->stream_file, 0, sizeof(scratch->stream_file));
 	__builtin_memset(&scratch->stream_socket, 0, sizeof(scratch->stream_socket));
 	fill_descriptor(&scratch->stream_file, &scratch->stream_socket, file_of_fd(number));
+
 	if (scratch->stream_socket.present)
 		return append_kernel_bytes(&scratch->stream_socket, sizeof(scratch->stream_socket));
 	return append_kernel_bytes(&scratch->stream_file, sizeof(scratch->stream_file));
 }
 
+/* Returns the number of open descriptors: the bits that are set in the kernel's `open_fds`. */
 __noinline u32 count_descriptors(void)
 {
 	struct fdtable *table = BPF_CORE_READ(current_task(), files, fdt);
@@ -49,6 +52,7 @@ __noinline u32 count_descriptors(void)
 	return count;
 }
 
+/* Appends an `inherited_descriptor` that tells which type of file or socket a descriptor is. */
 __noinline u32 append_descriptor_type(s32 number)
 {
 	struct scratch *scratch = scratch_of_cpu();
@@ -59,18 +63,22 @@ __noinline u32 append_descriptor_type(s32 number)
 
 	if (!scratch || !file)
 		return 0;
+
 	out = &scratch->inherited;
 	*out = (struct inherited_descriptor){ .number = number,
 					      .mode = BPF_CORE_READ(file, f_inode, i_mode) };
+
 	if ((out->mode & S_IFMT) == S_IFSOCK) {
 		socket = BPF_CORE_READ(file, private_data);
 		out->family = BPF_CORE_READ(socket, sk, __sk_common.skc_family);
 	} else {
+		/* An anonymous file, such as an eventfd, is its own parent and has a name. */
 		dentry = BPF_CORE_READ(file, f_path.dentry);
 		if (BPF_CORE_READ(dentry, d_parent) == dentry)
 			bpf_probe_read_kernel_str(out->name, sizeof(out->name),
 						  BPF_CORE_READ(dentry, d_name.name));
 	}
+
 	return append_kernel_bytes(out, sizeof(*out));
 }
 
@@ -83,11 +91,13 @@ __noinline u32 append_inherited(void)
 
 	if (!scratch)
 		return 0;
+
 	start = scratch->tail_bytes;
 	read_kernel(&open, sizeof(open), BPF_CORE_READ(current_task(), files, fdt, open_fds));
 	for (int number = STANDARD_STREAMS; number < 64 && open >> number; number++)
 		if (open >> number & 1)
 			append_descriptor_type(number);
+
 	return span_value(start, scratch->tail_bytes - start, false);
 }
 

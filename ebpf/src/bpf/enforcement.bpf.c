@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Denies access to the agent with BPF LSM. With `self_protection.enforce`, this object replaces the
- * one it includes.
+ * Denies access to the agent with BPF LSM. With `self_protection.enforce`, the agent loads this
+ * object instead of self_protection.bpf.c, whose programs it includes.
  *
  * The links are not pinned: nothing is denied after the agent has exited.
  */
@@ -20,12 +20,13 @@
 
 /* A command of fcntl that the kernel does not have; see enforcement.rs. */
 #define F_PROTECT 0x7ce1
-/* Levels of a protected directory that are protected with it. */
+/* A protected directory also protects what is up to this many levels below it. */
 #define DEPTH_MAX 4
 
 /*
- * The agent's descriptor of each protected file, by the address of its inode, which is valid while
- * the descriptor is open. Inode numbers would not do: they repeat in the subvolumes of btrfs.
+ * The agent's descriptor of each protected file. The key is the address of the inode, which is
+ * valid while the descriptor is open. Inode numbers are not unique: they repeat in btrfs
+ * subvolumes.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -46,7 +47,9 @@ __noinline int report_denied(u32 action, u32 detail, u32 object)
 	return report_access(action, detail, -EACCES, (struct own_object){ .id = object });
 }
 
-/* Signals of the kernel, such as those of the OOM killer and of terminals, do not pass this hook.
+/*
+ * Denies signals that would stop or terminate the agent. Signals that the kernel itself sends, for
+ * the OOM killer or a terminal, do not pass this hook.
  */
 SEC("lsm/task_kill")
 int BPF_PROG(deny_signal, struct task_struct *target, void *info, int signal)
@@ -59,8 +62,8 @@ int BPF_PROG(deny_signal, struct task_struct *target, void *info, int signal)
 }
 
 /*
- * Covers debuggers, the memory and the descriptors. `on_call` reports the failed calls, except
- * opens in /proc.
+ * Denies debuggers, and access to the agent's memory and descriptors. `on_call` reports the failed
+ * system calls, except for opens in /proc, which are reported here.
  */
 SEC("lsm/ptrace_access_check")
 int BPF_PROG(deny_trace, struct task_struct *target, unsigned int mode)
@@ -74,8 +77,9 @@ int BPF_PROG(deny_trace, struct task_struct *target, unsigned int mode)
 }
 
 /*
- * Even a read-only descriptor lets a process load a program that writes the map. Tools that list
- * all maps stop at any error except ENOENT. `on_call` reports the failed call.
+ * Denies descriptors of the agent's maps: even a read-only descriptor lets a process load a program
+ * that writes the map. The error is ENOENT, because tools that list all maps stop at any other
+ * error. `on_call` reports the failed call.
  */
 SEC("lsm/bpf_map")
 int BPF_PROG(deny_map, struct bpf_map *map)
@@ -83,7 +87,10 @@ int BPF_PROG(deny_map, struct bpf_map *map)
 	return is_own(OWN_MAP, map->id) && !is_agent_or_manager() ? -ENOENT : 0;
 }
 
-/* A pinned link would keep these programs attached, and lock out the next run of the agent. */
+/*
+ * Denies descriptors of the agent's links. If a process pinned a link, these programs would stay
+ * attached and lock out the next run of the agent.
+ */
 SEC("lsm/bpf")
 int BPF_PROG(deny_bpf_link, int command, void *attributes)
 {
@@ -106,6 +113,7 @@ static __always_inline bool is_protected(struct dentry *dentry, bool reports)
 		descriptor = bpf_map_lookup_elem(&protected_files, &inode);
 		dentry = BPF_CORE_READ(dentry, d_parent);
 	}
+
 	if (!descriptor || is_agent_or_manager())
 		return false;
 	if (reports)
@@ -114,8 +122,8 @@ static __always_inline bool is_protected(struct dentry *dentry, bool reports)
 }
 
 /*
- * Covers opens for writing, truncation, and all changes of the entries of a directory. access(2)
- * only asks.
+ * Denies opens for writing, truncation, and all changes of the entries of a directory. A denied
+ * access(2) is not reported, because it only asks for the permission.
  */
 SEC("lsm/inode_permission")
 int BPF_PROG(deny_write, struct inode *inode, int mask)
@@ -140,7 +148,7 @@ int BPF_PROG(deny_rmdir, struct inode *directory, struct dentry *dentry)
 	return is_protected(dentry, true) ? -EACCES : 0;
 }
 
-/* A name outside a protected directory would not be protected. */
+/* Denies hard links, because a new name outside the protected directory would not be protected. */
 SEC("lsm/inode_link")
 int BPF_PROG(deny_link, struct dentry *source)
 {
@@ -155,8 +163,9 @@ int BPF_PROG(deny_rename, struct inode *from, struct dentry *source, struct inod
 }
 
 /*
- * Success is an error too, which the kernel would not return itself: it proves that the kernel runs
- * these programs.
+ * Adds a file to `protected_files` when the agent calls fcntl with F_PROTECT. Success is reported
+ * as EALREADY. The kernel never returns that error here, so it proves that these programs are
+ * active.
  */
 SEC("lsm/file_fcntl")
 int BPF_PROG(protect_file, struct file *file, unsigned int command, unsigned long argument)

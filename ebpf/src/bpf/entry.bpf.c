@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Paths at the start of a system call. Records are written at the end of the call from user memory,
- * while the kernel copied the path at some time in between. A path that has changed by then is an
- * attempt to falsify the record, so it is recorded as an event of its own.
+ * Stores the paths of a system call at its start. Records are written at the end of the call from
+ * user memory, but the kernel copies the path at some time in between. A path that has changed by
+ * the end is an attempt to falsify the record, so it is recorded as an event of its own.
  */
 #include "entry.h"
 
@@ -12,8 +12,10 @@ static __always_inline struct span append_entered(struct scratch *scratch, s8 po
 			    : span_of(append_user_text(argument_of(scratch, position)));
 }
 
+/* Copies the paths of the call into `entered_calls`, so that `compare_paths` finds them later. */
 static __always_inline void keep_paths(struct scratch *scratch, const struct call_plan *plan)
 {
+	/* The entry is built in the scratch buffer, at the place where its `texts` are the tail. */
 	struct entered *entered =
 		(struct entered *)&scratch->bytes[FIXED_BYTES_MAX - ENTERED_HEAD_BYTES];
 	u64 id = bpf_get_current_pid_tgid();
@@ -36,10 +38,12 @@ static __always_inline int record_entry(struct pt_regs *regs)
 	scratch = scratch_of_cpu();
 	if (!scratch || !in_scope())
 		return 0;
+
 	if (is_compat())
 		row = compat_row(row, &scratch->call, regs);
 	else
 		read_native_arguments(scratch->call.arguments, regs);
+
 	if (row && row->plan.flags & PLAN_COMPARED)
 		keep_paths(scratch, &row->plan);
 	return 0;

@@ -12,7 +12,10 @@ struct entered {
 
 #define ENTERED_HEAD_BYTES offsetof(struct entered, texts)
 
-/* By thread. If the map is full, the call is not compared. Only running calls have entries. */
+/*
+ * The paths of the running calls, by thread. If the map is full, the paths of a call are not
+ * compared.
+ */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 4096);
@@ -22,8 +25,8 @@ struct {
 } entered_calls SEC(".maps");
 
 /*
- * Compares bytes of the tail with the bytes from the start of the call. Noinline, so that the
- * verifier checks the loop only once.
+ * Compares `length` bytes at the offset `now` in the tail with those at the offset `then` in the
+ * stored paths. The function is not inlined, so that the verifier checks the loop only once.
  */
 __noinline int pieces_differ(u32 now, u32 then, u32 length)
 {
@@ -34,6 +37,7 @@ __noinline int pieces_differ(u32 now, u32 then, u32 length)
 
 	if (!scratch || !entered || now > TAIL_START_MAX || then > sizeof(entered->texts))
 		return 0;
+
 	now_at = (u64)scratch->bytes + FIXED_BYTES_MAX + now;
 	then_at = (u64)entered->texts + then;
 	for (u32 i = 0; i < TEXT_BYTES_MAX; i += sizeof(u64)) {
@@ -44,6 +48,8 @@ __noinline int pieces_differ(u32 now, u32 then, u32 length)
 		if (left != right)
 			return 1;
 	}
+
+	/* Compare the rest that is shorter than a word. */
 	left = right = 0;
 	bpf_probe_read_kernel(&left, length & 7, (void *)(now_at + (length & ~7U)));
 	bpf_probe_read_kernel(&right, length & 7, (void *)(then_at + (length & ~7U)));
@@ -51,10 +57,10 @@ __noinline int pieces_differ(u32 now, u32 then, u32 length)
 }
 
 /*
- * A text that could not be read at either time does not count as changed: its page may have been
- * swapped out.
+ * Returns whether a path has changed. A path that could not be read at the start or at the end
+ * does not count as changed, because its page may have been swapped out.
  */
-static __always_inline bool differs(struct span now, struct span then)
+static __always_inline bool path_differs(struct span now, struct span then)
 {
 	if (!(now.length & ~SPAN_CUT) || !(then.length & ~SPAN_CUT))
 		return false;
@@ -63,6 +69,7 @@ static __always_inline bool differs(struct span now, struct span then)
 	return pieces_differ(now.offset, then.offset, now.length & ~SPAN_CUT);
 }
 
+/* Appends a path as it was at the start of the call. */
 static __always_inline struct span append_then(struct entered *entered, struct span then)
 {
 	u32 offset = then.offset, length = then.length & ~SPAN_CUT;
@@ -72,6 +79,7 @@ static __always_inline struct span append_then(struct entered *entered, struct s
 	return span_of(append_kernel_bytes(&entered->texts[offset], length));
 }
 
+/* Writes a record with both versions of the paths. The current paths are still in the tail. */
 static __always_inline void record_changed(struct scratch *scratch, struct entered *entered,
 					   struct span *now)
 {
@@ -81,6 +89,7 @@ static __always_inline void record_changed(struct scratch *scratch, struct enter
 	__builtin_memset(record, 0, sizeof(*record));
 	fill_call_header(&record->header, scratch, RECORD_PATH_CHANGE);
 	scratch->tail_bytes = tail_bytes;
+
 	record->now[0] = now[0];
 	record->now[1] = now[1];
 	record->then[0] = append_then(entered, entered->paths[0]);
@@ -98,7 +107,8 @@ __noinline int compare_paths(u32 first, u32 second)
 
 	if (!scratch || !entered)
 		return 0;
-	if (differs(now[0], entered->paths[0]) || differs(now[1], entered->paths[1]))
+
+	if (path_differs(now[0], entered->paths[0]) || path_differs(now[1], entered->paths[1]))
 		record_changed(scratch, entered, now);
 	bpf_map_delete_elem(&entered_calls, &id);
 	return 0;

@@ -43,6 +43,7 @@ __noinline int may_write(u64 cred_address, u64 inode_address)
 	read_kernel(&effective, sizeof(effective), &cred->cap_effective);
 	if (effective & (1ULL << CAP_DAC_OVERRIDE))
 		return 1;
+
 	if (BPF_CORE_READ(cred, fsuid.val) == BPF_CORE_READ(inode, i_uid.val))
 		return !!(mode & S_IWUSR);
 	if (in_group(cred, BPF_CORE_READ(inode, i_gid.val)))
@@ -108,6 +109,7 @@ static __always_inline void fill_executable(struct exec_record *record, struct t
 	record->exe_generation = generation_of((u64)inode);
 	record->exe_changed_ns = changed_ns(inode);
 	record->exe_modified_ns = modified_ns(inode);
+
 	if (may_write((u64)BPF_CORE_READ(task, cred), (u64)inode))
 		record->flags |= EXEC_WRITABLE;
 	if (!record->exe.links && (record->exe.flags & FILE_ROOTLESS) && is_memfd(file))
@@ -115,8 +117,8 @@ static __always_inline void fill_executable(struct exec_record *record, struct t
 }
 
 /*
- * Returns whether the process gained privileges from the file. Without setuid and setgid bits, a
- * root process was root before.
+ * Returns whether the process gained privileges from the file: through its setuid or setgid bit, or
+ * through its capabilities. Without these bits, a root process was already privileged before.
  */
 static __always_inline bool is_privileged(struct linux_binprm *binprm,
 					  const struct exec_record *record)
@@ -151,14 +153,17 @@ static __always_inline int record_exec(struct linux_binprm *binprm)
 
 	if (!scratch || !in_scope())
 		return 0;
+
 	record = START_RECORD(exec_record, scratch);
 	fill_header(&record->header, RECORD_EXEC, CLASS_CRITICAL, EXECVE, 0);
 	fill_task(&record->task, task);
 	record->filename = span_of(append_kernel_text((u64)BPF_CORE_READ(binprm, filename)));
 	fill_command_line(record, task);
+
 	fill_executable(record, task);
 	if (is_privileged(binprm, record))
 		record->flags |= EXEC_PRIVILEGED;
+
 	record->cwd = span_of(
 		append_path((u64)BPF_CORE_READ(fs, pwd.dentry), (u64)BPF_CORE_READ(fs, pwd.mnt)));
 	record->inherited = span_of(append_inherited());
@@ -179,7 +184,7 @@ int raw_exec(u64 *ctx)
 	return record_exec((struct linux_binprm *)ctx[2]);
 }
 
-/* Successful executions are recorded by on_exec, from what the kernel started. */
+/* Records a failed execve. `on_exec` records successful ones, with the program that was started. */
 __noinline int record_failed_exec(void)
 {
 	struct scratch *scratch = scratch_of_cpu();
@@ -187,6 +192,7 @@ __noinline int record_failed_exec(void)
 
 	if (!scratch || !scratch->call.result)
 		return 0;
+
 	record = START_RECORD(exec_record, scratch);
 	fill_header(&record->header, RECORD_EXEC, scratch->call.plan.class,
 		    scratch->call.plan.number, scratch->call.result);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Files and sockets as the kernel has them. */
+/* Describes open files and sockets from the kernel's own structures. */
 #pragma once
 
 #include "ring_buffer.h"
@@ -23,8 +23,8 @@ static __always_inline bool only_writes(struct file *file)
 }
 
 /*
- * Appends the identity of the file in the overlay's layer: it can have other names outside the
- * overlay. Adds the layer to `path_flags`. The kernel stacks at most two overlays.
+ * For a file of an overlay, appends the identity of the real file in its layer, which can have
+ * other names outside the overlay. Also adds the layer to `path_flags`.
  */
 __noinline u32 append_layer(u64 inode_address, u32 writes)
 {
@@ -35,10 +35,12 @@ __noinline u32 append_layer(u64 inode_address, u32 writes)
 
 	if (!scratch)
 		return 0;
+
 	read_layers(&layers, (void *)inode_address);
 	scratch->path_flags |= layer_flag(&layers);
 	inode = layer_inode(&layers, writes);
 	super = BPF_CORE_READ(inode, i_sb);
+	/* The layer may be an overlay too. The kernel stacks at most two. */
 	if (BPF_CORE_READ(super, s_magic) == OVERLAYFS_MAGIC) {
 		read_layers(&layers, inode);
 		inode = layer_inode(&layers, writes);
@@ -46,15 +48,16 @@ __noinline u32 append_layer(u64 inode_address, u32 writes)
 	}
 	if (!super)
 		return 0;
+
 	scratch->in_layer.device = user_device(BPF_CORE_READ(super, s_dev));
 	scratch->in_layer.inode = BPF_CORE_READ(inode, i_ino);
 	return append_kernel_bytes(&scratch->in_layer, sizeof(scratch->in_layer));
 }
 
 /*
- * Returns what tells a file from deleted ones that had its inode number. An overlay has none of its
- * own; the upper layer's counts, because that is the same for the process that writes the file and
- * for the one that runs it.
+ * Returns the generation of an inode, which distinguishes the file from deleted files that had the
+ * same inode number. An overlay has no generations. The generation in its upper layer is preferred,
+ * because it is the same for the process that writes the file and for the process that runs it.
  */
 __noinline u32 generation_of(u64 inode_address)
 {
@@ -69,7 +72,7 @@ __noinline u32 generation_of(u64 inode_address)
 	return BPF_CORE_READ(inode, i_generation);
 }
 
-/* `file` is null for a directory that is not open. */
+/* Describes a file and appends its path. `file` is null for a directory that is not open. */
 static __always_inline void fill_file(struct file_object *out, const struct path *path,
 				      struct inode *inode, struct file *file)
 {
@@ -80,9 +83,11 @@ static __always_inline void fill_file(struct file_object *out, const struct path
 
 	if (!scratch || !inode)
 		return;
+
 	head = &scratch->head;
 	READ_HEAD(head, inode);
 	scratch->mount = BPF_CORE_READ(path, mnt);
+
 	super = HEAD_MEMBER(head, inode, struct inode, i_sb);
 	magic = BPF_CORE_READ(super, s_magic);
 	out->device = user_device(BPF_CORE_READ(super, s_dev));
@@ -90,6 +95,7 @@ static __always_inline void fill_file(struct file_object *out, const struct path
 	out->links = HEAD_MEMBER(head, inode, struct inode, i_nlink);
 	out->mode = HEAD_MEMBER(head, inode, struct inode, i_mode);
 	out->filesystem_magic = magic;
+
 	out->path = span_of(append_path((u64)BPF_CORE_READ(path, dentry), (u64)scratch->mount));
 	if (magic == OVERLAYFS_MAGIC)
 		out->layer = span_of(append_layer((u64)inode, only_writes(file)));
@@ -102,7 +108,7 @@ static __always_inline void fill_open_file(struct file_object *out, struct file 
 	fill_file(out, &file->f_path, BPF_CORE_READ(file, f_inode), file);
 }
 
-/* A current directory or root directory. */
+/* Describes the current directory or the root directory of a process. */
 static __always_inline void fill_directory(struct file_object *out, const struct path *path)
 {
 	fill_file(out, path, BPF_CORE_READ(path, dentry, d_inode), NULL);
@@ -126,11 +132,13 @@ __noinline u32 append_unix_address(u64 unix_sock_address)
 	address = BPF_CORE_READ(sock, addr);
 	if (!address)
 		return 0;
+
 	start = scratch->tail_bytes;
 	length = BPF_CORE_READ(address, len);
 	/* sizeof(struct sockaddr_un) is 110. */
 	if (start > TAIL_START_MAX || length > 128)
 		return span_value(0, 0, true);
+
 	KEEP_BOUND(start);
 	KEEP_BOUND(length);
 	if (bpf_probe_read_kernel(&scratch->bytes[FIXED_BYTES_MAX + start], length,
@@ -179,12 +187,14 @@ static __always_inline void fill_socket(struct socket_object *out, struct file *
 
 	if (!sock)
 		return;
+
 	out->present = 1;
 	out->inode = BPF_CORE_READ(file, f_inode, i_ino);
 	out->kind = BPF_CORE_READ(socket, type);
 	out->family = BPF_CORE_READ(sock, __sk_common.skc_family);
 	out->protocol = BPF_CORE_READ(sock, sk_protocol);
 	out->state = BPF_CORE_READ(sock, __sk_common.skc_state);
+
 	if (out->family == AF_INET || out->family == AF_INET6)
 		fill_inet(out, sock);
 	else if (out->family == AF_UNIX)

@@ -8,10 +8,11 @@
 
 /* What is known about the completion of a request. */
 enum outcome {
-	/* The kernel does not report it: the record says success. */
+	/* The kernel did not report the result. The request is recorded as successful. */
 	OUTCOME_UNKNOWN = 0,
 	/* There may be more results. */
 	OUTCOME_MORE = 1,
+	/* This is the last result of the request. */
 	OUTCOME_LAST = 2,
 };
 
@@ -33,11 +34,12 @@ static __always_inline struct file *file_made_by(struct scratch *scratch, struct
 
 static __always_inline int record_request(struct scratch *scratch)
 {
-	return record(scratch->call.plan.handler, 0);
+	return run_handler(scratch->call.plan.handler, 0);
 }
 
 /* Restores a stored request and its texts into the buffers that the handlers read. */
-static __always_inline bool restore(struct scratch *scratch, struct request *kept, u64 address)
+static __always_inline bool restore_request(struct scratch *scratch, struct request *kept,
+					    u64 address)
 {
 	u32 tail_bytes = kept->call.submission.tail_bytes;
 	struct long_texts *texts;
@@ -76,7 +78,7 @@ static __always_inline void fill_files(struct scratch *scratch, struct io_kiocb 
 	scratch->call.submission.made_file = (u64)file_made_by(scratch, ring);
 }
 
-/* Records a stored request. */
+/* Records a result of a stored request, and removes the request unless more results may follow. */
 __noinline int finish(u64 address, s64 result, u32 outcome)
 {
 	struct scratch *scratch = scratch_of_cpu();
@@ -84,12 +86,15 @@ __noinline int finish(u64 address, s64 result, u32 outcome)
 
 	if (!scratch || !kept)
 		return 0;
-	if (!(outcome == OUTCOME_UNKNOWN && kept->has_result) && restore(scratch, kept, address)) {
+
+	if (!(outcome == OUTCOME_UNKNOWN && kept->has_result) &&
+	    restore_request(scratch, kept, address)) {
 		scratch->call.result = result;
 		if (outcome != OUTCOME_UNKNOWN)
 			fill_files(scratch, (void *)address, (void *)kept->ring);
 		record_request(scratch);
 	}
+
 	if (outcome == OUTCOME_MORE)
 		kept->has_result = true;
 	else
@@ -98,9 +103,9 @@ __noinline int finish(u64 address, s64 result, u32 outcome)
 }
 
 /*
- * Records the request that has just completed before the next request of the batch starts: the next
- * one may close the file that this one opened, and the kernel reports both only at the end of the
- * batch.
+ * Records the request of a batch that has just completed, before the next request starts. The
+ * kernel reports completions only at the end of the batch, and by then a later request may have
+ * closed the file that an earlier request opened.
  */
 static __always_inline void record_ended(struct io_ring_ctx *ring)
 {
@@ -113,12 +118,14 @@ static __always_inline void record_ended(struct io_ring_ctx *ring)
 	/* If the list is empty, its `last` pointer belongs to an earlier batch. */
 	if (!BPF_CORE_READ(ring, submit_state.compl_reqs.first))
 		return;
+
 	last = BPF_CORE_READ(ring, submit_state.compl_reqs.last);
 	request = (void *)last - bpf_core_field_offset(struct io_kiocb, comp_list);
 	finish((u64)request, BPF_CORE_READ(request, cqe.res), OUTCOME_LAST);
 }
 
-/* Returns the file that a request will use: the kernel looks it up only when the request is issued.
+/*
+ * Returns the file that a request will use. The kernel looks it up only when it issues a request.
  */
 static __always_inline struct file *file_of_request(struct io_kiocb *request)
 {
@@ -129,6 +136,7 @@ static __always_inline struct file *file_of_request(struct io_kiocb *request)
 	return file_of_fd(fd);
 }
 
+/* Copies the submitter, the file and the texts of a request, which may be gone at completion. */
 static __always_inline void fill_submission(struct scratch *scratch, struct io_kiocb *request)
 {
 	struct submission *submission = &scratch->call.submission;
@@ -144,6 +152,7 @@ static __always_inline void fill_submission(struct scratch *scratch, struct io_k
 	/* The kernel thread that polls the ring acts for the process. */
 	submission->tid = BPF_CORE_READ(request, ctx, flags) & SETUP_SQPOLL ? id >> 32 : (u32)id;
 	submission->file = (u64)file_of_request(request);
+
 	scratch->tail_bytes = 0;
 	copy_given(&submission->paths[0], scratch, plan->first_directory, plan->first_path);
 	copy_given(&submission->paths[1], scratch, plan->second_directory, plan->second_path);
@@ -154,7 +163,8 @@ static __always_inline void fill_submission(struct scratch *scratch, struct io_k
 }
 
 /* Stores the request until it completes. Returns false if there is no space. */
-static __always_inline bool keep(struct scratch *scratch, struct io_kiocb *request, u64 address)
+static __always_inline bool store_request(struct scratch *scratch, struct io_kiocb *request,
+					  u64 address)
 {
 	u32 zero = 0, tail_bytes = scratch->call.submission.tail_bytes;
 	struct request *kept = bpf_map_lookup_elem(&request_scratch, &zero);
@@ -162,11 +172,13 @@ static __always_inline bool keep(struct scratch *scratch, struct io_kiocb *reque
 
 	if (!kept || tail_bytes > LONG_TEXTS_BYTES)
 		return false;
+
 	name.ring = kept->ring = (u64)BPF_CORE_READ(request, ctx);
 	bpf_probe_read_kernel(&kept->user_data, sizeof(kept->user_data), &request->cqe);
 	name.user_data = kept->user_data;
 	kept->call = scratch->call;
 	__builtin_memcpy(kept->texts, &scratch->bytes[FIXED_BYTES_MAX], SHORT_TEXTS_BYTES);
+
 	if (tail_bytes > SHORT_TEXTS_BYTES &&
 	    bpf_map_update_elem(&long_texts, &address, &scratch->bytes[FIXED_BYTES_MAX], BPF_ANY))
 		return false;
@@ -174,6 +186,7 @@ static __always_inline bool keep(struct scratch *scratch, struct io_kiocb *reque
 		bpf_map_delete_elem(&long_texts, &address);
 		return false;
 	}
+
 	bpf_map_update_elem(&request_names, &name, &address, BPF_ANY);
 	return true;
 }
@@ -192,7 +205,10 @@ static __always_inline struct call_row *row_of_operation(u32 operation)
 	return row && row->plan.handler ? row : NULL;
 }
 
-/* The argument is the request. The kernel has read it but not issued it. */
+/*
+ * Stores a request that the kernel has read but not yet issued. The request is the first argument
+ * of the tracepoint. If it posts no completion or cannot be stored, it is recorded at once.
+ */
 static __always_inline int record_submission(u64 *ctx)
 {
 	struct io_kiocb *request = NULL;
@@ -205,15 +221,18 @@ static __always_inline int record_submission(u64 *ctx)
 	row = row_of_operation(BPF_CORE_READ(request, opcode));
 	if (!row)
 		return 0;
+
 	scratch = scratch_of_cpu();
 	if (!scratch || !in_scope())
 		return 0;
+
 	address = (u64)request;
 	/*
 	 * The kernel reuses the memory of requests: if this address is still stored, its request
 	 * completed without a report.
 	 */
 	finish(address, 0, OUTCOME_UNKNOWN);
+
 	scratch->call.plan = row->plan;
 	/* The result is not known yet, and io_uring is rare: no kernel filter is applied. */
 	scratch->call.plan.values = 0;
@@ -222,7 +241,9 @@ static __always_inline int record_submission(u64 *ctx)
 	scratch->call.header_flags = HEADER_IO_URING;
 	read_request(address);
 	fill_submission(scratch, request);
-	if (BPF_CORE_READ(request, flags) & REQUEST_IS_SILENT || !keep(scratch, request, address))
+
+	if (BPF_CORE_READ(request, flags) & REQUEST_IS_SILENT ||
+	    !store_request(scratch, request, address))
 		record_request(scratch);
 	return 0;
 }
@@ -240,8 +261,8 @@ int raw_ring_submit(u64 *ctx)
 }
 
 /*
- * Records a result that is reported with the program's identifier only. Returns false if the
- * request is not known.
+ * Records a result for which the kernel reports only the `user_data` that the program gave to the
+ * request. Returns false if no stored request has this identifier.
  */
 static __always_inline bool finish_named(u64 ring, u64 user_data, s32 result)
 {
@@ -265,9 +286,10 @@ static __always_inline int record_completion(u64 *ctx)
 		finish(arguments[1], BPF_CORE_READ(request, cqe.res), OUTCOME_LAST);
 		return 0;
 	}
+
 	/*
-	 * One of several results: identifier and result are arguments, or the third argument is the
-	 * address of both.
+	 * A request with several results is reported without its address. Depending on the kernel,
+	 * its identifier and result are arguments, or the third argument points to both.
 	 */
 	if (finish_named(arguments[0], arguments[2], arguments[3]))
 		return 0;
@@ -292,7 +314,9 @@ int raw_ring_complete(u64 *ctx)
 	return record_completion(ctx);
 }
 
-/* The completion queue is full. The arguments are ring, identifier and result. */
+/*
+ * Records a result that did not fit into the completion queue. Arguments: ring, identifier, result.
+ */
 static __always_inline int record_overflow(u64 *ctx)
 {
 	u64 arguments[3] = {};

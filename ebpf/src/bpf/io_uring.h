@@ -61,7 +61,7 @@ struct {
 
 /* Texts up to this size are stored with the request, longer ones in `long_texts`. */
 #define SHORT_TEXTS_BYTES 512
-/* Two paths, each with its directory. */
+/* The most text that a request has: two paths, each with its directory. */
 #define LONG_TEXTS_BYTES (4 * TEXT_BYTES_MAX)
 
 struct request {
@@ -74,8 +74,8 @@ struct request {
 };
 
 /*
- * The program's own identifier of a request. Some tracepoints provide nothing else. It is not
- * reliable: the program may use it for several requests, and post results with any identifier.
+ * The identifier that the program gave to a request. Some tracepoints provide nothing else. It is
+ * not reliable: the program may use it for several requests, and post results with any identifier.
  */
 struct request_name {
 	u64 ring;
@@ -94,6 +94,7 @@ struct {
 	__type(value, struct request);
 } requests SEC(".maps");
 
+/* The addresses of the pending requests, by their identifiers. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 8192);
@@ -106,6 +107,7 @@ struct long_texts {
 	u8 bytes[LONG_TEXTS_BYTES];
 };
 
+/* The texts of pending requests that exceed SHORT_TEXTS_BYTES, by the address of the request. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 256);
@@ -243,10 +245,12 @@ __noinline int read_request(u64 request_address)
 
 	if (!scratch)
 		return 0;
+
 	call = &scratch->call;
 	__builtin_memset(call->arguments, 0, sizeof(call->arguments));
 	__builtin_memset(&call->submission, 0, sizeof(call->submission));
 	call->arguments[0] = BPF_CORE_READ(request, cqe.fd);
+
 	switch (BPF_CORE_READ(request, opcode)) {
 	case RING_OPENAT:
 	case RING_OPENAT2:
@@ -311,8 +315,8 @@ __noinline int read_request(u64 request_address)
 }
 
 /*
- * Reads the address from user memory. As with the system call, the program may change it before the
- * kernel copies it.
+ * Appends the destination address of a request from user memory. As with a system call, the program
+ * may change the address before the kernel copies it.
  */
 static __always_inline u32 append_uncopied_address(u64 request_address)
 {
@@ -339,9 +343,11 @@ __noinline u32 append_request_address(u64 request_address)
 
 	if (!scratch)
 		return 0;
+
 	operation = BPF_CORE_READ(request, opcode);
 	if (operation != RING_SEND && operation != RING_SEND_ZC)
 		return 0;
+
 	header = BPF_CORE_READ(request, async_data);
 	if (!header || !BPF_CORE_READ(header, msg.msg_name))
 		return append_uncopied_address(request_address);
@@ -349,6 +355,7 @@ __noinline u32 append_request_address(u64 request_address)
 	start = scratch->tail_bytes;
 	if (!length || length > SOCKADDR_BYTES_MAX || start > TAIL_START_MAX)
 		return 0;
+
 	if (bpf_probe_read_kernel(&scratch->bytes[FIXED_BYTES_MAX + start], length, &header->addr))
 		return 0;
 	scratch->tail_bytes = start + length;

@@ -560,8 +560,7 @@ struct io_sr_msg {
 	int len, msg_flags;
 };
 
-/* Kernels that copy the destination address only when the request is issued keep its user address.
- */
+/* Some kernels keep only the user's pointer to the destination until they issue the request. */
 struct io_sr_msg___addressed {
 	unsigned short addr_len;
 	void *addr;
@@ -594,8 +593,8 @@ struct io_async_msghdr {
 static void *(*const rdonly_cast)(u64 address, u32 type) = (void *)0x7ca57ca5;
 
 /*
- * Any structure that starts with a 64-bit number will do: the result is then a number, as with the
- * helper.
+ * Loads a number from a kernel address. The address is cast to timespec64 only because that type
+ * starts with a 64-bit number: the verifier then treats the result as a number, as with the helper.
  */
 #define LOAD(type, address) \
 	(*(volatile type *)rdonly_cast((u64)(address), bpf_core_type_id_kernel(struct timespec64)))

@@ -11,10 +11,10 @@
 const volatile u32 config_own_pid = 0;
 /* Pending bytes in a ring at which the reader is woken; 0 never wakes it. */
 const volatile u32 config_wake_bytes = 0;
-/* Only tasks in this cgroup-v2 directory or below; 0 for all tasks. */
+/* Capture only tasks in this cgroup-v2 directory or below it; 0 captures all tasks. */
 const volatile u64 config_scope_cgroup = 0;
 const volatile u32 config_scope_level = 0;
-/* Only processes in `scope_tree` and their descendants. */
+/* If not 0, capture only the processes in `scope_tree` and their descendants. */
 const volatile u32 config_scope_tree = 0;
 /* Bytes that records of CLASS_PROCESS may use of the critical ring, and then of the normal ring. */
 const volatile u32 config_process_bytes = 0;
@@ -29,6 +29,7 @@ const volatile u32 config_fair_bytes = 0;
 const volatile u64 config_fair_interval_ns = 0;
 const volatile u64 config_fair_burst_ns = 0;
 
+/* The importance of a record, which selects its ring buffer. */
 enum class {
 	CLASS_CRITICAL = 0,
 	CLASS_NORMAL = 1,
@@ -36,11 +37,12 @@ enum class {
 	CLASS_COUNT = 3,
 	/*
 	 * Frequent events that should not be lost: forks, exits, credential changes. `emit` writes
-	 * them to the critical ring while their part of it lasts, then to the normal ring.
+	 * them to the critical ring up to `config_process_bytes`, and then to the normal ring.
 	 */
 	CLASS_PROCESS = 3,
 };
 
+/* The function that records a system call: see `run_handler` in syscall.bpf.c. */
 enum handler {
 	HANDLER_NONE = 0,
 	HANDLER_FAILED_EXEC = 1,
@@ -70,8 +72,7 @@ enum filter {
 
 /* The record contains the identity of the task after the call. */
 #define PLAN_TASK 1
-/* The call receives data: it returns its length, and the length of the address is behind a pointer.
- */
+/* The call receives data. It returns the data's length, and has a pointer to the address length. */
 #define PLAN_RECEIVES 2
 /* The socket is that of the returned descriptor. */
 #define PLAN_RESULT_SOCKET 4
@@ -101,9 +102,9 @@ struct call_plan {
 	s8 second_path;
 	s8 fd;
 	s8 text;
-	/* The next argument is its length. */
+	/* The position of the socket address. The next argument is the length of the address. */
 	s8 address;
-	/* The next argument is its length. */
+	/* The position of the data. The next argument is the length of the data. */
 	s8 data;
 	s8 message;
 	s8 open_flags;
@@ -119,7 +120,10 @@ struct call_plan {
 /* The 32-bit call that multiplexes the socket calls. */
 #define COMPAT_SOCKETCALL 0xfffe
 
-/* One row per number: the native call, and the native row of the 32-bit call with this number. */
+/*
+ * The row for a system call number. `plan` is for the native call with this number. `compat` is for
+ * the 32-bit call with this number: it is the number of the row of its native equivalent.
+ */
 struct call_row {
 	struct call_plan plan;
 	u16 compat;
@@ -136,9 +140,10 @@ struct {
 	__type(value, struct call_row);
 } calls SEC(".maps");
 
-/* Native rows of socketcall's 1 to 20, COMPAT_NONE for calls that are not captured. */
+/* Above the highest of the calls 1 to 20 that socketcall multiplexes. */
 #define SOCKETCALLS_MAX 32
 
+/* The native row for each call of socketcall, or COMPAT_NONE if the call is not captured. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, SOCKETCALLS_MAX);
@@ -166,7 +171,7 @@ struct {
 	__type(value, u8);
 } scope_tree SEC(".maps");
 
-/* The start times of the processes that have left `scope_tree` last, by PID. */
+/* The start times of the processes that have most recently left `scope_tree`, by PID. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 1024);
@@ -195,9 +200,9 @@ struct {
 
 /* Why no rule can match a call. */
 enum filtered {
-	/* Its result, its arguments, or because it was not made in a container. */
+	/* No rule matches the result or the arguments, or the rules need a container. */
 	FILTERED_VALUES = 0,
-	/* Every name of the opened file. */
+	/* No rule matches any name of the opened file. */
 	FILTERED_PATH = 1,
 	FILTERED_COUNT = 2,
 };
@@ -229,8 +234,8 @@ struct cgroup_account {
 };
 
 /*
- * The counters and the rate limit of an evicted cgroup start again; the counters above remain
- * exact.
+ * The most cgroups that have an account. The counters and the rate limit of an evicted cgroup start
+ * again, but the totals in `counters` remain exact.
  */
 #define ACCOUNTS_MAX 1024
 
@@ -247,8 +252,8 @@ struct {
 /* Maximum size of a text: PATH_MAX, and what Falco keeps of arguments and environment. */
 #define TEXT_BYTES_MAX 4096
 /*
- * Maximum start of a text. exec has six texts: file name, path, current directory, arguments,
- * environment, cgroup.
+ * The highest offset in the tail at which a text may start. An exec record has six texts: file
+ * name, path, current directory, arguments, environment and cgroup.
  */
 #define TAIL_START_MAX (6 * TEXT_BYTES_MAX)
 #define TAIL_BYTES_MAX (TAIL_START_MAX + TEXT_BYTES_MAX)
@@ -272,7 +277,7 @@ struct submission {
 	u32 tail_bytes;
 };
 
-/* Input of the handlers. */
+/* The system call or io_uring request that is being recorded. It is the input of the handlers. */
 struct call {
 	struct call_plan plan;
 	u32 header_flags;
@@ -319,13 +324,13 @@ struct scratch {
 	/* FILE_* flags of the path that was appended last. */
 	u32 path_flags;
 	/*
-	 * A dentry or an inode. Not on the stack, because kernels before 6.13 limit the stack of
-	 * all nested calls to 512 bytes.
+	 * The copied head of a dentry or an inode. It is not on the stack, because kernels before
+	 * 6.13 limit the stack of all nested calls to 512 bytes.
 	 */
 	struct head head;
 	/*
-	 * Of the file that was stored last: its file system, its mount, and for an overlay the file
-	 * in its layer.
+	 * The file system and the mount of the file that `fill_file` described last, and for a file
+	 * of an overlay the real file in its layer.
 	 */
 	struct super_block *super;
 	struct vfsmount *mount;
@@ -335,8 +340,8 @@ struct scratch {
 	struct socket_object stream_socket;
 	struct inherited_descriptor inherited;
 	/*
-	 * Uses no memory. Compilers emit BTF only for types that a map refers to, and a test
-	 * compares these types.
+	 * This member uses no memory. It puts the types of all records into the BTF, where a test
+	 * compares them with abi.rs: compilers emit BTF only for types that a map refers to.
 	 */
 	union every_record layouts[0];
 	u8 bytes[FIXED_BYTES_MAX + TAIL_BYTES_MAX + FIXED_BYTES_MAX] __attribute__((aligned(8)));

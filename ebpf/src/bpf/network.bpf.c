@@ -65,6 +65,7 @@ static __always_inline void read_compat_message_header(struct message *out, u64 
 	out->data_length = iov[1];
 }
 
+/* Finds the address and the data of a socket call, in its arguments or in its message header. */
 static __always_inline void read_arguments(struct message *out, struct scratch *scratch)
 {
 	struct call_plan *plan = &scratch->call.plan;
@@ -80,10 +81,12 @@ static __always_inline void read_arguments(struct message *out, struct scratch *
 			out->address_length = length;
 		}
 	}
+
 	if (plan->data >= 0) {
 		out->data = argument_of(scratch, plan->data);
 		out->data_length = argument_of(scratch, plan->data + 1);
 	}
+
 	if (plan->message < 0)
 		return;
 	if (scratch->call.header_flags & HEADER_COMPAT)
@@ -94,8 +97,7 @@ static __always_inline void read_arguments(struct message *out, struct scratch *
 				    argument_of(scratch, plan->message) + index * MMSGHDR_BYTES);
 }
 
-/* Returns the number of transferred bytes of one message, which the kernel stores after its header.
- */
+/* Returns the transferred bytes of the current message. The kernel stores them after its header. */
 static __always_inline u32 bytes_of_message(struct scratch *scratch)
 {
 	u64 at = argument_of(scratch, scratch->call.plan.message),
@@ -115,6 +117,7 @@ static __always_inline u64 at_most(u64 value, u64 limit)
 	return value < limit ? value : limit;
 }
 
+/* Appends the address that the call names, and the first bytes of its data. */
 static __always_inline void fill_message(struct network_record *record, struct scratch *scratch)
 {
 	struct message message = {};
@@ -127,6 +130,7 @@ static __always_inline void fill_message(struct network_record *record, struct s
 	else if (message.address)
 		record->given = span_of(append_user_bytes(
 			message.address, at_most(message.address_length, ADDRESS_BYTES_MAX)));
+
 	/* A failed receive leaves the buffer unchanged. */
 	if (result < 0 && (scratch->call.plan.flags & PLAN_RECEIVES))
 		return;
@@ -157,9 +161,11 @@ __noinline int record_network(void)
 
 	if (!scratch)
 		return 0;
+
 	record = START_RECORD(network_record, scratch);
 	fill_call_header(&record->header, scratch, RECORD_NETWORK);
 	copy_arguments(record->arguments, scratch);
+
 	if (scratch->call.plan.fd >= 0)
 		fd = argument_of(scratch, scratch->call.plan.fd);
 	record->fd = fd;
@@ -167,6 +173,7 @@ __noinline int record_network(void)
 	file = file_of_socket(scratch, fd);
 	if (file && is_socket(file))
 		fill_socket(&record->socket, file);
+
 	if (is_filtered_by_ports(scratch, &record->socket))
 		return 0;
 	return emit(sizeof(*record), scratch->call.plan.class);
@@ -175,7 +182,7 @@ __noinline int record_network(void)
 /* Maximum number of messages of one call in the kernel (UIO_MAXIOV). */
 #define MESSAGES_MAX 1024
 
-/* Writes one record per message, or a single one if the call failed. */
+/* Writes a record for each message of sendmmsg or recvmmsg, or one record if the call failed. */
 __noinline int record_messages(void)
 {
 	struct scratch *scratch = scratch_of_cpu();

@@ -38,8 +38,8 @@ static __always_inline bool shares_descriptors(void)
 }
 
 /*
- * A new file has one reference. One that another thread has put in its place has more, one that it
- * has closed none.
+ * Returns whether a file has exactly one reference, as a newly opened file does. If another thread
+ * has put a different file in its place, that file has more; if it has closed the file, none.
  */
 static __always_inline bool has_one_reference(struct file *file)
 {
@@ -56,7 +56,8 @@ __noinline int record_open(void)
 
 	if (!scratch)
 		return 0;
-	/* First, so that other threads have little time to replace the descriptor. */
+
+	/* Read the file first, so that other threads have little time to replace it. */
 	file = file_made(scratch);
 	record = START_RECORD(open_record, scratch);
 	if (is_ring_request(scratch))
@@ -68,17 +69,20 @@ __noinline int record_open(void)
 			record->origin = span_of(append_origin((u64)file));
 		record->uncertain = shares_descriptors() && !has_one_reference(file);
 	}
+
 	if (is_filtered_by_path(scratch, record))
 		return 0;
-	/* Only now, because most opens are filtered, and reading the clock is expensive. */
+
+	/* Fill the header late, because most opens are filtered, and reading the clock is slow. */
 	if (!is_ring_request(scratch))
 		fill_call_header(&record->header, scratch, RECORD_OPEN);
 	fill_open_flags(record, scratch);
 	record->generation = file ? generation_of((u64)BPF_CORE_READ(file, f_inode)) : 0;
 	record->created = file && BPF_CORE_READ(file, f_mode) & FMODE_CREATED;
+
 	/*
-	 * Below the level at which the rate limit of the cgroup starts, because other CPUs write
-	 * meanwhile.
+	 * If the bulk ring is nearly full, try the reserve. That begins a little before the rate
+	 * limit of the cgroup does, because other CPUs write to the ring meanwhile.
 	 */
 	if (file && holds_more(&bulk, config_fair_bytes / 8 * 7))
 		return emit(sizeof(*record), reserved_class((u64)file));

@@ -21,8 +21,8 @@ static __always_inline struct vfsmount *root_mount(void)
 }
 
 /*
- * Returns the dentry of a file that was cached first, other than `except`. A link is newer than its
- * source.
+ * Returns the oldest cached dentry of an inode, other than `except`. That is usually the original
+ * name, because a hard link is newer than its source.
  */
 __noinline u64 oldest_name(u64 inode_address, u64 except)
 {
@@ -39,7 +39,7 @@ __noinline u64 oldest_name(u64 inode_address, u64 except)
 	return oldest;
 }
 
-/* Follows overlays down to a file system. Returns null if the file is on another one. */
+/* Follows overlays down to the file system `wanted`. Returns null if the file is not on it. */
 static __always_inline struct inode *inode_on(struct super_block *wanted, struct inode *inode,
 					      bool writes)
 {
@@ -79,9 +79,9 @@ __noinline int append_names_below(u64 dentry_address, u64 directory)
 }
 
 /*
- * The names of a hard link in an overlay can have separate inodes, which share only the file in the
- * upper layer. Appends its oldest name within that layer, and returns the root of the overlay.
- * Returns all other files unchanged.
+ * Handles a hard link in an overlay, whose names can have separate inodes that share only the file
+ * in the upper layer. Appends the oldest name within that layer, and returns the root inode of the
+ * overlay. For all other files, it appends nothing and returns the inode unchanged.
  */
 static __always_inline struct inode *append_upper_link(struct inode *inode)
 {
@@ -92,16 +92,21 @@ static __always_inline struct inode *append_upper_link(struct inode *inode)
 
 	if (BPF_CORE_READ(super, s_magic) != OVERLAYFS_MAGIC || BPF_CORE_READ(inode, i_nlink) < 2)
 		return inode;
+
 	read_layers(&layers, inode);
 	upper = layers.upper;
 	name = upper ? oldest_name((u64)BPF_CORE_READ(upper, d_inode), 0) : 0;
 	if (!name)
 		return inode;
+
 	inode = BPF_CORE_READ(super, s_root, d_inode);
 	read_layers(&layers, inode);
 	return append_names_below(name, (u64)layers.upper) ? inode : NULL;
 }
 
+/*
+ * Appends the origin of an open file. Returns 0 if the file has none, or if its path is incomplete.
+ */
 __noinline u32 append_origin(u64 file_address)
 {
 	struct vfsmount *root = BPF_CORE_READ(current_task(), fs, root.mnt);
@@ -113,11 +118,13 @@ __noinline u32 append_origin(u64 file_address)
 
 	if (!scratch)
 		return 0;
+
 	start = scratch->tail_bytes;
 	inode = append_upper_link(BPF_CORE_READ(file, f_inode));
 	inode = inode_on(BPF_CORE_READ(root, mnt_sb), inode, only_writes(file));
 	if (!inode)
 		return 0;
+
 	name = oldest_name((u64)inode,
 			   scratch->mount == root ? (u64)BPF_CORE_READ(file, f_path.dentry) : 0);
 	if (!name || span_of(append_path(name, (u64)root)).length & SPAN_CUT || scratch->path_flags)
@@ -125,7 +132,7 @@ __noinline u32 append_origin(u64 file_address)
 	return span_value(start, scratch->tail_bytes - start, false);
 }
 
-/* Returns whether the file that was stored last can have an origin. Few files can. */
+/* Returns whether the file that `fill_file` described last can have an origin. Few files can. */
 static __always_inline bool may_have_origin(struct scratch *scratch, const struct file_object *file)
 {
 	struct vfsmount *root;

@@ -15,13 +15,13 @@
 struct layers {
 	struct dentry *upper;
 	/*
-	 * Up to 5.18 the inode, up to 6.4 the layer and the dentry, since then a `struct
-	 * lower_stack`.
+	 * The lower layer. Up to Linux 5.18 this is an inode, up to 6.4 a layer and a dentry, and
+	 * since then a `struct lower_stack`.
 	 */
 	void *lower[2];
 };
 
-/* `struct ovl_entry` */
+/* The layout of the kernel's `struct ovl_entry`. */
 struct lower_stack {
 	u64 count;
 	struct {
@@ -39,6 +39,7 @@ static __always_inline void read_layers(struct layers *out, struct inode *inode)
 			    bpf_core_field_offset(struct ovl_inode, vfs_inode);
 	else /* Since 4.13 the member follows the inode. */
 		upper_at += bpf_core_type_size(struct inode);
+
 	for (u32 at = 0; at < sizeof(*out); at += sizeof(void *))
 		read_kernel((void *)out + at, sizeof(void *), (void *)upper_at + at);
 }
@@ -53,9 +54,10 @@ static __always_inline struct inode *lower_inode(const struct layers *layers)
 	read_kernel(&first, sizeof(first), stack);
 	if (!first)
 		return NULL;
+
 	/*
-	 * A stack starts with a small number, a layer with a kernel address, an inode with its
-	 * mode.
+	 * The first word reveals the layout: a stack starts with a small count, a layer with a
+	 * kernel address, and an inode with its mode.
 	 */
 	if (first <= LAYERS_MAX)
 		read_kernel(&dentry, sizeof(dentry), &stack->paths[first - 1].dentry);
@@ -65,9 +67,9 @@ static __always_inline struct inode *lower_inode(const struct layers *layers)
 }
 
 /*
- * Returns the inode that an overlay file stands for. chmod, rename and link copy a file to the
- * upper layer: a process that reads the copy still gets the content of the lower file, but one that
- * writes does not change it.
+ * Returns the inode that an overlay file stands for: the lower one for a reader, and the upper one
+ * for a writer. After chmod, rename or link have copied a file to the upper layer, a reader still
+ * gets the content of the lower file, but a writer does not change the lower file.
  */
 static __always_inline struct inode *layer_inode(const struct layers *layers, bool writes)
 {

@@ -3,8 +3,8 @@
 #include "entry.h"
 
 /*
- * Stores the file of the plan: that of a descriptor, or the current directory or root directory
- * after the call.
+ * Describes the file that `plan.fd` names: the file of a descriptor, or the current directory or
+ * the root directory after the call. The description goes to this offset in the scratch buffer.
  */
 __noinline int fill_planned_file(u64 file_part_offset)
 {
@@ -16,6 +16,7 @@ __noinline int fill_planned_file(u64 file_part_offset)
 
 	if (!scratch || file_part_offset > FIXED_BYTES_MAX - sizeof(*out))
 		return 0;
+
 	out = (struct file_object *)&scratch->bytes[file_part_offset];
 	source = scratch->call.plan.fd;
 	if (source == FILE_CWD) {
@@ -42,6 +43,7 @@ __noinline int record_path(void)
 
 	if (!scratch)
 		return 0;
+
 	plan = &scratch->call.plan;
 	record = START_RECORD(path_record, scratch);
 	fill_call_header(&record->header, scratch, RECORD_PATH);
@@ -50,6 +52,7 @@ __noinline int record_path(void)
 	fill_second_path(&record->second, scratch);
 	fill_planned_file(FILE_PART(path_record));
 	record->text = fill_text(scratch);
+
 	first = span_number(record->first.given);
 	second = span_number(record->second.given);
 	emit(sizeof(*record), plan->class);

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
  * Filters opens by the names of the file. Each text that rules search for in a path is represented
- * by two sequences of three of its bytes (trigrams). A path can only match the alternatives of
- * which it contains both.
+ * by two sequences of three of its bytes (trigrams). A path can match an alternative (see
+ * value_filter.h) only if it contains both of its trigrams.
  *
- * A trigram never spans two components. So paths written from the leaf to the root contain the same
- * ones, and a path gains none when user space makes it absolute and normalises it.
+ * A trigram never spans two components of a path. So the order of the components does not matter,
+ * and a path gains no trigram when user space makes it absolute and normalises it.
  */
 #pragma once
 
@@ -30,8 +30,9 @@ struct {
 } path_trigrams SEC(".maps");
 
 /*
- * Files that rules name. They can be opened by any other name. Entries with device 0 are hashes of
- * the paths in rules, which also apply to containers and to new files.
+ * The files that rules name, by device and inode, because they can be opened by other names too.
+ * Entries with device 0 are hashes of the paths in rules, which also cover containers and new
+ * files.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -57,15 +58,17 @@ __noinline int alternatives_of_tail(u32 trigrams)
 
 	if (!scratch || !table)
 		return -1;
+
 	tail = &scratch->bytes[FIXED_BYTES_MAX];
 	length = scratch->tail_bytes;
 	if (length > SCANNED_BYTES_MAX)
 		return -1;
 	KEEP_BOUND(length);
+
 	/* The tail is scanned as if zeros preceded and followed it. */
 	*(u64 *)&tail[length] = 0;
 	found = alternatives_of_trigram(table, *(u32 *)tail << 8);
-	/* No branch except the end of the loop: the verifier would follow every combination. */
+	/* The only branch ends the loop. With more, the verifier would follow every combination. */
 	for (u64 at = 0; at < SCANNED_BYTES_MAX; at += 4) {
 		if (at >= length)
 			break;
@@ -73,9 +76,12 @@ __noinline int alternatives_of_tail(u32 trigrams)
 		for (int i = 0; i < 4; i++)
 			found |= alternatives_of_trigram(table, *(u32 *)&tail[at + i]);
 	}
+
+	/* An alternative is possible only if both its first and its second trigram were found. */
 	return found & found >> 32;
 }
 
+/* Returns whether a rule names the file, or the real file in the layer of its overlay. */
 static __always_inline bool is_named(struct scratch *scratch, const struct file_object *file)
 {
 	struct file_identity identity = { .device = file->device, .inode = file->inode };
@@ -104,7 +110,8 @@ static __always_inline bool has_all_names(struct scratch *scratch, const struct 
 	return (file->mode & S_IFMT) != S_IFREG || (file->links <= 1 && !is_named(scratch, file));
 }
 
-/* Returns whether no rule can match the names of the opened file, and counts the event as filtered.
+/*
+ * Returns whether no rule can match the names of the opened file, and then counts it as filtered.
  */
 static __always_inline bool is_filtered_by_path(struct scratch *scratch,
 						const struct open_record *record)
@@ -114,6 +121,7 @@ static __always_inline bool is_filtered_by_path(struct scratch *scratch,
 
 	if (!scratch->call.plan.values)
 		return false;
+
 	filter = filter_of(scratch);
 	if (!filter || !filter->trigrams || left & filter->without_path)
 		return false;

@@ -7,6 +7,7 @@
 
 #define EINPROGRESS 115
 
+/* Returns the alternatives of the filter that are possible for this port. */
 static __always_inline u32 left_by_port(const struct value_filter *filter, u16 port)
 {
 	u32 left = 0;
@@ -33,6 +34,7 @@ static __always_inline bool is_filtered_by_ports(struct scratch *scratch,
 		return false;
 	if (scratch->call.result < 0 && scratch->call.result != -EINPROGRESS)
 		return false;
+
 	filter = filter_of(scratch);
 	if (!filter)
 		return false;
@@ -40,6 +42,7 @@ static __always_inline bool is_filtered_by_ports(struct scratch *scratch,
 	if (socket->family == AF_INET || socket->family == AF_INET6)
 		left |= left_by_port(filter, socket->local_port) |
 			left_by_port(filter, socket->remote_port);
+
 	if (left & scratch->call.alternatives)
 		return false;
 	count_filtered(FILTERED_VALUES);

@@ -13,6 +13,7 @@ static __always_inline bool starts_in_scope_cgroup(struct task_struct *child)
 	       BPF_CORE_READ(child, cgroups, dfl_cgrp, kn, id) == config_scope_cgroup;
 }
 
+/* Adds a new process to `scope_tree`, or counts it as untracked if the map is full. */
 static __always_inline void inherit_scope(u32 child_pid)
 {
 	u8 yes = 1;
@@ -27,8 +28,8 @@ static __always_inline void inherit_scope(u32 child_pid)
 }
 
 /*
- * Numbers of the calls that create tasks: on x86-64 and as reported, on i386 and 32-bit Arm, and on
- * arm64.
+ * Numbers of the calls that create tasks. Records always use those of x86-64, which come first.
+ * COMPAT_ numbers are those of i386 and 32-bit Arm.
  */
 #define CLONE 56
 #define FORK 57
@@ -39,6 +40,7 @@ static __always_inline void inherit_scope(u32 child_pid)
 #define COMPAT_VFORK 190
 #define ARM64_CLONE 220
 
+/* Returns the x86-64 number of a call that creates a task, or 0 for any other call. */
 static __always_inline u16 reported_fork(u32 number, bool compat)
 {
 	if (number == CLONE3)
@@ -56,8 +58,8 @@ static __always_inline u16 reported_fork(u32 number, bool compat)
 }
 
 /*
- * Stores the call that creates the task: 0 for kernel threads, and for kernels before 5.15, which
- * do not provide it.
+ * Stores the number of the call that creates the task. It stays 0 for kernel threads, and on
+ * kernels before 5.15, which do not provide the registers.
  */
 static __always_inline void fill_forking_call(struct record_header *header)
 {
@@ -86,6 +88,7 @@ static __always_inline int record_fork(u64 *ctx)
 	if (!scratch ||
 	    (!in_scope() && !(current_pid() != config_own_pid && starts_in_scope_cgroup(child))))
 		return 0;
+
 	record = START_RECORD(fork_record, scratch);
 	fill_header(&record->header, RECORD_FORK, CLASS_PROCESS, 0, 0);
 	fill_forking_call(&record->header);
@@ -93,6 +96,7 @@ static __always_inline int record_fork(u64 *ctx)
 	record->child_started_boot_ns = BPF_CORE_READ(child, group_leader, start_boottime);
 	record->child_pid = BPF_CORE_READ(child, tgid);
 	record->child_tid = BPF_CORE_READ(child, pid);
+
 	inherit_scope(record->child_pid);
 	inherit_joined_host(child, record->child_pid);
 	emit(sizeof(*record), CLASS_PROCESS);
@@ -125,6 +129,7 @@ __noinline int reaper_of(u64 task_address)
 
 	if (!BPF_CORE_READ_BITFIELD_PROBED(signal, has_child_subreaper))
 		return BPF_CORE_READ(init, tgid);
+
 	for (int step = 0; step < ANCESTORS_MAX; step++) {
 		task = BPF_CORE_READ(task, real_parent);
 		if (!task || task == init)
@@ -137,8 +142,8 @@ __noinline int reaper_of(u64 task_address)
 }
 
 /*
- * A thread can reach the tracepoint after the last thread of its process, which has removed the
- * process from the scope.
+ * Returns whether the process of an exiting thread was in scope until recently. Another thread may
+ * have removed the process from `scope_tree` before this thread reaches the tracepoint.
  */
 static __always_inline bool has_left_scope(struct task_struct *task, u32 pid)
 {
@@ -156,21 +161,24 @@ static __always_inline int record_exit(void)
 
 	if (!scratch || !(in_scope() || has_left_scope(task, pid)))
 		return 0;
+
 	record = START_RECORD(exit_record, scratch);
 	fill_header(&record->header, RECORD_EXIT, CLASS_PROCESS, 0, 0);
 	record->code = BPF_CORE_READ(task, exit_code);
 	record->reaper_pid = reaper_of((u64)task);
 	/*
-	 * The kernel has just decremented the counter. If two threads exit at the same time, both
-	 * may read zero.
+	 * The kernel has just decremented the number of live threads. If two threads exit at the
+	 * same time, both may read zero.
 	 */
 	record->last_thread = BPF_CORE_READ(task, signal, live.counter) == 0;
+
 	if (config_scope_tree && record->last_thread) {
 		bpf_map_update_elem(&scope_exited, &pid, &record->header.started_boot_ns, BPF_ANY);
 		bpf_map_delete_elem(&scope_tree, &pid);
 	}
 	if (record->last_thread)
 		unmark_joined_host(pid);
+
 	emit(sizeof(*record), CLASS_PROCESS);
 	return 0;
 }

@@ -2,7 +2,7 @@
 /*
  * Iterator over all running processes. The agent compares its process table with the list.
  *
- * A separate object without maps, because it runs on request and not on events.
+ * This is a separate object without maps, because it runs on request and not on events.
  */
 #include "overlayfs.h"
 #include "records.h"
@@ -35,6 +35,7 @@ int process_iter(struct bpf_iter__task *context)
 	 */
 	if (!BPF_CORE_READ(task, signal, live.counter))
 		return 0;
+
 	process.pid = task->tgid;
 	process.started_boot_ns = task->start_boottime;
 	process.parent_pid = BPF_CORE_READ(task, real_parent, tgid);
@@ -43,6 +44,7 @@ int process_iter(struct bpf_iter__task *context)
 		process.exe_inode = BPF_CORE_READ(inode, i_ino);
 		process.exe_layer = layer_of(inode);
 	}
+
 	bpf_seq_write(context->meta->seq, &process, sizeof(process));
 	return 0;
 }

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Rate limits. The state of one is the time until which its rate is used up. */
+/* Rate limits. The state of a limit is a single number: the time until which it is used up. */
 #pragma once
 
 #include "kernel.h"
 
 /*
- * Returns whether the rate is exceeded, and otherwise charges one interval. Two CPUs may both get
- * the last one.
+ * Returns whether the rate is exceeded, and otherwise charges one interval. The check is not
+ * atomic, so two CPUs may both use the last interval of a burst.
  */
 static __always_inline bool exceeds_rate(u64 *used_until_ns, u64 interval_ns, u64 burst_ns)
 {
@@ -21,7 +21,7 @@ static __always_inline bool exceeds_rate(u64 *used_until_ns, u64 interval_ns, u6
 	return false;
 }
 
-/* The same for a key in a map of such states. */
+/* Like `exceeds_rate`, for a limit whose state is stored in a map under `key`. */
 static __always_inline bool key_exceeds_rate(void *map, const void *key, u64 interval_ns,
 					     u64 burst_ns)
 {

@@ -256,7 +256,7 @@ struct path_change_record {
 /* A process, as listed by process_iter. */
 struct running_process {
 	u64 started_boot_ns;
-	/* 0 if it has no executable. */
+	/* 0 if the process has no executable. */
 	u64 exe_inode;
 	u32 pid;
 	u32 parent_pid;

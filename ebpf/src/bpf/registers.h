@@ -72,15 +72,16 @@ static __always_inline u32 call_number(struct pt_regs *regs)
 	u32 number = regs->syscallno;
 
 	/*
-	 * An exec that starts a 32-bit program ends with its 64-bit number, which then means
-	 * another call. It has cleared r7, in which a 32-bit program passes the number.
+	 * An execve that starts a 32-bit program ends with its 64-bit number, which means another
+	 * call in the 32-bit table. This case is recognised by r7: a 32-bit program passes the
+	 * number there, but execve has cleared it.
 	 */
 	if ((number == ARM64_EXECVE || number == ARM64_EXECVEAT) && !regs->regs[7] && is_compat())
 		return -1;
 	return number < FIRST_ROW_OF_ABSENT ? number : -1;
 }
 
-/* The result replaces x0. */
+/* The first argument is read from `orig_x0`, because the result of the call has replaced x0. */
 static __always_inline void read_native_arguments(u64 *out, struct pt_regs *regs)
 {
 	out[0] = regs->orig_x0;
@@ -96,7 +97,7 @@ static __always_inline void read_compat_arguments(u64 *out, struct pt_regs *regs
 	read_native_arguments(out, regs);
 	for (int i = 0; i < 6; i++)
 		out[i] = (u32)out[i];
-	/* They are recorded as sendto and recvfrom without an address. */
+	/* send and recv are recorded as sendto and recvfrom without an address. */
 	if (regs->syscallno == ARM_SEND || regs->syscallno == ARM_RECV)
 		out[4] = out[5] = 0;
 }

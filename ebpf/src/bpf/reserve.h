@@ -14,7 +14,7 @@
 /* Longer paths are not looked up among those in rules. */
 #define NAMED_BYTES_MAX 256
 
-/* Opens that repeat each other. */
+/* The key of a rate limit. Opens that are equal in all of these count as repetitions. */
 struct repeated_open {
 	struct file_identity file;
 	u64 cgroup;
@@ -22,7 +22,7 @@ struct repeated_open {
 	u64 access;
 };
 
-/* The time until which the rate is used up. An evicted entry starts again. */
+/* The state of each rate limit (see rate.h). The limit of an evicted entry starts again. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 4096);
@@ -31,8 +31,8 @@ struct {
 } reserve_rates SEC(".maps");
 
 /*
- * Returns whether a path in the tail is in a rule. The hash is that of `path_identity` in the
- * agent.
+ * Returns whether a rule names the path at this span of the tail. The hash must be the same as that
+ * of `path_identity` in the agent.
  */
 __noinline int is_named_path(u32 path)
 {
@@ -43,6 +43,7 @@ __noinline int is_named_path(u32 path)
 
 	if (!scratch || !length || length > NAMED_BYTES_MAX || start > TAIL_START_MAX)
 		return 0;
+
 	KEEP_BOUND(start);
 	for (u32 i = 0; i < NAMED_BYTES_MAX; i++) {
 		if (i >= length)
@@ -80,6 +81,7 @@ __noinline u32 reserved_class(u64 file_address)
 	record = FIXED_PART(open_record, scratch);
 	if (is_repeated(record, (void *)file_address))
 		return CLASS_BULK;
+
 	if (!holds_more(&critical, config_process_bytes / 4 * 7) &&
 	    (is_named(scratch, &record->file) || is_named_path(span_number(record->file.path)) ||
 	     is_named_path(span_number(record->origin))))

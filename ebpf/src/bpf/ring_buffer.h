@@ -66,8 +66,8 @@ static __always_inline void fill_header(struct record_header *header, u16 kind, 
 }
 
 /*
- * A wake-up costs the process several microseconds. Each ring may cause 16 at once, and 250 in a
- * second.
+ * Waking the reader costs the traced process several microseconds. So each ring may cause 16
+ * wake-ups at once, and 250 in a second.
  */
 #define WAKE_INTERVAL_NS 4000000ULL
 #define WAKE_BURST_NS (16 * WAKE_INTERVAL_NS)
@@ -75,8 +75,8 @@ static __always_inline void fill_header(struct record_header *header, u16 kind, 
 u64 wake_used_until_ns[CLASS_COUNT] = {};
 
 /*
- * A ring above this rate causes none until it pauses: the reader polls it at its shortest interval
- * anyway.
+ * Returns whether a ring may wake the reader. A ring that exceeds the rate causes no wake-ups until
+ * its records pause, because the reader polls a busy ring at its shortest interval anyway.
  */
 static __always_inline bool may_wake(u32 class)
 {
@@ -87,9 +87,9 @@ static __always_inline bool may_wake(u32 class)
 }
 
 /*
- * Wakes the reader for the first record in an empty ring, and for the one that takes the pending
- * bytes across the threshold. If two CPUs write at the same time, both may miss that; the reader
- * also polls on a timer.
+ * Returns the flags that wake the reader for the first record in an empty ring, and for the record
+ * that takes the pending bytes across the threshold. If two CPUs write at the same time, both may
+ * miss the threshold; the reader also polls on a timer.
  */
 static __always_inline u64 wake_flags(void *ring, u32 class, u32 size)
 {
@@ -97,6 +97,7 @@ static __always_inline u64 wake_flags(void *ring, u32 class, u32 size)
 
 	if (!config_wake_bytes)
 		return BPF_RB_NO_WAKEUP;
+
 	pending = bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA);
 	if (!pending && may_wake(class))
 		return BPF_RB_FORCE_WAKEUP;
@@ -128,6 +129,7 @@ static __always_inline u32 resolve_class(u32 class, s64 result, bool *full)
 		bytes += bytes / 2;
 	else if (class != CLASS_PROCESS)
 		return class;
+
 	if (!holds_more(&critical, bytes))
 		return CLASS_CRITICAL;
 	if (!holds_more(&normal, bytes))
@@ -201,6 +203,8 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 
 	if (!scratch || !counter)
 		return 0;
+
+	/* The verifier needs these checks to know the bounds of the record. */
 	if (fixed_bytes < sizeof(*header))
 		return 0;
 	KEEP_BOUND(fixed_bytes);
@@ -210,13 +214,16 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 	if (tail_bytes > TAIL_BYTES_MAX)
 		return 0;
 	KEEP_BOUND(tail_bytes);
+
 	header = (struct record_header *)&scratch->bytes[FIXED_BYTES_MAX - fixed_bytes];
 	class = resolve_class(class, header->result, &full);
 	if (class >= CLASS_COUNT)
 		return 0;
+
 	header->class = class;
 	header->sequence = ++counter->captured[class];
 	size = fixed_bytes + tail_bytes;
+
 	if (class == CLASS_BULK && exceeds_share())
 		counter->rate_limited++;
 	else if (full || output(class, header, size))

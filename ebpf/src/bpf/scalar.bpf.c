@@ -10,6 +10,7 @@ __noinline int record_scalar(void)
 
 	if (!scratch)
 		return 0;
+
 	plan = &scratch->call.plan;
 	record = START_RECORD(scalar_record, scratch);
 	fill_call_header(&record->header, scratch, RECORD_SCALAR);

@@ -3,8 +3,8 @@
  * Detects access to the agent: signals, debuggers, its memory and descriptors, its BPF programs and
  * maps.
  *
- * A separate object with its own ring buffer, so that it does not depend on the rules, and a flood
- * of captured events cannot displace its events.
+ * This is a separate object with its own ring buffer, so that it does not depend on the rules, and
+ * a flood of captured events cannot displace its events.
  */
 #include "self_protection.h"
 #include "rate.h"
@@ -24,9 +24,9 @@ struct {
 
 /* Why an event was not reported. */
 enum unreported {
-	/* Its part of the ring buffer was full. */
+	/* The ring buffer was fuller than `share_of` allows for the event. */
 	UNREPORTED_DROPPED = 0,
-	/* The process has caused many similar ones. */
+	/* The process has caused too many similar events. */
 	UNREPORTED_REPEATED = 1,
 	UNREPORTED_COUNT = 2,
 };
@@ -38,7 +38,7 @@ struct {
 	__type(value, u64);
 } unreported_events SEC(".maps");
 
-/* What similar events have in common. */
+/* The key of a rate limit. Events that are equal in all of these count as similar. */
 struct repeated_event {
 	u32 pid;
 	u32 action;
@@ -46,7 +46,7 @@ struct repeated_event {
 	u32 denied;
 };
 
-/* The time until which the rate is used up. An evicted entry starts again. */
+/* The state of each rate limit (see rate.h). The limit of an evicted entry starts again. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 1024);
@@ -66,8 +66,8 @@ struct {
 const struct file_operations *memory_operations = NULL;
 
 /*
- * The process that last executed a program, by PID. A process that has exited has no entry in /proc
- * when user space receives the event.
+ * A description of each process that has recently executed a program, by PID. User space needs it
+ * for processes that have exited, and so have left /proc, before it receives their events.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
@@ -212,8 +212,8 @@ static __always_inline bool is_harmless(int signal)
 }
 
 /*
- * `info` is 0 for a signal that the kernel sends on behalf of a process, and 1 for a signal of the
- * kernel itself.
+ * Returns whether the kernel itself sent a signal. `info` is a pointer to a siginfo, or 0 for a
+ * signal on behalf of a process, or 1 for a signal of the kernel.
  */
 static __always_inline bool is_from_kernel(u64 info)
 {
@@ -230,9 +230,11 @@ int BPF_PROG(on_signal, int signal, u64 info, struct task_struct *target)
 
 	if (pid != config_own_pid || is_harmless(signal) || current_pid() == config_own_pid)
 		return 0;
+
 	fill_event(&event, TAMPER_SIGNAL, signal, 0);
 	event.object = is_from_kernel(info);
 	report(&event);
+
 	last = bpf_map_lookup_elem(&last_signal, &zero);
 	if (last)
 		__builtin_memcpy(last, &event, sizeof(*last));
@@ -364,7 +366,10 @@ static __always_inline bool is_agent(struct pid *pid)
 #define O_ACCMODE 3
 #define PROC_SUPER_MAGIC 0x9fa0
 
-/* Returns true for most opens without write access. The kernel used the same registers. */
+/*
+ * Returns true if the flags in the registers show that an open was read-only. For other calls, such
+ * as openat2, it returns false. Unlike memory, registers cannot change after the kernel read them.
+ */
 static __always_inline bool opens_read_only(struct pt_regs *regs)
 {
 	switch (call_number(regs)) {
@@ -398,8 +403,9 @@ static __always_inline int store_memory_operations(s64 result)
 }
 
 /*
- * Every process may read what ps shows. No process may read the memory, and none may write to any
- * file.
+ * Reports an open of a file in the agent's directory in /proc, if the file is `mem` or is opened
+ * for writing. Every process may read the other files, as ps does. `reads` means certainly
+ * read-only.
  */
 static __always_inline int check_open(s64 result, bool reads)
 {
@@ -410,19 +416,23 @@ static __always_inline int check_open(s64 result, bool reads)
 	char name[16] = {};
 	bool writes;
 
+	/* Most opens end here: they only read, and the file is not the memory of a process. */
 	if (reads && memory_operations && BPF_CORE_READ(file, f_op) != memory_operations)
 		return 0;
+
 	inode = BPF_CORE_READ(file, f_inode);
 	if (!file || BPF_CORE_READ(inode, i_sb, s_magic) != PROC_SUPER_MAGIC)
 		return 0;
 	entry = (void *)inode - bpf_core_field_offset(struct proc_inode, vfs_inode);
 	if (!is_agent(BPF_CORE_READ(entry, pid)))
 		return 0;
+
 	writes = BPF_CORE_READ(file, f_mode) & FMODE_WRITE;
 	bpf_probe_read_kernel_str(name, sizeof(name),
 				  BPF_CORE_READ(file, f_path.dentry, d_name.name));
 	if (!writes && __builtin_memcmp(name, "mem", 4))
 		return 0;
+
 	fill_event(&event, TAMPER_PROC_FILE, writes, result);
 	__builtin_memcpy(event.file, name, sizeof(name));
 	report(&event);
@@ -433,8 +443,8 @@ static __always_inline int check_open(s64 result, bool reads)
 #define PTRACE_SEIZE 0x4206
 
 /*
- * The newest tracee is at the head of the list. Its PID is the global one, whatever the namespace
- * of the tracer is.
+ * Returns the PID of the process to which the current task has attached last, which is at the head
+ * of its list. This is the global PID, whatever the namespace of the tracer is.
  */
 static __always_inline u32 newest_tracee(void)
 {
@@ -462,7 +472,7 @@ static __always_inline int check_memory(const u64 *arguments, s64 result, bool w
 	return report_access(TAMPER_MEMORY, writes, result, (struct own_object){});
 }
 
-/* Without a new value, the call only reads the limit. */
+/* Reports a prlimit on the agent, unless the call has no new value and so only reads the limit. */
 static __always_inline int check_limit(const u64 *arguments, s64 result)
 {
 	if (!arguments[2] || !is_own(OWN_THREAD, arguments[0]))
@@ -474,7 +484,7 @@ static __always_inline int check_descriptor(const u64 *arguments, s64 result)
 {
 	struct file *pidfd = file_of_fd(arguments[0]);
 
-	/* The inode refers to the PID since 6.9, the file did before. */
+	/* Since 6.9 the inode of a pidfd refers to the PID. Before, the file did. */
 	if (!is_agent(BPF_CORE_READ(pidfd, private_data)) &&
 	    !is_agent(BPF_CORE_READ(pidfd, f_inode, i_private)))
 		return 0;
@@ -510,8 +520,8 @@ static __always_inline u32 link_id(u64 attributes)
 }
 
 /*
- * Returns the object that a command requests by ID or changes. Reading through a descriptor
- * requires one by ID first.
+ * Returns the object that a command of bpf(2) requests by ID or changes. Commands that only read
+ * are left out: they need a descriptor, and the request for the descriptor is reported.
  */
 static __always_inline struct own_object object_of(u32 command, u64 attributes)
 {
@@ -548,7 +558,10 @@ static __always_inline int check_bpf(const u64 *arguments, s64 result)
 	return report_access(TAMPER_BPF, arguments[0], result, object);
 }
 
-/* Called from `on_sys_exit` of the sensor where possible, otherwise attached separately. */
+/*
+ * Checks each finished system call for access to the agent. Where possible, `on_sys_exit` of the
+ * sensor calls this program; otherwise it is attached separately.
+ */
 SEC("tp_btf/sys_exit")
 int BPF_PROG(on_call, struct pt_regs *regs, long result)
 {
@@ -559,14 +572,17 @@ int BPF_PROG(on_call, struct pt_regs *regs, long result)
 
 	if (!is_watched_somewhere(number))
 		return 0;
+
 	compat = is_compat();
 	call = compat ? compat_call(number) : native_call(number);
 	if (call == CALL_OTHER || (call == CALL_OPEN && result < 0))
 		return 0;
+
 	if (current_pid() == config_own_pid)
 		return call == CALL_OPEN ? store_memory_operations(result) : 0;
 	if (call == CALL_OPEN)
 		return check_open(result, !compat && opens_read_only(regs));
+
 	if (compat)
 		read_compat_arguments(arguments, regs);
 	else

@@ -24,8 +24,7 @@ enum tamper_action {
 	TAMPER_PROC_FILE = 5,
 	/* `detail` is the command, `object` the ID and `kind` the type of the object. */
 	TAMPER_BPF = 6,
-	/* A denied change of a file: `object` is the agent's descriptor of it, or of its directory.
-	 */
+	/* A denied change of a file: `object` is the agent's descriptor of the file or a parent. */
 	TAMPER_FILE = 7,
 	/* A resource limit was set: `detail` is the resource. */
 	TAMPER_LIMIT = 8,
@@ -57,7 +56,9 @@ struct actor {
 	char parent_name[16];
 	/* File name of the executable, without its directory. */
 	char program[32];
-	/* Each ends with a zero byte; cut if they are longer. */
+	/*
+	 * The command line. Each argument ends with a zero byte, and what does not fit is cut off.
+	 */
 	char arguments[128];
 };
 

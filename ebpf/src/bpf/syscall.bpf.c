@@ -32,7 +32,8 @@ static __always_inline u16 unfold_socketcall(u64 *arguments)
 	return *native;
 }
 
-static __always_inline bool passes(const struct call *call)
+/* Returns whether the arguments pass the `enum filter` of the plan. */
+static __always_inline bool passes_filter(const struct call *call)
 {
 	u32 first = call->arguments[0], second = call->arguments[1];
 
@@ -46,7 +47,7 @@ static __always_inline bool passes(const struct call *call)
 	}
 }
 
-static __always_inline int record(u8 handler, u8 plan_flags)
+static __always_inline int run_handler(u8 handler, u8 plan_flags)
 {
 	switch (handler) {
 	case HANDLER_FAILED_EXEC:
@@ -87,9 +88,11 @@ static __always_inline int record_call(struct pt_regs *regs, long result)
 
 	if (!row || (!row->plan.handler && (row->compat == COMPAT_NONE || !is_compat())))
 		return 0;
+
 	scratch = scratch_of_cpu();
 	if (!scratch || !in_scope())
 		return 0;
+
 	if (is_compat()) {
 		row = compat_row(row, &scratch->call, regs);
 	} else {
@@ -98,21 +101,24 @@ static __always_inline int record_call(struct pt_regs *regs, long result)
 	}
 	if (!row || !row->plan.handler)
 		return 0;
+
 	scratch->call.plan = row->plan;
 	scratch->call.result = result;
 	scratch->call.connecting = row->plan.flags & PLAN_CONNECTS ? take_connecting() : 0;
-	if (!passes(&scratch->call) ||
+
+	if (!passes_filter(&scratch->call) ||
 	    (!changes_streams(scratch) && is_filtered_by_values(scratch)))
 		return 0;
+
 	if (scratch->call.plan.flags & PLAN_JOINS_HOST && result >= 0)
 		mark_joined_host(current_pid());
-	return record(scratch->call.plan.handler, scratch->call.plan.flags);
+	return run_handler(scratch->call.plan.handler, scratch->call.plan.flags);
 }
 
 /*
  * Contains the program `on_call` of self_protection.bpf.c while self-protection is enabled. A tail
- * call costs almost nothing, while a second program on this tracepoint would cost each system call
- * more than the first one.
+ * call costs almost nothing, while attaching a second program to this tracepoint would more than
+ * double the cost for each system call.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);

@@ -9,7 +9,10 @@
 
 #include "user_memory.h"
 
-/* By thread group. If the map is full, filters that depend on the host are disabled. */
+/*
+ * The PIDs of the processes that joined the host's namespaces from a container. If the map is full,
+ * the filters that depend on the host are disabled.
+ */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 16384);
@@ -19,7 +22,7 @@ struct {
 } joined_host SEC(".maps");
 
 struct joined_host_state {
-	/* Set with the first entry. Until then the map is not read. */
+	/* Whether `joined_host` has ever had an entry. Until then the map is not read. */
 	u32 any;
 	/* The map was full. */
 	u32 overflowed;
@@ -46,7 +49,7 @@ static __always_inline bool has_host_namespaces(struct task_struct *task)
 	       !BPF_CORE_READ(task, thread_pid, level);
 }
 
-/* The same for the current task, without helper calls on kernels that provide its type. */
+/* Like `has_host_namespaces` for the current task, but without helper calls if TASK_IS_TYPED. */
 static __always_inline bool is_in_host_namespaces(void)
 {
 	struct task_struct *task;

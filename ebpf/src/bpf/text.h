@@ -27,6 +27,7 @@
  */
 #define KEEP_BOUND(value) asm volatile("" : "+r"(value))
 
+/* Packs a span into a number, because global functions can return only numbers. */
 static __always_inline u32 span_value(u32 start, u32 length, bool cut)
 {
 	return start | (length << 16) | (cut ? (u32)SPAN_CUT << 16 : 0);
@@ -73,14 +74,17 @@ static __always_inline u32 append_text(u64 address, bool from_kernel)
 
 	if (!scratch)
 		return 0;
+
 	start = scratch->tail_bytes;
 	if (start > TAIL_START_MAX)
 		return span_value(0, 0, true);
+
 	target = &scratch->bytes[FIXED_BYTES_MAX + start];
 	read = from_kernel ? bpf_probe_read_kernel_str(target, TEXT_BYTES_MAX, (void *)address)
 			   : bpf_probe_read_user_str(target, TEXT_BYTES_MAX, (void *)address);
 	if (read <= 0)
 		return span_value(start, 0, true);
+
 	/* The terminating zero is not part of the span. */
 	scratch->tail_bytes = start + read;
 	return span_value(start, read - 1, read == TEXT_BYTES_MAX);
@@ -106,9 +110,11 @@ __noinline u32 append_user_bytes(u64 address, u64 length)
 
 	if (!scratch || !size)
 		return 0;
+
 	start = scratch->tail_bytes;
 	if (start > TAIL_START_MAX)
 		return span_value(0, 0, true);
+
 	if (bpf_probe_read_user(&scratch->bytes[FIXED_BYTES_MAX + start], size, (void *)address))
 		return span_value(start, 0, true);
 	scratch->tail_bytes = start + size;
@@ -153,8 +159,8 @@ static __always_inline bool append_name(struct scratch *scratch, u32 start, cons
 }
 
 /*
- * The same without a helper call, for a name that is stored within its dentry. Returns false for
- * all others.
+ * Like `append_name` but without a helper call, for a short name that is stored within its dentry.
+ * Returns false for all other names, and always without DIRECT_READS.
  */
 static __always_inline bool append_short_name(struct scratch *scratch, u32 start,
 					      struct dentry *dentry, const void *name)
@@ -165,6 +171,7 @@ static __always_inline bool append_short_name(struct scratch *scratch, u32 start
 
 	if (length >= SHORT_NAME_BYTES || !fits_name(start, used))
 		return false;
+
 	KEEP_BOUND(length);
 	KEEP_BOUND(used);
 	target = &scratch->bytes[FIXED_BYTES_MAX + used];
@@ -178,7 +185,9 @@ static __always_inline bool append_short_name(struct scratch *scratch, u32 start
 #endif
 }
 
-/* Pipes, sockets, memfds and anonymous inodes: their dentry is its own parent and is not named "/".
+/*
+ * Handles the last dentry of a path. A real root is named "/" and adds nothing. Pipes, sockets,
+ * memfds and anonymous inodes are their own parent and have another name, which is appended.
  */
 static __always_inline bool append_rootless_name(struct scratch *scratch, u32 start,
 						 const unsigned char *name)
@@ -215,11 +224,13 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 
 	if (!scratch)
 		return 0;
+
 	head = &scratch->head;
 	start = scratch->tail_bytes;
 	scratch->path_flags = 0;
 	if (start > TAIL_START_MAX)
 		return span_value(0, 0, true);
+
 	if (is_unlinked(dentry))
 		scratch->path_flags |= FILE_DELETED;
 	mount_root = BPF_CORE_READ(mount, mnt.mnt_root);
@@ -227,6 +238,7 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 		const unsigned char *name;
 		struct dentry *parent;
 
+		/* At the root of a mount, continue at its mount point. */
 		if (dentry == mount_root) {
 			struct mount *above = BPF_CORE_READ(mount, mnt_parent);
 
@@ -237,6 +249,7 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 				continue;
 			}
 		}
+
 		READ_HEAD(head, dentry);
 		parent = HEAD_MEMBER(head, dentry, struct dentry, d_parent);
 		name = HEAD_MEMBER(head, dentry, struct dentry, d_name.name);
@@ -246,6 +259,7 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 			cut = !append_rootless_name(scratch, start, name);
 			break;
 		}
+
 		if (!append_short_name(scratch, start, dentry, name) &&
 		    !append_name(scratch, start, name))
 			break;
@@ -277,6 +291,7 @@ __noinline u64 cgroup_directory(u64 task_address)
 
 	if (kernfs_parent(unified))
 		return (u64)unified;
+
 	for (u32 i = 0; i < SUBSYSTEMS_MAX; i++) {
 		struct cgroup_subsys_state *state = NULL;
 
@@ -304,6 +319,7 @@ __noinline u32 append_cgroup(u64 directory)
 	start = scratch->tail_bytes;
 	if (start > TAIL_START_MAX)
 		return span_value(0, 0, true);
+
 	for (int step = 0; step < CGROUP_STEPS_MAX; step++) {
 		struct kernfs_node *parent = kernfs_parent(node);
 

@@ -43,8 +43,8 @@ static __always_inline bool is_ring_request(struct scratch *scratch)
 }
 
 /*
- * The text of a system call is in user memory. The text of an io_uring request was already copied
- * by the kernel.
+ * Appends a text argument. The text of a system call is in user memory, but the kernel has already
+ * copied the text of an io_uring request.
  */
 static __always_inline struct span append_given_text(struct scratch *scratch, u64 address)
 {
@@ -52,7 +52,10 @@ static __always_inline struct span append_given_text(struct scratch *scratch, u6
 						: append_text(address, false));
 }
 
-/* Copies one path from its argument positions. */
+/*
+ * Copies a path, and for a relative path also its directory. `directory` and `path` are positions
+ * of arguments.
+ */
 static __always_inline void copy_given(struct given_path *out, struct scratch *scratch,
 				       s8 directory, s8 path)
 {

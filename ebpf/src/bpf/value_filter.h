@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Filters system calls that no rule can match. A filter has alternatives, as bits; a rule can match
- * only if one of them holds. A table row for each value of a call contains the alternatives that
- * are still possible. If none is left, the call is not recorded.
+ * Filters system calls that no rule can match. A filter has up to 32 alternatives, one for each
+ * bit, and a rule can match only if one of the alternatives holds. For each value of a call, a
+ * table gives the alternatives that are still possible. If none is left, the call is not recorded.
  */
 #pragma once
 
@@ -10,12 +10,11 @@
 
 /* Larger error numbers are not filtered. */
 #define ERRNOS_MAX 160
-/* The last row applies to all larger values and to negative ones. */
+/* The rows of `by_choice`. The last row applies to all larger values and to negative values. */
 #define CHOICES_MAX 64
-/* Instead of an argument position: the result of the call. */
+/* A value of `choice` that selects the result of the call instead of an argument. */
 #define CHOICE_RESULT 6
-/* Instead of an argument position: the user address of the message's destination, 0 if it has none.
- */
+/* A value of `choice` that selects the pointer to the message's destination, 0 if it has none. */
 #define CHOICE_MESSAGE_ADDRESS 7
 #define BIT_TESTS_MAX 4
 #define PORT_RANGES_MAX 16
@@ -50,7 +49,7 @@ struct value_filter {
 	u16 trigrams;
 };
 
-/* Two halves: one is active while the other is written for the next rules. */
+/* The filters. One half of the map is active while the other half is written for the next rules. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 256);
@@ -71,14 +70,14 @@ static __always_inline struct value_filter *filter_of(struct scratch *scratch)
 #define ACCESS_BITS 0xf
 #define BIT_NO_DIRECTORY (1U << 4)
 
-/* Returns the argument whose bits are tested. For opens it also contains the access mode as a bit.
- */
+/* Returns the argument whose bits are tested. For opens, it also has a bit for the access mode. */
 static __always_inline u32 word_of_bits(struct scratch *scratch, s8 position)
 {
 	u32 flags = argument_of(scratch, position), word;
 
 	if (scratch->call.plan.handler != HANDLER_OPEN)
 		return flags;
+
 	flags = converted_open_flags(flags);
 	word = (flags & ~(ACCESS_BITS | BIT_NO_DIRECTORY)) | 1U << (flags & O_ACCMODE);
 	/* After a failed open the type of the file is unknown. */
@@ -135,6 +134,7 @@ static __always_inline int possible_alternatives(struct scratch *scratch)
 
 	if (!filter)
 		return -1;
+
 	left = left_by_errno(filter, scratch->call.result);
 	if (filter->choice >= 0)
 		left &= left_by_choice(filter, scratch);
@@ -145,6 +145,7 @@ static __always_inline int possible_alternatives(struct scratch *scratch)
 				left &= filter->bits[i].otherwise;
 		}
 	}
+
 	if (left & filter->in_containers && is_certainly_on_host())
 		left &= ~filter->in_containers;
 	return left;
