@@ -41,8 +41,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Limit for the response to a ping before the connection is closed.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The same two between members. A member that has moved to another address is not reached until the connection to its
-/// previous address is closed.
+/// Members ping each other more often. A member that has moved to another address cannot be reached
+/// until the connection to its previous address is closed.
 const MEMBER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const MEMBER_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -83,13 +83,13 @@ impl ClientTls {
         address: &str,
         server_name: Option<&str>,
     ) -> Result<Channel, ConnectError> {
-        let call = self.call(address, server_name)?;
+        let target = self.target(address, server_name)?;
         let error = |source| ConnectError::Transport {
             address: address.to_owned(),
             source,
         };
         endpoint(address)?
-            .connect_with_connector(call.connector())
+            .connect_with_connector(target.connector())
             .await
             .map_err(error)
     }
@@ -100,14 +100,14 @@ impl ClientTls {
         address: &str,
         server_name: Option<&str>,
     ) -> Result<Channel, ConnectError> {
-        let call = self.call(address, server_name)?;
+        let target = self.target(address, server_name)?;
         let endpoint = endpoint(address)?
             .http2_keep_alive_interval(MEMBER_KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(MEMBER_KEEP_ALIVE_TIMEOUT);
-        Ok(endpoint.connect_with_connector_lazy(call.connector()))
+        Ok(endpoint.connect_with_connector_lazy(target.connector()))
     }
 
-    fn call(&self, address: &str, server_name: Option<&str>) -> Result<Call, ConnectError> {
+    fn target(&self, address: &str, server_name: Option<&str>) -> Result<Target, ConnectError> {
         let host = host_of(address).ok_or_else(|| ConnectError::Address {
             address: address.to_owned(),
         })?;
@@ -117,8 +117,9 @@ impl ClientTls {
                 address: address.to_owned(),
                 name: name.to_owned(),
             })?;
+
         let config = Arc::new(self.config(&[&TLS13], &[b"h2"]));
-        Ok(Call {
+        Ok(Target {
             address: address.to_owned(),
             server_name,
             connector: TlsConnector::from(config),
@@ -137,6 +138,7 @@ impl ClientTls {
             .with_custom_certificate_verifier(Arc::new(MemberVerifier(self.current.clone())))
             .with_client_cert_resolver(Arc::new(CurrentCertificate(self.current.clone())));
         config.alpn_protocols = alpn.iter().map(|name| name.to_vec()).collect();
+
         // A resumed session would skip the certificate check and could outlive expiration or a change of the CA.
         config.resumption = Resumption::disabled();
         config
@@ -144,7 +146,7 @@ impl ClientTls {
 }
 
 fn endpoint(address: &str) -> Result<Endpoint, ConnectError> {
-    // `http`, because the connector returns connections that are already encrypted.
+    // The scheme is `http`, because the connector returns connections that are already encrypted.
     let endpoint =
         Endpoint::from_shared(format!("http://{address}")).map_err(|_| ConnectError::Address {
             address: address.to_owned(),
@@ -157,7 +159,7 @@ fn endpoint(address: &str) -> Result<Endpoint, ConnectError> {
 
 /// Address and TLS settings for connecting to one member.
 #[derive(Clone)]
-struct Call {
+struct Target {
     address: String,
     server_name: ServerName<'static>,
     connector: TlsConnector,
@@ -165,7 +167,7 @@ struct Call {
 
 type Encrypted = TokioIo<Greeted>;
 
-impl Call {
+impl Target {
     fn connector(
         self,
     ) -> impl tower::Service<Uri, Response = Encrypted, Error = ConnectError, Future: Send>
@@ -194,6 +196,7 @@ impl Call {
             address: address.clone(),
             source,
         })?;
+
         let connected = async {
             let socket = connect_tcp(found, resolve).await?;
             socket.set_nodelay(true)?;
@@ -203,6 +206,7 @@ impl Call {
             address: address.clone(),
             source,
         })?;
+
         let failed = |error| ConnectError::Tls {
             address,
             reason: HandshakeError::of(&error),
@@ -212,8 +216,9 @@ impl Call {
     }
 }
 
-/// Connects to one of the addresses of a name, and starts again if the name gets other addresses meanwhile. The previous
-/// address of a restarted pod neither accepts nor refuses a connection.
+/// Connects to one of the addresses of a name, and starts again if the name gets other addresses
+/// meanwhile. Otherwise the attempt could hang: the previous address of a restarted pod neither
+/// accepts nor refuses a connection.
 async fn connect_tcp<F>(
     mut addresses: Vec<SocketAddr>,
     resolve: impl Fn() -> F,
@@ -222,6 +227,7 @@ where
     F: Future<Output = io::Result<Vec<SocketAddr>>>,
 {
     loop {
+        // Completes when the name has none of its current addresses any more.
         let moved = async {
             loop {
                 tokio::time::sleep(RESOLVE_INTERVAL).await;
@@ -232,6 +238,7 @@ where
                 }
             }
         };
+
         addresses = tokio::select! {
             connected = TcpStream::connect(addresses.as_slice()) => return connected,
             found = moved => found,

@@ -27,8 +27,11 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Reads the files. The certificate must have this role. [`Credentials::verify`] tells whether peers accept it: a
-    /// program must also start without them, for example an agent to keep its alerts.
+    /// Reads the files, whose certificate must have this role.
+    ///
+    /// This does not check whether peers accept the certificate; [`Credentials::verify`] does. A
+    /// program must be able to start with a rejected certificate, so that an agent still keeps its
+    /// alerts.
     pub fn load(files: TlsFiles, role: Role) -> Result<Self, TlsFileError> {
         let loaded = read(&files, role)?;
         let current = CurrentCredentials(Arc::new(ArcSwap::from_pointee(loaded)));
@@ -54,6 +57,7 @@ impl Credentials {
         let Err(error) = loaded.verify(self.role, address) else {
             return Ok(());
         };
+
         let error = HandshakeError::of_tls(&error);
         let reason = if error == HandshakeError::UnknownAuthority {
             format!("it was not issued by the CA in {}", self.files.ca.display())
@@ -70,7 +74,8 @@ impl Credentials {
         })
     }
 
-    /// Reloads the files. If one is invalid, or if peers would reject the new certificate, the previous ones stay in use.
+    /// Reloads the files. If a file is invalid, or if peers would reject the new certificate, the
+    /// previous certificates stay in use.
     pub fn reload(&self) -> Result<(), TlsFileError> {
         let loaded = read(&self.files, self.role)?;
         self.verify_loaded(&loaded, None)?;
@@ -78,7 +83,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Reloads the files if one has changed; returns whether one had.
+    /// Reloads the files if any of them has changed. Returns whether they were reloaded.
     pub fn refresh(&self) -> Result<bool, TlsFileError> {
         if self.current.0.load().stamp == stamp(&self.files) {
             return Ok(false);
@@ -99,11 +104,10 @@ impl Credentials {
     /// Returns whether an aggregator has issued our certificate, and so can renew it.
     pub fn are_renewable(&self) -> bool {
         self.key_pair(|key_pair| {
-            key_pair
-                .certified
-                .cert
-                .get(1)
-                .is_some_and(|issuer| role_of_ca(issuer).is_some())
+            // The second certificate of the chain is the issuer. Aggregators issue certificates
+            // with a CA that is limited to one role.
+            let issuer = key_pair.certified.cert.get(1);
+            issuer.is_some_and(|issuer| role_of_ca(issuer).is_some())
         })
     }
 
@@ -131,18 +135,32 @@ impl Credentials {
     }
 }
 
-/// Modification time, size and inode of each file; a change means that the file was replaced.
-type Stamp = [Option<(i64, i64, u64, u64)>; 3];
+/// The stamps of the CA, the certificate and the key; `None` for a file that cannot be found.
+type Stamp = [Option<FileStamp>; 3];
+
+/// The metadata that changes when a file is modified or replaced.
+#[derive(Debug, PartialEq, Eq)]
+struct FileStamp {
+    modified_seconds: i64,
+    modified_nanoseconds: i64,
+    bytes: u64,
+    inode: u64,
+}
 
 fn stamp(files: &TlsFiles) -> Stamp {
     [&files.ca, &files.certificate, &files.key].map(|path| {
-        let found = std::fs::metadata(path).ok()?;
-        Some((found.mtime(), found.mtime_nsec(), found.len(), found.ino()))
+        let metadata = std::fs::metadata(path).ok()?;
+        Some(FileStamp {
+            modified_seconds: metadata.mtime(),
+            modified_nanoseconds: metadata.mtime_nsec(),
+            bytes: metadata.len(),
+            inode: metadata.ino(),
+        })
     })
 }
 
 fn read(files: &TlsFiles, role: Role) -> Result<LoadedCertificates, TlsFileError> {
-    // Taken first, so that a change during the read is detected next time.
+    // The stamp is taken first, so that the next refresh detects a change during the read.
     let stamp = stamp(files);
     let ca = CaVerifiers::load(&files.ca)?;
     let key_pair = KeyPair::load(&files.certificate, &files.key, role)?;
@@ -182,19 +200,24 @@ impl LoadedCertificates {
         let Some((leaf, intermediates)) = self
             .key_pair
             .as_ref()
-            .and_then(|it| it.certified.cert.split_first())
+            .and_then(|key_pair| key_pair.certified.cert.split_first())
         else {
             return Ok(());
         };
+
         let now = UnixTime::now();
         self.ca.verify_client(leaf, intermediates, now)?;
+
+        // Only aggregators also act as servers.
         if role != Role::Aggregator {
             return Ok(());
         }
+
         if !has_host_name(leaf) {
             let reason = "certificate has no host name (SAN DNS or IP address)".to_owned();
             return Err(HandshakeError::WrongName(reason).into_tls_error());
         }
+
         let host = address
             .and_then(host_of)
             .and_then(|host| ServerName::try_from(host).ok());

@@ -1,7 +1,8 @@
 //! Server for clients of Falco's gRPC API.
 //!
-//! Their certificates have no identity. Most were made with `openssl x509 -req`, so they have X.509 version 1, which
-//! webpki rejects: it has no extensions that could limit the use of the certificate.
+//! The certificates of these clients have no identity. Most were made with `openssl x509 -req`, so
+//! they have X.509 version 1. webpki rejects that version, because it has no extensions that could
+//! limit the use of a certificate, so this module verifies such certificates itself.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,21 +34,25 @@ pub fn falco_config(
 ) -> Result<ServerConfig, TlsFileError> {
     let verifier = FalcoClientVerifier::load(client_ca)?;
     let resolver = SingleCertAndKey::from(read_key_pair(certificate, key)?);
+
     let mut config = ServerConfig::builder_with_provider(super::provider())
         .with_protocol_versions(&[&TLS13])
         .expect("the ring provider has cipher suites for TLS 1.3")
         .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = vec![b"h2".to_vec()];
+
     // A resumed session would skip the certificate check and could outlive expiration.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
 }
 
+/// Verifies clients as webpki does, but also accepts certificates of X.509 version 1.
 #[derive(Debug)]
 struct FalcoClientVerifier {
     ca: CaVerifiers,
+    /// The public keys of all certificates in the CA file.
     ca_keys: Vec<Vec<u8>>,
 }
 
@@ -75,6 +80,7 @@ impl FalcoClientVerifier {
         if now > certificate.validity().not_after.timestamp() {
             return Err(CertificateError::Expired.into());
         }
+
         let message = certificate.tbs_certificate.as_ref();
         let signature = &certificate.signature_value.data;
         let is_signed_by = |key: &Vec<u8>| {
@@ -114,6 +120,7 @@ impl ClientCertVerifier for FalcoClientVerifier {
             self.verify_version_1(&certificate, now)?;
             return Ok(ClientCertVerified::assertion());
         }
+
         self.ca
             .clients
             .verify_client_cert(end_entity, intermediates, now)
@@ -130,7 +137,7 @@ impl ClientCertVerifier for FalcoClientVerifier {
             .verify_tls12_signature(message, certificate, signature)
     }
 
-    /// Verifies with the key alone, which works for all versions.
+    /// Verifies the signature with the public key alone, so that it also works for X.509 version 1.
     fn verify_tls13_signature(
         &self,
         message: &[u8],

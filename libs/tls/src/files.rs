@@ -10,7 +10,7 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::sign::CertifiedKey;
+use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{Error as TlsError, RootCertStore};
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -80,10 +80,16 @@ const KEY: &str = "key";
 /// Keys and signatures that the cryptography provider supports.
 const ALGORITHMS: &str = "use ECDSA P-256 or P-384, RSA with 2048 to 4096 bits, or Ed25519";
 
+/// Object identifiers of curves (RFC 5480) and of the algorithm Ed25519 (RFC 8410).
+const OID_P256: &str = "1.2.840.10045.3.1.7";
+const OID_P384: &str = "1.3.132.0.34";
+const OID_P521: &str = "1.3.132.0.35";
+const OID_ED25519: &str = "1.3.101.112";
+
 /// Verifies certificates issued by our CA.
 #[derive(Debug)]
 pub(super) struct CaVerifiers {
-    /// Also verifies the signatures of servers, which are made in the same way.
+    /// Verifies the certificates of clients, and the handshake signatures of clients and servers.
     pub(super) clients: Arc<dyn ClientCertVerifier>,
     roots: Arc<RootCertStore>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
@@ -96,6 +102,7 @@ impl CaVerifiers {
             path: path.to_owned(),
             reason,
         };
+
         let mut roots = RootCertStore::empty();
         for certificate in certificates(CA, path)? {
             check_ca(&certificate).map_err(wrong)?;
@@ -103,6 +110,7 @@ impl CaVerifiers {
                 .add(certificate)
                 .map_err(|error| wrong(format!("not a usable CA certificate: {error}")))?;
         }
+
         let roots = Arc::new(roots);
         let provider = super::provider();
         let algorithms = provider.signature_verification_algorithms;
@@ -155,8 +163,10 @@ impl CaVerifiers {
     }
 }
 
-/// Other programs, such as browsers, accept only CA certificates. Our TLS library would also accept others, and reports a
-/// key that it does not support as an unknown CA.
+/// Checks that a certificate is a CA certificate with a supported key.
+///
+/// rustls would accept any certificate as a CA, but other programs, such as browsers, do not. It
+/// would also report an unsupported key only as an unknown CA.
 fn check_ca(certificate: &CertificateDer<'_>) -> Result<(), String> {
     let (_, certificate) =
         X509Certificate::from_der(certificate).map_err(|_| IdentityError::Encoding.to_string())?;
@@ -169,6 +179,7 @@ fn check_ca(certificate: &CertificateDer<'_>) -> Result<(), String> {
     check_key(&certificate)
 }
 
+/// Checks that the cryptography provider supports the key of a certificate.
 fn check_key(certificate: &X509Certificate<'_>) -> Result<(), String> {
     let key = certificate.public_key();
     let algorithm = key.algorithm.algorithm.to_id_string();
@@ -176,20 +187,22 @@ fn check_key(certificate: &X509Certificate<'_>) -> Result<(), String> {
         .algorithm
         .parameters
         .as_ref()
-        .and_then(|it| it.as_oid().ok())
+        .and_then(|parameters| parameters.as_oid().ok())
         .map(|oid| oid.to_id_string());
+
     let found = match (key.parsed(), curve.as_deref()) {
         (Ok(PublicKey::RSA(rsa)), _) if (2048..=8192).contains(&rsa.key_size()) => return Ok(()),
-        (Ok(PublicKey::EC(_)), Some("1.2.840.10045.3.1.7" | "1.3.132.0.34")) => return Ok(()),
-        _ if algorithm == "1.3.101.112" => return Ok(()),
+        (Ok(PublicKey::EC(_)), Some(OID_P256 | OID_P384)) => return Ok(()),
+        _ if algorithm == OID_ED25519 => return Ok(()),
         (Ok(PublicKey::RSA(rsa)), _) => format!("RSA with {} bits", rsa.key_size()),
-        (Ok(PublicKey::EC(_)), Some("1.3.132.0.35")) => "ECDSA P-521".to_owned(),
+        (Ok(PublicKey::EC(_)), Some(OID_P521)) => "ECDSA P-521".to_owned(),
         (_, curve) => format!("algorithm {}", curve.unwrap_or(&algorithm)),
     };
     Err(format!("key type is not supported ({found}); {ALGORITHMS}"))
 }
 
-/// A peer with such a key could not complete the handshake, and the error would not name the reason.
+/// Rejects a peer whose key is not supported. Its handshake would fail anyway, but with an error
+/// that does not name the reason.
 fn check_key_of_peer(certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
     let parsed = X509Certificate::from_der(certificate);
     let (_, parsed) =
@@ -197,7 +210,8 @@ fn check_key_of_peer(certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
     check_key(&parsed).map_err(|reason| HandshakeError::UnsupportedKey(reason).into_tls_error())
 }
 
-/// Names the reason where the TLS library only prints a variant, such as `UnsupportedCertVersion`.
+/// Replaces an obscure error of rustls, such as `UnsupportedCertVersion`, by the reason why the
+/// certificate has no identity, if there is such a reason.
 fn explain(error: TlsError, certificate: &[u8]) -> TlsError {
     match (
         HandshakeError::of_tls(&error),
@@ -227,6 +241,7 @@ impl KeyPair {
                 path: certificate.to_owned(),
                 source,
             })?;
+
         if identity.role() != role {
             return Err(TlsFileError::Role {
                 path: certificate.to_owned(),
@@ -234,6 +249,7 @@ impl KeyPair {
                 expected: role,
             });
         }
+
         let not_after = not_after(leaf).ok_or_else(|| TlsFileError::Identity {
             path: certificate.to_owned(),
             source: IdentityError::Encoding,
@@ -249,6 +265,7 @@ impl KeyPair {
 /// Reads a certificate and its key without checking the identity.
 pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, TlsFileError> {
     let mut chain = read_certificates(certificate)?;
+
     let wrong_key = |_| TlsFileError::Content {
         what: KEY,
         path: key.to_owned(),
@@ -258,18 +275,11 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Tls
         .key_provider
         .load_private_key(read_private_key(key)?)
         .map_err(wrong_key)?;
-    let has_key = |certificate: &CertificateDer<'_>| {
-        let parsed = X509Certificate::from_der(certificate);
-        parsed.is_ok_and(|(_, it)| {
-            signer
-                .public_key()
-                .is_some_and(|ours| *ours == *it.public_key().raw)
-        })
-    };
-    // Some tools write the CA certificate first.
+
+    // The chain must begin with the certificate of the key, but some tools write the CA first.
     let leaf = chain
         .iter()
-        .position(has_key)
+        .position(|candidate| has_key(candidate, &*signer))
         .ok_or_else(|| TlsFileError::Mismatch {
             certificate: certificate.into(),
             key: key.into(),
@@ -278,12 +288,23 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Tls
     Ok(CertifiedKey::new(chain, signer))
 }
 
+/// Returns whether a certificate contains the public key of `signer`.
+fn has_key(certificate: &CertificateDer<'_>, signer: &dyn SigningKey) -> bool {
+    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
+        return false;
+    };
+    signer
+        .public_key()
+        .is_some_and(|ours| *ours == *parsed.public_key().raw)
+}
+
 /// Returns an error if a certificate without Tiercel identity has expired or is not valid yet.
 pub fn check_validity(certificate: &Path, key: &Path) -> Result<(), TlsFileError> {
     let certified = read_key_pair(certificate, key)?;
     let Ok((_, leaf)) = X509Certificate::from_der(&certified.cert[0]) else {
         return Ok(());
     };
+
     let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
     let reason = if now < leaf.validity().not_before.timestamp() {
         HandshakeError::NotYetValid
@@ -301,7 +322,7 @@ pub fn check_validity(certificate: &Path, key: &Path) -> Result<(), TlsFileError
     })
 }
 
-/// Reads all certificates of a PEM file, which has at least one.
+/// Reads all certificates of a PEM file. A file without certificates is an error.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     certificates(CERTIFICATE, path)
 }
@@ -350,7 +371,7 @@ fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsFileError> {
 /// First byte of a DER certificate or key: a sequence.
 const DER_START: u8 = 0x30;
 
-/// Describes what the file contains instead; usually two paths were swapped.
+/// Describes what a file contains instead of the expected item. Usually two paths were swapped.
 fn not_found(bytes: &[u8], expected: &str) -> String {
     let text = String::from_utf8_lossy(bytes);
     match text
@@ -376,12 +397,13 @@ fn not_found(bytes: &[u8], expected: &str) -> String {
     }
 }
 
+/// Explains why a PEM file could not be parsed, and where possible how to repair it.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the library's errors are an open enum"
 )]
 fn pem_reason(error: &pem::Error, text: &[u8], expected: &str) -> String {
-    // As a label in PKCS #8, as a header in older formats.
+    // The word is in the label of a PKCS #8 key, and in a header of the older formats.
     if String::from_utf8_lossy(text).contains("ENCRYPTED") {
         return format!(
             "{expected} is encrypted; decrypt it with `openssl pkey -in FILE -out NEW_FILE`"

@@ -114,7 +114,7 @@ impl HandshakeError {
     )]
     fn of_certificate(error: &CertificateError) -> Self {
         match error {
-            // The last two mean that another CA with the same name has issued the certificate.
+            // A wrong signature means that another CA with the same name issued the certificate.
             CertificateError::UnknownIssuer
             | CertificateError::BadSignature
             | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
@@ -133,23 +133,7 @@ impl HandshakeError {
                 expected,
                 presented,
             } => {
-                // The library describes them as `DnsName("localhost")`.
-                let names = presented
-                    .iter()
-                    .filter(|name| !name.starts_with("UniformResourceIdentifier("));
-                let text = |name: &String| {
-                    name.rsplit('(')
-                        .next()
-                        .unwrap_or(name)
-                        .trim_end_matches(')')
-                        .replace('"', "")
-                };
-                let names: Vec<String> = names.map(text).collect();
-                let names = if names.is_empty() {
-                    "no host name".to_owned()
-                } else {
-                    names.join(", ")
-                };
+                let names = host_names(presented);
                 Self::WrongName(format!(
                     "certificate is not valid for name {}: it contains {names}",
                     expected.to_str()
@@ -187,6 +171,25 @@ impl HandshakeError {
             Self::Closed => "closed",
             Self::Other(_) => "other",
         }
+    }
+}
+
+/// Lists the host names of a certificate. rustls describes each name like `DnsName("localhost")`.
+fn host_names(presented: &[String]) -> String {
+    let mut names = Vec::new();
+    for described in presented {
+        // The URI is the identity of the certificate, not a host name.
+        if described.starts_with("UniformResourceIdentifier(") {
+            continue;
+        }
+        let inner = described.rsplit('(').next().unwrap_or(described);
+        names.push(inner.trim_end_matches(')').replace('"', ""));
+    }
+
+    if names.is_empty() {
+        "no host name".to_owned()
+    } else {
+        names.join(", ")
     }
 }
 

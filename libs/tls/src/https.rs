@@ -26,6 +26,7 @@ pub fn https_config(
         None => Arc::new(NoClientAuth),
     };
     let resolver = SingleCertAndKey::from(read_key_pair(certificate, key)?);
+
     let mut config = ServerConfig::builder_with_provider(super::provider())
         .with_protocol_versions(&[&TLS13, &TLS12])
         .expect("the ring provider has cipher suites for TLS 1.2 and 1.3")

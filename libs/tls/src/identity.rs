@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Version};
 
-/// Limit for trust domain and name: that of a DNS name, because host names are used as names.
+/// The longest trust domain or name. It is the limit of DNS, because host names are used as names.
 const PART_BYTES_MAX: usize = 253;
 
 /// Role of a peer, which determines its permissions.
@@ -102,20 +102,21 @@ impl FromStr for ClientRole {
 pub struct Identity {
     trust_domain: String,
     role: Role,
-    /// Only clients have one.
+    /// The role in the API, which only a [`Role::Client`] has.
     client_role: Option<ClientRole>,
     name: String,
 }
 
 impl Identity {
-    /// Creates an identity; fails if a part is empty, too long or has characters that are not permitted. A client is a
-    /// viewer.
+    /// Creates an identity. Fails if a part is empty, too long or has characters that are not
+    /// permitted. A client starts as a viewer; see [`Identity::with_client_role`].
     pub fn new(trust_domain: &str, role: Role, name: &str) -> Result<Self, IdentityError> {
         check_trust_domain(trust_domain)?;
         check_part(name).map_err(|reason| IdentityError::Name {
             text: name.into(),
             reason,
         })?;
+
         let client_role = (role == Role::Client).then_some(ClientRole::Viewer);
         Ok(Self {
             trust_domain: trust_domain.to_owned(),
@@ -125,7 +126,7 @@ impl Identity {
         })
     }
 
-    /// Gives a client another role. Other peers have none.
+    /// Sets the role of a client. The identity of an agent or aggregator is returned unchanged.
     #[must_use]
     pub fn with_client_role(self, client_role: ClientRole) -> Self {
         Self {
@@ -144,6 +145,7 @@ impl Identity {
         if certificate.is_ca() {
             return Err(IdentityError::Authority);
         }
+
         let mut uris = uris(&certificate)?.into_iter();
         match (uris.next(), uris.next()) {
             (Some(uri), None) => uri.parse(),
@@ -191,6 +193,7 @@ impl FromStr for Identity {
         let path = uri.strip_prefix("spiffe://").ok_or_else(wrong)?;
         let (trust_domain, path) = path.split_once('/').ok_or_else(wrong)?;
         let (role, name) = path.split_once('/').ok_or_else(wrong)?;
+
         let role = role.parse()?;
         if role != Role::Client {
             return Self::new(trust_domain, role, name);
@@ -207,18 +210,20 @@ fn uris<'a>(certificate: &X509Certificate<'a>) -> Result<Vec<&'a str>, IdentityE
     let names = names
         .map(|extension| extension.value.general_names.as_slice())
         .unwrap_or_default();
-    let uri = |name: &GeneralName<'a>| {
+
+    let mut uris = Vec::new();
+    for name in names {
         if let GeneralName::URI(uri) = name {
-            Some(*uri)
-        } else {
-            None
+            uris.push(*uri);
         }
-    };
-    Ok(names.iter().filter_map(uri).collect())
+    }
+    Ok(uris)
 }
 
-/// Returns the role to which a CA is limited: that of agents has the SAN URI `spiffe://<trust domain>/agent`. The name
-/// constraints of X.509 cannot express this, because they ignore the path.
+/// Returns the only role for which a CA may issue certificates, or `None` if it is not limited.
+///
+/// The limit is a SAN URI of the CA, such as `spiffe://<trust domain>/agent`. The name constraints
+/// of X.509 cannot express it, because they ignore the path of a URI.
 pub(super) fn role_of_ca(der: &[u8]) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let limit = uris(&certificate)
@@ -273,7 +278,7 @@ pub enum IdentityError {
     Absent,
     #[error("certificate has more than one identity (SAN URI)")]
     Ambiguous,
-    /// The CA that has issued the certificate may not issue it.
+    /// The certificate was issued by a CA that is limited to another role.
     #[error("certificate of {identity} was issued by a CA that is limited to role {role}")]
     Issuer {
         identity: String,

@@ -1,5 +1,11 @@
 //! Mutual TLS: the only place that reads certificates, verifies peers and configures TLS.
 //!
+//! Agents, aggregators and API clients all authenticate with certificates. Start reading at
+//! [`Credentials`], which holds the certificate, key and CA of a process and reloads them. From it,
+//! [`ServerTls`] accepts connections and [`ClientTls`] opens them. An accepted peer has an
+//! [`Identity`], and [`HandshakeError`] explains why a peer was rejected. [`https_config`] and
+//! [`falco_config`] serve third-party clients, whose certificates have no identity.
+//!
 //! A peer is identified by the SAN URI of its certificate, `spiffe://<trust domain>/<role>/<name>`, never by a message.
 //! It is accepted if its certificate was issued by our CA, is valid now, and has our trust domain and a permitted role.
 
