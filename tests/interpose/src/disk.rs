@@ -6,11 +6,14 @@ use rand::seq::SliceRandom as _;
 /// Atomic write unit of a disk; larger writes can be torn.
 const SECTOR_BYTES: usize = 512;
 
-/// Content of a file or disk: as reads return it, as synced, and the writes since the last sync.
+/// The content of a file or disk, with the writes that a power cut could still lose.
 #[derive(Debug, Clone, Default)]
 pub struct Disk {
+    /// The content as reads return it.
     cached: Vec<u8>,
+    /// The content at the last sync.
     synced: Vec<u8>,
+    /// The changes since the last sync, oldest first.
     unsynced: Vec<Change>,
 }
 
@@ -37,12 +40,12 @@ impl Change {
         let Self::Write { offset, data } = self else {
             return vec![self];
         };
+
         let mut parts = Vec::new();
         let mut start = 0;
         while start < data.len() {
-            let end = data
-                .len()
-                .min(start + SECTOR_BYTES - (offset + start) % SECTOR_BYTES);
+            let sector_end = start + SECTOR_BYTES - (offset + start) % SECTOR_BYTES;
+            let end = data.len().min(sector_end);
             if random.random() {
                 parts.push(Self::Write {
                     offset: offset + start,
@@ -107,9 +110,11 @@ impl Disk {
                 _ => arrived.extend(change.clone().torn(random)),
             }
         }
+
         if random.random() {
             arrived.shuffle(random);
         }
+
         arrived.iter().for_each(|change| change.apply(&mut bytes));
         bytes
     }

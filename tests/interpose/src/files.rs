@@ -16,7 +16,8 @@ use crate::disk::Disk;
 /// Current recording. A process records one directory at a time.
 static RECORDING: Mutex<Option<Recording>> = Mutex::new(None);
 
-/// Whether a recording is active. Otherwise the lock must not be taken: between fork and exec it could be held forever.
+/// Whether a recording is active. Without a recording, the lock must not be taken: in a child
+/// between fork and exec, it could be held by a thread that no longer exists.
 static IS_RECORDING: AtomicBool = AtomicBool::new(false);
 
 /// Number of a file in creation order; several files can have the same name one after the other.
@@ -37,6 +38,7 @@ enum Opened {
     Directory,
     File {
         file: FileId,
+        /// The offset of the next `write`.
         at: usize,
         appends: bool,
     },
@@ -78,11 +80,12 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Records the changes that `work` makes to files directly in an empty directory. `work` can query the number of
-    /// steps so far.
+    /// Records the changes that `work` makes to the files directly in an empty directory. `work`
+    /// gets a function that returns the number of steps recorded so far.
     pub fn record(directory: &Path, work: impl FnOnce(&dyn Fn() -> usize)) -> Self {
         let is_empty = fs::read_dir(directory).is_ok_and(|mut files| files.next().is_none());
         assert!(is_empty, "the directory must be empty");
+
         *lock() = Some(Recording {
             directory: directory.to_owned(),
             ..Recording::default()
@@ -90,6 +93,7 @@ impl Journal {
         IS_RECORDING.store(true, Ordering::Relaxed);
         work(&|| lock().as_ref().map_or(0, |recording| recording.steps.len()));
         IS_RECORDING.store(false, Ordering::Relaxed);
+
         Self {
             steps: lock()
                 .take()
@@ -107,13 +111,16 @@ impl Journal {
     pub fn replay(&self, steps: usize, into: &Path, random: &mut impl Rng) -> io::Result<()> {
         let mut files: Vec<Disk> = Vec::new();
         let mut names = BTreeMap::new();
+        // The changes of names since the directory was last synced.
         let mut unsynced = Vec::new();
         for step in &self.steps[..steps] {
             match step {
                 Step::Write { file, offset, data } => files[*file].write(*offset, data),
                 Step::Resize { file, length } => files[*file].resize(*length),
                 Step::Sync { file } => files[*file].sync(),
-                Step::SyncDirectory => unsynced.drain(..).for_each(|step| name(step, &mut names)),
+                Step::SyncDirectory => unsynced
+                    .drain(..)
+                    .for_each(|step| apply_to_names(step, &mut names)),
                 Step::Create { .. } | Step::Rename { .. } | Step::Remove { .. } => {
                     if matches!(step, Step::Create { .. }) {
                         files.push(Disk::default());
@@ -122,10 +129,14 @@ impl Journal {
                 }
             }
         }
-        unsynced
-            .into_iter()
-            .filter(|_| random.random())
-            .for_each(|step| name(step, &mut names));
+
+        // Each unsynced change of a name may or may not have reached the disk.
+        for step in unsynced {
+            if random.random() {
+                apply_to_names(step, &mut names);
+            }
+        }
+
         for (name, file) in names {
             fs::write(into.join(name), files[file].after_power_cut(random))?;
         }
@@ -133,7 +144,7 @@ impl Journal {
     }
 }
 
-fn name(step: &Step, names: &mut BTreeMap<String, FileId>) {
+fn apply_to_names(step: &Step, names: &mut BTreeMap<String, FileId>) {
     match step {
         Step::Create { name, file } => {
             names.insert(name.clone(), *file);
@@ -155,19 +166,21 @@ fn lock() -> std::sync::MutexGuard<'static, Option<Recording>> {
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-fn with_recording(look: impl FnOnce(&mut Recording)) {
+fn with_recording(change: impl FnOnce(&mut Recording)) {
     if IS_RECORDING.load(Ordering::Relaxed)
         && let Some(recording) = lock().as_mut()
     {
-        look(recording);
+        change(recording);
     }
 }
 
 impl Recording {
     /// Returns the name of a file directly in the directory.
     fn name_of(&self, path: &Path) -> Option<String> {
-        (path.parent() == Some(&*self.directory))
-            .then(|| path.file_name()?.to_str().map(ToOwned::to_owned))?
+        if path.parent() != Some(&*self.directory) {
+            return None;
+        }
+        Some(path.file_name()?.to_str()?.to_owned())
     }
 
     fn opened(&mut self, descriptor: c_int, path: &Path, flags: c_int) {
@@ -177,6 +190,7 @@ impl Recording {
         let Some(name) = self.name_of(path) else {
             return;
         };
+
         let file = match self.names.get(&name) {
             Some(file) => *file,
             None => {
@@ -187,6 +201,7 @@ impl Recording {
                 file
             }
         };
+
         if flags & libc::O_TRUNC != 0 {
             self.resize(file, 0);
         }
@@ -200,6 +215,7 @@ impl Recording {
         );
     }
 
+    /// Records a write at the offset `place`, or without one at the position of the descriptor.
     fn written(&mut self, descriptor: c_int, data: &[u8], place: Option<usize>) {
         let Some(Opened::File { file, at, appends }) = self.open.get_mut(&descriptor) else {
             return;
@@ -208,6 +224,7 @@ impl Recording {
         if place.is_none() {
             *at = offset + data.len();
         }
+
         self.lengths[*file] = self.lengths[*file].max(offset + data.len());
         self.steps.push(Step::Write {
             file: *file,
@@ -294,7 +311,7 @@ pub(crate) unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: 
 /// As in the C library.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn close(descriptor: c_int) -> c_int {
-    // Before the call, because another thread may get the same descriptor immediately after.
+    // The descriptor is removed before the call, because afterwards another thread may reuse it.
     with_recording(|recording| {
         recording.open.remove(&descriptor);
     });

@@ -4,6 +4,9 @@
 //! unchanged, with its own `Instant::now`, timers, random numbers and files, while a test simulates a minute in a
 //! second, reproduces a run exactly, or cuts the power at any point of a write. Without a simulation, every call is
 //! passed to the kernel.
+//!
+//! [`simulate`] replaces time and randomness. [`Journal`] records the writes to a directory and
+//! replays them up to a power cut, with a [`Disk`] as the model of each file.
 
 mod disk;
 mod files;

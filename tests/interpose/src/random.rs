@@ -36,6 +36,7 @@ pub(crate) unsafe extern "C" fn getrandom(
         let result = unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) };
         return ssize_t::try_from(result).unwrap_or(-1);
     }
+
     if length == 0 {
         return 0;
     }
@@ -48,7 +49,7 @@ pub(crate) unsafe extern "C" fn getrandom(
     ssize_t::try_from(length).expect("no buffer is larger than half of the address space")
 }
 
-/// Makes a system call. Older versions of the random crates call `getrandom` this way.
+/// Makes a system call. It is replaced because older random crates call `getrandom` through it.
 ///
 /// # Safety
 ///

@@ -47,11 +47,13 @@ pub(crate) unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut times
         | libc::CLOCK_BOOTTIME => Some(now),
         _ => None,
     };
+
     let Some(nanos) = simulated else {
         // SAFETY: this call has the same requirements as ours, which the caller fulfils.
         let result = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
         return c_int::try_from(result).unwrap_or(-1);
     };
+
     let seconds = time_t::try_from(nanos / 1_000_000_000).expect("seconds since 1970 fit");
     let rest = c_long::try_from(nanos % 1_000_000_000).expect("less than a second fits");
     // SAFETY: `time` is a valid pointer.
@@ -76,31 +78,20 @@ pub(crate) unsafe extern "C" fn epoll_wait(
     events_max: c_int,
     timeout_ms: c_int,
 ) -> c_int {
-    let wait = |timeout_ms: c_int| {
-        let no_mask = std::ptr::null::<libc::sigset_t>();
-        // SAFETY: this call has the same requirements as ours, which the caller fulfils; the size is ignored without a
-        // mask.
-        let result = unsafe {
-            libc::syscall(
-                libc::SYS_epoll_pwait,
-                epoll,
-                events,
-                events_max,
-                timeout_ms,
-                no_mask,
-                8_usize,
-            )
-        };
-        c_int::try_from(result).unwrap_or(-1)
-    };
+    // SAFETY: this call has the same requirements as ours, which the caller fulfils.
+    let wait = |timeout_ms| unsafe { wait_in_kernel(epoll, events, events_max, timeout_ms) };
+
     if NOW.load(Ordering::Relaxed) == 0 {
         return wait(timeout_ms);
     }
-    // Events that are already pending, such as a wake-up sent by the thread itself.
+
+    // Return pending events first, such as a wake-up that the thread has sent to itself.
     let ready = wait(0);
     if ready != 0 || timeout_ms == 0 {
         return ready;
     }
+
+    // Nothing else can happen before the timeout, so the clock jumps to it.
     assert!(
         timeout_ms > 0,
         "simulation deadlock: all tasks wait and no timer is set"
@@ -110,4 +101,31 @@ pub(crate) unsafe extern "C" fn epoll_wait(
         Ordering::Relaxed,
     );
     0
+}
+
+/// Waits for events in real time.
+///
+/// # Safety
+///
+/// `events` has room for `events_max` entries.
+unsafe fn wait_in_kernel(
+    epoll: c_int,
+    events: *mut epoll_event,
+    events_max: c_int,
+    timeout_ms: c_int,
+) -> c_int {
+    let no_mask = std::ptr::null::<libc::sigset_t>();
+    // SAFETY: the caller guarantees the room for the events. Without a mask, its size is ignored.
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_epoll_pwait,
+            epoll,
+            events,
+            events_max,
+            timeout_ms,
+            no_mask,
+            8_usize,
+        )
+    };
+    c_int::try_from(result).unwrap_or(-1)
 }
