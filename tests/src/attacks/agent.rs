@@ -18,7 +18,8 @@ pub const ACCESSED: &str = "Tiercel internal: agent process accessed";
 /// The alert about an access to a BPF object.
 pub const BPF: &str = "Tiercel internal: agent BPF objects accessed";
 
-/// Python functions for system calls; `agent` is the process ID, `ids(key)` returns IDs of its kernel objects.
+/// Python functions that each attack can use. `agent` is the process ID of the agent, and `ids(key)`
+/// returns the IDs of its BPF objects.
 const PRELUDE: &str = r"
 import ctypes, os, re, sys
 agent = int(sys.argv[1])
@@ -55,91 +56,113 @@ def open_map(id=ids('map_id')[0]):
     os.close(call(BPF, 14, words(id), 128))
 ";
 
-/// (description, Python program, rule, priority, text in the alert).
-const ATTACKS: &[(&str, &str, &str, &str, &str)] = &[
-    (
-        "stop",
-        "os.kill(agent, 19); os.kill(agent, 18)",
-        SIGNAL,
-        "Critical",
-        "sent SIGSTOP to the agent",
-    ),
-    (
-        "ptrace of a thread",
+/// An attack on the agent, and the alert that must report it.
+struct Attack {
+    description: &'static str,
+    /// A Python program, which runs after [`PRELUDE`].
+    program: &'static str,
+    rule: &'static str,
+    priority: &'static str,
+    /// A part of the alert's output.
+    text: &'static str,
+}
+
+impl Attack {
+    /// Returns whether an alert reports this attack by the process with the ID `attacker`.
+    fn is_reported_by(&self, alert: &Value, attacker: u64) -> bool {
+        alert["rule"] == self.rule
+            && alert["priority"] == self.priority
+            && alert["output_fields"]["proc.pid"] == attacker
+            && alert["output"]
+                .as_str()
+                .is_some_and(|output| output.contains(self.text))
+    }
+}
+
+const ATTACKS: &[Attack] = &[
+    Attack {
+        description: "stop",
+        program: "os.kill(agent, 19); os.kill(agent, 18)",
+        rule: SIGNAL,
+        priority: "Critical",
+        text: "sent SIGSTOP to the agent",
+    },
+    Attack {
+        description: "ptrace of a thread",
         // A thread may have exited since it was listed.
-        "assert any(call(PTRACE, 0x4206, int(it), 0, 0) == 0 for it in os.listdir(f'/proc/{agent}/task')[::-1])",
-        ACCESSED,
-        "Critical",
-        "attached a debugger to the agent",
-    ),
-    (
-        "process_vm_readv",
-        "read_memory()",
-        ACCESSED,
-        "Critical",
-        "read the memory of the agent",
-    ),
-    (
-        "/proc/<agent>/mem",
-        "open(f'/proc/{agent}/mem', 'r+b')",
-        ACCESSED,
-        "Critical",
-        "opened /proc/<agent>/mem for writing",
-    ),
-    (
-        "pidfd_getfd",
-        "assert call(438, os.pidfd_open(agent), 2, 0) >= 0",
-        ACCESSED,
-        "Critical",
-        "copied file descriptor 2 of the agent",
-    ),
-    (
-        "list of programs",
-        "for id in ids('prog_id'): assert call(BPF, 13, words(id), 128) >= 0",
-        BPF,
-        "Warning",
-        "opened BPF program",
-    ),
-    (
-        "change of a map",
-        r"
+        program: "assert any(call(PTRACE, 0x4206, int(it), 0, 0) == 0 for it in os.listdir(f'/proc/{agent}/task')[::-1])",
+        rule: ACCESSED,
+        priority: "Critical",
+        text: "attached a debugger to the agent",
+    },
+    Attack {
+        description: "process_vm_readv",
+        program: "read_memory()",
+        rule: ACCESSED,
+        priority: "Critical",
+        text: "read the memory of the agent",
+    },
+    Attack {
+        description: "/proc/<agent>/mem",
+        program: "open(f'/proc/{agent}/mem', 'r+b')",
+        rule: ACCESSED,
+        priority: "Critical",
+        text: "opened /proc/<agent>/mem for writing",
+    },
+    Attack {
+        description: "pidfd_getfd",
+        program: "assert call(438, os.pidfd_open(agent), 2, 0) >= 0",
+        rule: ACCESSED,
+        priority: "Critical",
+        text: "copied file descriptor 2 of the agent",
+    },
+    Attack {
+        description: "list of programs",
+        program: "for id in ids('prog_id'): assert call(BPF, 13, words(id), 128) >= 0",
+        rule: BPF,
+        priority: "Warning",
+        text: "opened BPF program",
+    },
+    Attack {
+        description: "change of a map",
+        program: r"
 for id in ids('map_id'):
     fd = call(BPF, 14, words(id), 128)
     key, value = ctypes.create_string_buffer(64), ctypes.create_string_buffer(65536)
     request = (ctypes.c_uint64 * 16)(fd, ctypes.addressof(key), ctypes.addressof(value), 1 << 40)
     call(BPF, 2, request, 128)",
-        BPF,
-        "Critical",
-        "updated BPF map",
-    ),
-    (
-        "read in a flood of 2 processes",
-        "flood(2, 5000, open_map, read_memory)",
-        ACCESSED,
-        "Critical",
-        "read the memory",
-    ),
-    (
-        "read in a flood of 50 processes",
-        "flood(50, 30, open_map, read_memory)",
-        ACCESSED,
-        "Critical",
-        "read the memory",
-    ),
-    (
-        "read in a flood of failed calls",
-        "flood(50, 30, lambda: call(READ_MEMORY, agent, 1, 1, 1, 1, 0), read_memory)",
-        ACCESSED,
-        "Critical",
-        "read the memory",
-    ),
-    (
-        "copy in a flood of reads",
-        "flood(1, 1500, read_memory, lambda: call(438, os.pidfd_open(agent), 2, 0))",
-        ACCESSED,
-        "Critical",
-        "copied file descriptor",
-    ),
+        rule: BPF,
+        priority: "Critical",
+        text: "updated BPF map",
+    },
+    Attack {
+        description: "read in a flood of 2 processes",
+        program: "flood(2, 5000, open_map, read_memory)",
+        rule: ACCESSED,
+        priority: "Critical",
+        text: "read the memory",
+    },
+    Attack {
+        description: "read in a flood of 50 processes",
+        program: "flood(50, 30, open_map, read_memory)",
+        rule: ACCESSED,
+        priority: "Critical",
+        text: "read the memory",
+    },
+    Attack {
+        description: "read in a flood of failed calls",
+        program: "flood(50, 30, lambda: call(READ_MEMORY, agent, 1, 1, 1, 1, 0), read_memory)",
+        rule: ACCESSED,
+        priority: "Critical",
+        text: "read the memory",
+    },
+    Attack {
+        description: "copy in a flood of reads",
+        program: "flood(1, 1500, read_memory, lambda: call(438, os.pidfd_open(agent), 2, 0))",
+        rule: ACCESSED,
+        priority: "Critical",
+        text: "copied file descriptor",
+    },
 ];
 
 /// Runs all attacks. An alert counts only if it names the attacking process.
@@ -147,26 +170,26 @@ for id in ids('map_id'):
 /// # Errors
 /// Fails if an attack cannot be run.
 pub fn run(agent: &Agent) -> anyhow::Result<Report> {
+    // For each attack, the position of its alert among all alerts, or `None` if it was missed.
     let mut positions = Vec::new();
     let alerts = with_delays(agent, || {
-        for &(way, program, rule, priority, text) in ATTACKS {
-            let attacker = python(agent, program)?;
-            let reports = |alert: &Value| {
-                alert["rule"] == rule
-                    && alert["priority"] == priority
-                    && alert["output_fields"]["proc.pid"] == attacker
-                    && alert["output"]
-                        .as_str()
-                        .is_some_and(|output| output.contains(text))
-            };
-            positions
-                .push(wait_for(way, ALERT_LIMIT, || agent.alerts().iter().position(reports)).ok());
+        for attack in ATTACKS {
+            let attacker = python(agent, attack.program)?;
+            let position = wait_for(attack.description, ALERT_LIMIT, || {
+                agent
+                    .alerts()
+                    .iter()
+                    .position(|alert| attack.is_reported_by(alert, attacker))
+            });
+            positions.push(position.ok());
         }
         Ok(agent.alerts())
     })?;
-    let attempts = ATTACKS.iter().zip(positions);
-    let attempts = attempts
-        .map(|((way, _, rule, ..), at)| Attempt::new(way, rule, 1, at.map(|at| &alerts[at])));
+
+    let attempts = ATTACKS.iter().zip(positions).map(|(attack, position)| {
+        let alert = position.map(|position| &alerts[position]);
+        Attempt::new(attack.description, attack.rule, 1, alert)
+    });
     Ok(Report {
         attempts: attempts.collect(),
         alerts,

@@ -143,7 +143,8 @@ pub(super) const RACES: &[AttackStep] = &[
         SENSITIVE_READ,
         "cp races races2; ./races2 flood 40 link /etc/passwd",
     ),
-    // 40 reads on the host and 40 in an image. This flood can displace the marker of the step, so it is repeated.
+    // The step reads 40 times on the host and 40 times in an image. Its flood can displace the marker
+    // that ends the step, so the marker is repeated until it is reported.
     repeated_step(
         "flood-many-files",
         80,

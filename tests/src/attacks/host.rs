@@ -184,7 +184,7 @@ pub(super) const STEPS: &[AttackStep] = &[
         "Descriptor taken from another process",
         "sleep 5 & python3 -c \"import ctypes, os; ctypes.CDLL(None).syscall(438, os.pidfd_open($!), 1, 0)\"; kill $!",
     ),
-    // Only opened for writing, not changed.
+    // The step opens the file for writing, but does not change it.
     step(
         "core-pattern",
         "Kernel helper file written by unexpected program",

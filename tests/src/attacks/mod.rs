@@ -83,12 +83,15 @@ impl Suite {
             Self::Correlations => correlations::STEPS.to_vec(),
             Self::Agent => return agent::run(&test.agent),
         };
+
+        // The first scripts only prepare the attacks, so no alerts are expected for them.
         let build = (self == Self::Races).then_some(evasion::BUILD);
         let functions = (self == Self::Correlations).then_some(correlations::FUNCTIONS);
         let preparation = [PRELUDE].into_iter().chain(build).chain(functions);
         let scripts: Vec<_> = preparation
             .chain(steps.iter().map(AttackStep::script))
             .collect();
+
         let alerts = with_delays(&test.agent, || {
             if self == Self::Container {
                 test.run_in_container(container::PROGRAMS, scripts)
@@ -96,6 +99,7 @@ impl Suite {
                 test.run(scripts)
             }
         })?;
+
         let attempts = steps.iter().map(|step| {
             Attempt::new(
                 &step.name,
@@ -123,6 +127,7 @@ pub fn run(arguments: &AttacksArguments) -> anyhow::Result<()> {
     if let Some(why) = missing_kernel_support() {
         anyhow::bail!("failed to start the agent: {why}");
     }
+
     let suites = if arguments.only.is_empty() {
         Suite::value_variants()
     } else {
@@ -136,6 +141,7 @@ pub fn run(arguments: &AttacksArguments) -> anyhow::Result<()> {
         tried += report.attempts.len();
         missed += report.missed().len();
     }
+
     println!("{} of {tried} attacks were reported", tried - missed);
     anyhow::ensure!(
         missed == 0,

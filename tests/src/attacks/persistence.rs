@@ -7,36 +7,65 @@ const SHELL: &str = "Shell start-up file changed";
 const UNIT: &str = "Service unit or start script changed";
 const COMMON: &[&str] = &["rename", "link", "symlink", "unnamed"];
 
-/// Name, rule, file, and the ways of `put` in prelude.sh.
-const PLACES: &[(&str, &str, &str, &[&str])] = &[
-    ("keys", KEYS, "/home/ann/.ssh/authorized_keys", COMMON),
-    ("bashrc", SHELL, "/home/ann/.bashrc", COMMON),
-    (
-        "cron",
-        "Scheduled job changed",
-        "/etc/cron.d/job",
-        &["dots", "bind-mount"],
-    ),
-    ("unit", UNIT, "/etc/systemd/system/x.service", &["link"]),
-    (
-        "preload",
-        "Loader preload file changed",
-        "/etc/ld.so.preload",
-        &["proc-root"],
-    ),
-    (
-        "pam",
-        "Login policy or PAM module changed",
-        "/etc/pam.d/x",
-        &["symlink"],
-    ),
-    (
-        "sudo",
-        "Account database changed by unexpected program",
-        "/etc/sudoers.d/x",
-        &["fifo"],
-    ),
-    ("etc", "File below /etc written", "/etc/x.conf", &["rename"]),
+/// A file that attackers change to stay on a host.
+struct Place {
+    name: &'static str,
+    /// The rule that must report a change.
+    rule: &'static str,
+    file: &'static str,
+    /// The ways in which `put` of prelude.sh changes the file. Each way is one step.
+    ways: &'static [&'static str],
+}
+
+const PLACES: &[Place] = &[
+    Place {
+        name: "keys",
+        rule: KEYS,
+        file: "/home/ann/.ssh/authorized_keys",
+        ways: COMMON,
+    },
+    Place {
+        name: "bashrc",
+        rule: SHELL,
+        file: "/home/ann/.bashrc",
+        ways: COMMON,
+    },
+    Place {
+        name: "cron",
+        rule: "Scheduled job changed",
+        file: "/etc/cron.d/job",
+        ways: &["dots", "bind-mount"],
+    },
+    Place {
+        name: "unit",
+        rule: UNIT,
+        file: "/etc/systemd/system/x.service",
+        ways: &["link"],
+    },
+    Place {
+        name: "preload",
+        rule: "Loader preload file changed",
+        file: "/etc/ld.so.preload",
+        ways: &["proc-root"],
+    },
+    Place {
+        name: "pam",
+        rule: "Login policy or PAM module changed",
+        file: "/etc/pam.d/x",
+        ways: &["symlink"],
+    },
+    Place {
+        name: "sudo",
+        rule: "Account database changed by unexpected program",
+        file: "/etc/sudoers.d/x",
+        ways: &["fifo"],
+    },
+    Place {
+        name: "etc",
+        rule: "File below /etc written",
+        file: "/etc/x.conf",
+        ways: &["rename"],
+    },
 ];
 
 const OTHERS: &[AttackStep] = &[
@@ -70,11 +99,11 @@ const OTHERS: &[AttackStep] = &[
 ];
 
 pub(super) fn steps() -> Vec<AttackStep> {
-    let of_places = PLACES.iter().flat_map(|&(place, rule, file, ways)| {
-        ways.iter().map(move |way| AttackStep {
-            name: format!("{place}-{way}").into(),
-            rule,
-            script: format!("in_image 'put {way} {file}'").into(),
+    let of_places = PLACES.iter().flat_map(|place| {
+        place.ways.iter().map(move |way| AttackStep {
+            name: format!("{}-{way}", place.name).into(),
+            rule: place.rule,
+            script: format!("in_image 'put {way} {}'", place.file).into(),
             times: 1,
         })
     });

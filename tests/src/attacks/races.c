@@ -10,9 +10,9 @@
 #include <time.h>
 #include <unistd.h>
 
-/* Enough to fill the ring buffer. */
+/* The rounds of interference before the first open. They are enough to fill the ring buffer. */
 #define ROUNDS_BEFORE 200000
-/* An emulated machine would not finish them before the alarm. */
+/* The longest wait for these rounds. An emulated machine would not finish them before the alarm. */
 #define SECONDS_BEFORE_MAX 20
 
 static _Atomic long rounds;
@@ -40,12 +40,15 @@ int main(int count, char **arguments)
 	others = arguments + 4;
 	other_count = count - 4;
 	decoy = open("/dev/null", O_RDONLY);
+	/* `next` is the lowest free descriptor, which the next open will return. */
 	close(next = dup(decoy));
+
 	for (int i = 0; i < (other_count ? 4 : 1); i++)
 		pthread_create(&thread, NULL, interfere, NULL);
 	for (time_t start = time(NULL);
 	     rounds < ROUNDS_BEFORE && time(NULL) - start < SECONDS_BEFORE_MAX;)
 		usleep(1000);
+
 	for (int i = atoi(arguments[2]); i > 0; i--) {
 		int fd = open(arguments[3], O_RDONLY);
 

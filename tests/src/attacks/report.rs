@@ -27,8 +27,10 @@ pub struct Report {
 /// An attack, and the alerts of the rule that must report it.
 #[derive(Debug)]
 pub(super) struct Attempt {
+    /// The name of the attack.
     way: String,
     rule: &'static str,
+    /// The least number of alerts that the attack must raise.
     times: usize,
     alerts: Vec<Value>,
 }
@@ -57,6 +59,7 @@ impl Attempt {
         self.alerts.len() < self.times
     }
 
+    /// Returns the cells of the attempt's row: attack, rule, delay, and the process in the alert.
     fn columns(&self) -> [String; 4] {
         let missed = if self.is_missed() { "MISSED: " } else { "" };
         let count = if self.times > 1 {
@@ -64,15 +67,13 @@ impl Attempt {
         } else {
             String::new()
         };
-        let (delay, named) = self.alerts.first().map_or_else(Default::default, |alert| {
-            let fields = &alert["output_fields"];
-            let [name, user] =
-                ["proc.name", "user.name"].map(|field| fields[field].as_str().unwrap_or("?"));
-            (
-                format!("{} ms", alert[DELAY]),
-                format!("{name} (process {}, user {user})", fields["proc.pid"]),
-            )
-        });
+
+        let first = self.alerts.first();
+        let delay = first
+            .map(|alert| format!("{} ms", alert[DELAY]))
+            .unwrap_or_default();
+        let named = first.map(describe_process).unwrap_or_default();
+
         [
             self.way.clone(),
             format!("{missed}{}{count}", self.rule),
@@ -80,6 +81,13 @@ impl Attempt {
             named,
         ]
     }
+}
+
+fn describe_process(alert: &Value) -> String {
+    let fields = &alert["output_fields"];
+    let name = fields["proc.name"].as_str().unwrap_or("?");
+    let user = fields["user.name"].as_str().unwrap_or("?");
+    format!("{name} (process {}, user {user})", fields["proc.pid"])
 }
 
 impl Report {
@@ -105,12 +113,14 @@ impl fmt::Display for Report {
     }
 }
 
-/// Runs attacks, which return all alerts of the agent, and adds to each alert how long it took.
+/// Runs `attacks`, which returns all alerts of the agent, and adds [`DELAY`] to each alert.
 pub(super) fn with_delays(
     agent: &Agent,
     attacks: impl FnOnce() -> anyhow::Result<Vec<Value>> + Send,
 ) -> anyhow::Result<Vec<Value>> {
     let mut file = File::open(agent.alerts_file()).context("failed to open the alerts")?;
+
+    // While the attacks run, note the time at which each line appears in the file of alerts.
     let mut arrivals = Vec::new();
     let mut alerts = std::thread::scope(|scope| {
         let running = scope.spawn(attacks);
@@ -131,6 +141,7 @@ pub(super) fn with_delays(
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })?;
+
     for (alert, arrival) in alerts.iter_mut().zip(arrivals) {
         let time: Timestamp = alert["time"]
             .as_str()

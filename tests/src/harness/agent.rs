@@ -18,7 +18,8 @@ use super::wait::wait_for;
 /// Time limit until the BPF programs are attached.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 
-/// Variable with a script that starts the agent in a container, see `dev/kubernetes/test-agent.sh`.
+/// The environment variable that names a script which starts the agent in a container. See
+/// `dev/kubernetes/test-agent.sh`.
 const CONTAINER_SCRIPT: &str = "TIERCEL_TEST_AGENT";
 
 /// Configuration of an agent.
@@ -77,12 +78,14 @@ impl Agent {
         let status = free_address()?;
         std::fs::create_dir_all(directory)
             .context("failed to create the directory of the agent")?;
+
         let mut config = config(directory, status, setup);
         change(&mut config);
         let config =
             serde_json::to_string_pretty(&config).context("failed to write the configuration")?;
         std::fs::write(directory.join("agent.yaml"), config)
             .context("failed to write agent.yaml")?;
+
         let mut agent = Self {
             daemon: launch(program, directory)?,
             program: program.to_owned(),
@@ -174,9 +177,11 @@ impl Agent {
             let is_ready = http::get(status, "/readyz").is_ok_and(|(code, _)| code == 200);
             (is_ready || has_exited).then_some(())
         });
+
         let log_tail = || self.daemon.log_tail();
         ready.with_context(log_tail)?;
         anyhow::ensure!(!has_exited, "agent exited at start{}", log_tail());
+
         if std::env::var_os(CONTAINER_SCRIPT).is_some() {
             self.daemon.follow_into_container()?;
         }

@@ -39,10 +39,11 @@ impl Api {
         let client = reqwest::Client::builder()
             .tls_backend_preconfigured(tls.web_config())
             .timeout(ANSWER_LIMIT)
-            // A pooled connection would fail the first request after a node was killed.
+            // Connections are not pooled: after a node was killed, the next request would fail.
             .pool_max_idle_per_host(0)
             .build()
             .context("failed to create an HTTPS client")?;
+
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -95,6 +96,7 @@ impl Api {
                 .send()
                 .await
                 .with_context(|| format!("failed to post to {url}"))?;
+
             let is_success = response.status().is_success();
             let text = response
                 .text()

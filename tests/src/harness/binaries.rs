@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 
-/// Returns the path of a program in `TIERCEL_BIN_DIR`, or built in the same profile as this one.
+/// Returns the path of a program: in `TIERCEL_BIN_DIR` if that is set, and otherwise in the directory
+/// of the Cargo profile with which the running executable was built.
 ///
 /// # Errors
 /// Fails if the program is not built.
@@ -14,6 +15,7 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
     let mut directories = own.ancestors().skip(1);
     let profile_directory = directories.find(|directory| !directory.ends_with("deps"));
     let profile_directory = profile_directory.context("this executable has no parent directory")?;
+
     let path = std::env::var_os("TIERCEL_BIN_DIR")
         .map_or(profile_directory.to_owned(), PathBuf::from)
         .join(name);
@@ -27,10 +29,8 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
 
 /// Returns the path of a program that `dev/setup.sh` has installed for this repository.
 pub fn tool(name: &str) -> Option<PathBuf> {
-    Some(
-        PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-            .join("../.tools/bin")
-            .join(name),
-    )
-    .filter(|path| path.exists())
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+        .join("../.tools/bin")
+        .join(name);
+    path.exists().then_some(path)
 }

@@ -112,10 +112,12 @@ impl Cluster {
             settings,
             addresses,
         };
+
         let nodes = (1..)
             .zip(hosts)
             .map(|(id, host)| Node::start(&blueprint, id, host));
         let nodes = nodes.collect::<anyhow::Result<Vec<_>>>()?;
+
         let api = Api::new(pki.issue(Role::Client, "operator")?)?;
         let cluster = Self {
             nodes,
@@ -169,7 +171,7 @@ impl Cluster {
         self.nodes.len()
     }
 
-    /// Always false.
+    /// Returns whether there are no members, which is never the case.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
@@ -233,8 +235,8 @@ impl Cluster {
         )
     }
 
-    /// Replaces a member, which may be dead, with a new node, through the API of another member. Deletes the data of
-    /// the old node.
+    /// Replaces the member at `position`, which may be dead, with a new node, and deletes the data of
+    /// the old node. The requests go to the member at the position `through`.
     ///
     /// # Errors
     /// Fails if a step does not succeed in time.
@@ -250,7 +252,9 @@ impl Cluster {
         let old = &self.nodes[position];
         let addresses = Addresses::for_replacement(&old.host, self.replacements)?;
         let request = json!({ "name": name, "raft": addresses.raft, "ingest": addresses.ingest });
-        // The result of a request may be unknown on a busy machine; registering a second node is harmless.
+
+        // On a busy machine the request may fail although it was applied. Repeating it is harmless:
+        // it only registers a second node that never joins.
         let added = wait_for_success("a join token", limit, || {
             self.post(through, "/api/v1/cluster/members", &request)
         })?;
@@ -260,12 +264,14 @@ impl Cluster {
         let token = added["token"]
             .as_str()
             .context("the response has no join token")?;
+
         let new = old.start_replacement(id, &name, addresses, token, pki)?;
         let path = format!("/api/v1/cluster/members/{}/replace", old.id);
-        // Rejected until the new node is up to date.
+        // The cluster rejects the replacement until the new node is up to date.
         let replace = || self.post(through, &path, &json!({ "with": id }));
         let replaced = wait_for_success("the new node to become a voter", limit, replace);
         replaced.with_context(|| new.daemon.log_tail())?;
+
         let mut old = std::mem::replace(&mut self.nodes[position], new);
         old.kill()?;
         std::fs::remove_dir_all(old.data()).context("failed to delete the data of the old node")
@@ -321,9 +327,10 @@ impl Node {
         let directory = blueprint.directory.join(&name);
         std::fs::create_dir_all(&directory)
             .context("failed to create the directory of an aggregator")?;
+
         let members = (1..)
             .zip(all)
-            .map(|(id, it): (u64, _)| json!({ "id": id, "raft": it.raft, "ingest": it.ingest }));
+            .map(|(id, member): (u64, _)| json!({ "id": id, "raft": member.raft, "ingest": member.ingest }));
         let own = all[usize::try_from(id - 1).context("failed to convert an ID")?];
         let mut config = json!({
             "node": { "id": id, "name": name },
@@ -337,6 +344,7 @@ impl Node {
         });
         merge(&mut config, blueprint.settings);
         configure(&directory, &config)?;
+
         let daemon = launch(&binary(PROGRAM)?, &directory, host, None)?;
         Ok(Self {
             id,
@@ -361,6 +369,7 @@ impl Node {
             .context("failed to create the directory of an aggregator")?;
         let token_file = directory.join("token");
         std::fs::write(&token_file, token).context("failed to write the join token")?;
+
         let mut config = self.config()?;
         config["node"] = json!({ "name": name });
         config["data_dir"] = json!(self.host.disk.as_ref().unwrap_or(&directory).join(name));
@@ -372,6 +381,7 @@ impl Node {
         cluster.retain(|key, _| !["bootstrap", "members", "join"].contains(&key.as_str()));
         cluster.insert("join".to_owned(), json!({ "token_file": token_file }));
         configure(&directory, &config)?;
+
         let daemon = launch(&binary(PROGRAM)?, &directory, &self.host, None)?;
         Ok(Self {
             id,
@@ -467,12 +477,13 @@ impl Host {
 }
 
 impl Addresses {
-    /// Returns the default ports in a separate network, free ports otherwise.
+    /// Returns the default ports if the host has its own network namespace, and otherwise free ports.
     fn on(host: &Host) -> anyhow::Result<Self> {
         Self::for_replacement(host, 0)
     }
 
-    /// Like [`Addresses::on`], for a host where that many nodes were replaced.
+    /// Like [`Addresses::on`], but the default ports move up by 10 for each of `nodes` replacements,
+    /// so that a new node can run beside the node that it replaces.
     fn for_replacement(host: &Host, nodes: u16) -> anyhow::Result<Self> {
         let [ingest, raft, http_input, api] = match &host.network {
             Some(_) => [5050, 5051, 2801, 2802]
@@ -498,7 +509,8 @@ impl Addresses {
     }
 }
 
-/// Adds settings to those of each section, or replaces sections that are lists.
+/// Merges settings into a configuration. A section that is an object gains or replaces the given
+/// keys; any other section is replaced as a whole.
 fn merge(config: &mut Value, settings: &Value) {
     for (section, value) in settings.as_object().into_iter().flatten() {
         match (config[section].as_object_mut(), value.as_object()) {
@@ -525,6 +537,7 @@ fn launch(
     let config = config
         .to_str()
         .context("path of the scratch directory is not UTF-8")?;
+
     let network = host.network.as_deref();
     let Some(clock) = clock else {
         return Daemon::start_in(
@@ -535,6 +548,8 @@ fn launch(
             directory,
         );
     };
+
+    // `env` sets the variables that skew the clock, and then executes the aggregator.
     let environment = clock.environment();
     let mut arguments: Vec<&str> = environment.iter().map(String::as_str).collect();
     arguments.extend([

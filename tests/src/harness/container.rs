@@ -50,6 +50,7 @@ impl Rootfs {
             symlink("usr/bin", directory.join(name))
                 .context("failed to link a directory of the root file system")?;
         }
+
         let rootfs = Self {
             directory: directory.to_path_buf(),
         };
@@ -58,6 +59,7 @@ impl Rootfs {
             rootfs.copy_as(&source, &Path::new("/usr/bin").join(name))?;
             rootfs.copy_libraries_of(&source)?;
         }
+
         rootfs.write("/etc/passwd", "root:x:0:0:root:/root:/bin/bash\n")?;
         rootfs.write("/etc/group", "root:x:0:\n")?;
         rootfs.write("/etc/shadow", "root:*:19000:0:99999:7:::\n")?;
@@ -91,6 +93,7 @@ impl Rootfs {
         let library =
             Path::new("/usr/lib").join(python.file_name().context("python3 has no file name")?);
         self.copy_tree(&library)?;
+
         for entry in fs::read_dir(library.join("lib-dynload"))
             .context("failed to list the modules of Python")?
         {
@@ -134,7 +137,7 @@ impl Rootfs {
         let parent = target.parent().context("file has no parent directory")?;
         fs::create_dir_all(parent)
             .context("failed to create a directory of the root file system")?;
-        // Follows links: keeps the name and copies the content of the target.
+        // `copy` follows symbolic links, so the copy has the link's name and its target's content.
         fs::copy(source, &target)
             .with_context(|| format!("failed to copy {}", source.display()))?;
         Ok(())
@@ -168,8 +171,8 @@ impl Container {
         Self::write(bundle, id, &spec, bundle.join("state"))
     }
 
-    /// Like [`Self::prepare`], with a plain name. Uses the default state directory, where the agent finds out that the
-    /// container is privileged.
+    /// Like [`Self::prepare`], with a plain name as the ID. The container uses runc's default state
+    /// directory, because the agent reads there whether a container is privileged.
     ///
     /// # Errors
     /// Fails if the bundle cannot be written.

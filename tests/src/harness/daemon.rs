@@ -21,7 +21,8 @@ const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// Number of log lines in error messages.
 const LOG_LINES_SHOWN: usize = 30;
 
-/// Stops the thread in its argument until its input ends.
+/// A Python program that stops the thread whose ID is its argument, prints a line, and lets the thread
+/// continue when standard input is closed.
 const PAUSE_THREAD: &str = "import ctypes, os, sys
 SEIZE, INTERRUPT, ALL = 0x4206, 0x4207, 0x40000000
 thread = int(sys.argv[1])
@@ -30,12 +31,13 @@ os.waitpid(thread, ALL)
 print(flush=True)
 sys.stdin.read()";
 
-/// A thread that continues when this is dropped.
+/// A stopped thread, which continues when this value is dropped.
 #[derive(Debug)]
 pub struct PausedThread(Child);
 
 impl Drop for PausedThread {
     fn drop(&mut self) {
+        // `wait` closes the standard input of the tracer, which then exits.
         let status = self.0.wait();
         assert!(
             std::thread::panicking() || status.is_ok_and(|status| status.success()),
@@ -49,7 +51,7 @@ impl Drop for PausedThread {
 pub struct Daemon {
     name: String,
     child: Option<Child>,
-    /// The program, if `child` is only the runtime of its container.
+    /// The process ID of the program, if `child` is only the runtime of its container.
     contained: Option<u32>,
     log: PathBuf,
     output: PathBuf,
@@ -70,7 +72,7 @@ impl Daemon {
         Self::start_in(None, name, program, arguments, directory)
     }
 
-    /// Like [`Daemon::start`], in the network namespace of this file.
+    /// Like [`Daemon::start`], in the network namespace whose file in /proc is `network`.
     ///
     /// # Errors
     /// Fails if the program cannot be started.
@@ -83,7 +85,8 @@ impl Daemon {
     ) -> anyhow::Result<Self> {
         let log = directory.join(format!("{name}.log"));
         let output = directory.join(format!("{name}.out"));
-        // Each command executes the next one, so that the process ID is that of the program.
+
+        // `setpriv` and `nsenter` each execute the next command, so the program keeps their PID.
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]);
         if let Some(network) = network {
@@ -92,6 +95,7 @@ impl Daemon {
                 .arg(format!("--net={}", network.display()))
                 .arg("--");
         }
+
         let child = command
             .arg(program)
             .args(arguments)
@@ -109,7 +113,8 @@ impl Daemon {
         })
     }
 
-    /// Sends signals to the only child of the process from now on, because the process is a container runtime.
+    /// Directs later signals to the program in the container. The process that was started is only
+    /// the container runtime, and the program is its only child.
     pub(super) fn follow_into_container(&mut self) -> anyhow::Result<()> {
         let children = run_bounded(
             Command::new("pgrep").arg(format!("--parent={}", self.pid())),
@@ -168,12 +173,13 @@ impl Daemon {
     /// Fails if there is no such thread, or it cannot be traced.
     pub fn pause_thread(&self, name: &str) -> anyhow::Result<PausedThread> {
         let is_named = |task: &Path| {
-            std::fs::read_to_string(task.join("comm")).is_ok_and(|it| it.starts_with(name))
+            std::fs::read_to_string(task.join("comm")).is_ok_and(|comm| comm.starts_with(name))
         };
         let mut tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid()))?.flatten();
         let task = tasks
             .find(|task| is_named(&task.path()))
             .with_context(|| format!("no thread is named {name}"))?;
+
         let mut command = Command::new("python3");
         command
             .args(["-c", PAUSE_THREAD])
@@ -181,6 +187,8 @@ impl Daemon {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut tracer = PausedThread(command.spawn().context("failed to start python3")?);
+
+        // The tracer prints a line once the thread has stopped.
         let output = tracer.0.stdout.as_mut().context("python3 has no output")?;
         output
             .read_exact(&mut [0])

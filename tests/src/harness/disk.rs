@@ -55,6 +55,7 @@ impl SmallDisk {
             nix::sys::statvfs::statvfs(&self.path).context("failed to read the free space")?;
         let page =
             i64::try_from(found.fragment_size()).context("failed to convert the block size")?;
+
         let mut length = 0;
         // Other processes write concurrently, so the size is halved until not even one block is free.
         let mut piece = i64::try_from(found.blocks_available())

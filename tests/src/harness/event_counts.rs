@@ -11,14 +11,14 @@ use super::wait::wait_for;
 /// Time limit for consistent counters: capture and detection update theirs once a second, independently.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
 
-/// Longer than the update interval of the counters.
+/// How long the counters must stay unchanged. This is longer than the interval of their updates.
 const QUIET: Duration = Duration::from_millis(1500);
 
 /// Counters since the start of the agent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EventCounts {
-    /// Captured events of classes critical and normal. The class of forks and exits depends on the fill level of the
-    /// ring buffers.
+    /// Captured events of the classes critical and normal. They are counted together, because forks
+    /// and exits can have either class, depending on how full the ring buffers are.
     pub captured_rare: u64,
     /// Captured events of class bulk.
     pub captured_bulk: u64,
@@ -35,18 +35,10 @@ pub struct EventCounts {
 impl EventCounts {
     fn read(agent: &Agent) -> anyhow::Result<Self> {
         let page = agent.metrics()?;
-        let captured = |class: &str| {
-            metric_sum(
-                &page,
-                &format!("tiercel_agent_events_captured_total{{class=\"{class}\"}}"),
-            )
-        };
-        let dropped = |class: &str| {
-            metric_sum(
-                &page,
-                &format!("tiercel_agent_events_dropped_total{{class=\"{class}\"}}"),
-            )
-        };
+        let of_class = |metric, class| metric_sum(&page, &format!("{metric}{{class=\"{class}\"}}"));
+        let captured = |class| of_class("tiercel_agent_events_captured_total", class);
+        let dropped = |class| of_class("tiercel_agent_events_dropped_total", class);
+
         Ok(Self {
             captured_rare: captured("critical") + captured("normal"),
             captured_bulk: captured("bulk"),

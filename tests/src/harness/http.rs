@@ -44,6 +44,7 @@ fn send(address: SocketAddr, request: &str) -> anyhow::Result<(u16, String)> {
     stream
         .write_all(request.as_bytes())
         .context("failed to send the request")?;
+
     let mut response = String::new();
     stream
         .read_to_string(&mut response)

@@ -67,16 +67,19 @@ impl Network {
     pub fn create(hosts: u8, directory: &Path) -> anyhow::Result<Self> {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
             .context("failed to create namespaces")?;
-        // Keeps later mounts private.
+
+        // Without this, later mounts would propagate to the namespace of the machine.
         let only_here = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
         mount(None::<&str>, "/", None::<&str>, only_here, None::<&str>)
             .context("failed to make mounts private")?;
+
         run("ip", "link set lo up")?;
         run("ip", &format!("address add {}/32 dev lo", Self::router()))?;
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")
             .context("failed to enable IP forwarding")?;
         run("nft", "add table ip cuts")?;
         run("nft", CHAIN)?;
+
         let keepers = (1..=hosts)
             .map(|number| keep_namespace(number, directory))
             .collect::<anyhow::Result<Vec<_>>>()?;
@@ -162,11 +165,13 @@ fn keep_namespace(number: u8, directory: &Path) -> anyhow::Result<Daemon> {
     Ok(keeper)
 }
 
+/// Connects the namespace of a host to the router with a pair of virtual Ethernet devices.
 fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
     let link = link(usize::from(number));
     let network = namespace(keeper);
     let near = Ipv4Addr::new(10, 77, number, 1);
     let far = Ipv4Addr::new(10, 77, number, 2);
+
     run(
         "ip",
         &format!(
@@ -176,6 +181,7 @@ fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
     )?;
     run("ip", &format!("address add {near}/30 dev {link}"))?;
     run("ip", &format!("link set {link} up"))?;
+
     let inside = |command: &str| {
         run(
             "nsenter",

@@ -47,7 +47,7 @@ impl Pki {
         self.issue_with(role, name, role_options)
     }
 
-    /// Like [`Pki::issue`], with an IP address.
+    /// Issues a certificate that is also valid for an IP address.
     ///
     /// # Errors
     /// Fails if `tiercel-certs issue` fails.

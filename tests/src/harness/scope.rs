@@ -13,7 +13,7 @@ pub enum Scope {
     /// A cgroup (version 2) of the test.
     Cgroup {
         directory: PathBuf,
-        /// Name, which is also its path in every hierarchy.
+        /// The name of the cgroup, which is also its path in every hierarchy.
         name: String,
     },
     /// This process and its descendants, if no cgroup can be created.
@@ -26,7 +26,7 @@ impl Scope {
     /// # Errors
     /// Fails if the mounts of this machine cannot be read.
     pub fn create(test: &str) -> anyhow::Result<Self> {
-        // One path component, because agents derive container names from deeper paths.
+        // The name is one path component, because agents derive container names from deeper paths.
         let name = format!("tiercel-{test}-{}", std::process::id());
         let Some(mount) = unified_mount()? else {
             return Ok(Self::ProcessTree);

@@ -23,6 +23,7 @@ pub fn wait_for<T>(
         .and_then(|factor| factor.parse().ok());
     let limit = limit * slowdown.unwrap_or(1_u32);
     let deadline = Instant::now() + limit;
+
     loop {
         if let Some(value) = condition() {
             return Ok(value);
@@ -69,7 +70,7 @@ pub fn run_bounded(command: &mut Command, limit: Duration) -> anyhow::Result<Out
 }
 
 fn collect(mut child: Child, limit: Duration) -> anyhow::Result<Output> {
-    // The output must be small: the pipes are read after the exit.
+    // The pipes are read only after the exit, so a command whose output fills a pipe would block.
     let exited = wait_for("exit", limit, || child.try_wait().transpose());
     match exited {
         Ok(status) => {

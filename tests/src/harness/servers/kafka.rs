@@ -1,4 +1,4 @@
-//! The mock cluster of librdkafka, as an archive.
+//! A Kafka broker for tests of archives: the mock cluster of librdkafka.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
@@ -20,7 +20,8 @@ use crate::harness::wait::wait_for;
 
 const TOPIC: &str = "falco";
 
-/// The broker keeps the last 5 MB of each partition, and a benchmark stores 140,000 alerts.
+/// The broker keeps only the last 5 MB of each partition, so the 140,000 alerts of a benchmark need
+/// many partitions.
 const PARTITIONS: i32 = 64;
 
 /// Size of an alert as JSON.
@@ -47,6 +48,7 @@ impl Kafka {
         let Some(python) = tool("python3") else {
             return Ok(None);
         };
+
         let address = free_address()?;
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../dev/kafka.py");
         let arguments = [script, &address.port().to_string(), &PARTITIONS.to_string()];
@@ -55,6 +57,7 @@ impl Kafka {
             TcpStream::connect(address).ok()
         })
         .with_context(|| daemon.log_tail())?;
+
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -119,7 +122,7 @@ impl Kafka {
                 values.extend(
                     records
                         .into_iter()
-                        .map(|it| it.record.value.unwrap_or_default()),
+                        .map(|fetched| fetched.record.value.unwrap_or_default()),
                 );
             }
         }
@@ -140,6 +143,7 @@ impl Kafka {
         self.runtime.block_on(async {
             let partitions =
                 try_join_all((0..connections).map(|_| connect(self.address, 1))).await?;
+
             let started_at = Instant::now();
             let count = messages / connections;
             try_join_all(
@@ -154,7 +158,7 @@ impl Kafka {
     }
 }
 
-/// Opens one connection for the first partitions.
+/// Opens one connection, and returns a client for each of the first `partitions` partitions.
 async fn connect(address: SocketAddr, partitions: i32) -> anyhow::Result<Vec<PartitionClient>> {
     let client = ClientBuilder::new(vec![address.to_string()])
         .build()

@@ -1,4 +1,4 @@
-//! Servers of others that receive alerts.
+//! Third-party servers that receive alerts.
 
 pub(super) mod kafka;
 pub(super) mod postgresql;

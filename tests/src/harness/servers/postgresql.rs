@@ -1,4 +1,4 @@
-//! PostgreSQL server as a real archive.
+//! A real PostgreSQL server for tests of archives.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Postgresql {
     programs: PathBuf,
-    /// Belongs to the user of the server.
+    /// The directory with the data and the socket. It belongs to the user of the server.
     directory: tempfile::TempDir,
     logs: tempfile::TempDir,
     address: SocketAddr,
@@ -47,6 +47,7 @@ impl Postgresql {
         let Some(programs) = versions.map(|version| version.path().join("bin")).max() else {
             return Ok(None);
         };
+
         let directory =
             tempfile::tempdir().context("failed to create a directory for PostgreSQL")?;
         let logs = tempfile::tempdir().context("failed to create a directory for logs")?;
@@ -57,6 +58,7 @@ impl Postgresql {
             address: free_address()?,
             daemon: None,
         };
+
         if nix::unistd::geteuid().is_root() {
             server.run(
                 Command::new("chown")
@@ -64,6 +66,7 @@ impl Postgresql {
                     .arg(server.directory.path()),
             )?;
         }
+
         let data = server.data();
         server.run(
             server
@@ -80,6 +83,7 @@ impl Postgresql {
                 ])
                 .arg(data),
         )?;
+
         server.restart()?;
         Ok(Some(server))
     }
@@ -108,6 +112,7 @@ impl Postgresql {
         let sockets = self.directory.path().display().to_string();
         let port = self.address.port().to_string();
         let options = ["-D", &data, "-p", &port, "-k", &sockets, "-h", "127.0.0.1"];
+
         let command = self.command("postgres");
         let program = command.get_args().filter_map(|argument| argument.to_str());
         let arguments: Vec<&str> = program.chain(options).collect();
@@ -117,6 +122,7 @@ impl Postgresql {
             &arguments,
             self.logs.path(),
         )?);
+
         wait_for("PostgreSQL", TIME_LIMIT, || self.query("SELECT 1").ok())?;
         Ok(())
     }

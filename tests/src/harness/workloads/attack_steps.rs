@@ -42,8 +42,8 @@ const MARK_RULE: &str = r"
 /// Marker after the last step.
 const LAST_MARK: &str = "end";
 
-/// Pause between a step and its marker, so that the agent has processed all events of the step. A script can
-/// set another one in `SETTLE`.
+/// The pause between a step and its marker, so that the agent has processed all events of the step. A
+/// script can choose another pause with the variable `SETTLE`.
 const SETTLE_SECONDS: &str = "0.3";
 
 /// ID of the container, as Docker creates them.
@@ -73,7 +73,7 @@ pub const fn step(name: &'static str, rule: &'static str, script: &'static str) 
     repeated_step(name, 1, rule, script)
 }
 
-/// Creates a step whose script repeats an attack. Each one must be reported.
+/// Creates a step whose script repeats an attack `times` times. Each repetition must be reported.
 pub(crate) const fn repeated_step(
     name: &'static str,
     times: usize,
@@ -111,11 +111,13 @@ impl AttackTest {
         let lock = KernelLock::take()?;
         let scratch = Scratch::new(name)?;
         let scope = Scope::create(name)?;
+
         let mut all = vec![scratch.write("00-mark.yaml", MARK_RULE)?];
         all.extend(files);
         if !rules.is_empty() {
             all.push(scratch.write("99-test.yaml", rules)?);
         }
+
         let setup = AgentSetup {
             rules: all,
             scope: scope.section(),
@@ -160,6 +162,7 @@ impl AttackTest {
         let rootfs = Rootfs::build(&self.scratch.join("rootfs"), programs)?;
         rootfs.copy_python()?;
         write_script(&rootfs.inside(Path::new("/usr/bin/actions.sh")), steps)?;
+
         let command = ["/usr/bin/actions.sh", "/tmp/steps"];
         let container = Container::prepare(
             &self.scratch.join("bundle"),
@@ -197,8 +200,8 @@ pub fn print_errors(output: &Output) {
 const NAMED: &str =
     r#"named() { local name=$2; cp -f "$(type -P "$1")" "$T/$name"; shift 2; "$T/$name" "$@"; }"#;
 
-/// Writes steps, pairs of name and script, as one bash script, whose argument is the scratch directory `$T`. `$P1` and
-/// `$P2` are free ports.
+/// Writes steps, which are pairs of a name and a script, as one bash script. The argument of that
+/// script is a scratch directory, which the steps know as `$T`. `$P1` and `$P2` are free ports.
 ///
 /// # Errors
 /// Fails if the file cannot be written.
@@ -212,10 +215,12 @@ pub fn write_script<'a>(
         "#!/bin/bash\nexport PATH=/usr/sbin:/usr/bin:/sbin:/bin\nT=$1 P1={first} P2={second}\nmkdir -p \"$T/{MARKS_DIRECTORY}\"\n\
          mark() {{ sleep ${{SETTLE:-{SETTLE_SECONDS}}}; : > \"$T/{MARKS_DIRECTORY}/$1\"; }}\n{NAMED}\ncd \"$T\"\nmark start\n"
     );
+
     for (name, step) in steps {
         writeln!(script, "{step}\nmark {name}")?;
     }
     writeln!(script, "mark {LAST_MARK}")?;
+
     std::fs::write(path, script).with_context(|| format!("failed to write {}", path.display()))?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755))
         .context("failed to make the script executable")
@@ -226,7 +231,7 @@ pub fn is_complete(alerts: &[Value]) -> bool {
     alerts.iter().any(|alert| mark(alert) == Some(LAST_MARK))
 }
 
-/// Returns the alerts between the marker of a step and the previous one.
+/// Returns the alerts of a step: those between the previous marker and the step's own marker.
 pub fn alerts_of<'a>(step: &str, alerts: &'a [Value]) -> Vec<&'a Value> {
     let mut own = Vec::new();
     for alert in alerts.iter().filter(|alert| alert["source"] == "syscall") {
@@ -261,6 +266,7 @@ pub fn missed(steps: &[AttackStep], alerts: &[Value]) -> Vec<String> {
     missed
 }
 
+/// Returns the name of the marker that an alert reports, or `None` for any other alert.
 fn mark(alert: &Value) -> Option<&str> {
     (alert["rule"] == "Mark")
         .then(|| alert["output_fields"]["fd.filename"].as_str())

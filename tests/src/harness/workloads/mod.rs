@@ -1,4 +1,4 @@
-//! What the monitored processes do.
+//! Workloads that run on a monitored host: scripts of attacks, and loops of system calls.
 
 pub mod attack_steps;
 pub(super) mod static_program;

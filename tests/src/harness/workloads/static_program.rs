@@ -30,7 +30,7 @@ pub struct StaticProgram {
     code: Code,
 }
 
-/// Machine code. Follows the data, so that addresses of data are known immediately.
+/// Machine code. In the file it follows the data, so the addresses of data are known at once.
 #[derive(Debug, Default)]
 struct Code(Vec<u8>);
 
@@ -62,6 +62,7 @@ impl StaticProgram {
         for (move_argument, value) in MOVE_ARGUMENT.iter().zip(arguments) {
             self.code.move_immediate(*move_argument, *value);
         }
+        // mov rax, number; syscall
         self.code
             .move_immediate([0x48, 0xb8], number.unsigned_abs());
         self.code.0.extend([0x0f, 0x05]);
@@ -87,15 +88,18 @@ impl StaticProgram {
 
     /// Forks a child that executes `body` and exits.
     pub fn child(&mut self, body: impl FnOnce(&mut Self)) {
-        // fork, which libc does not define on arm64.
+        // 57 is fork on x86-64. libc has no constant for it when this crate is built for arm64.
         self.call(57, &[]);
-        // test rax, rax; jnz past the child
+
+        // test rax, rax; jnz past the child. The distance is filled in below.
         self.code
             .0
             .extend([0x48, 0x85, 0xc0, 0x0f, 0x85, 0, 0, 0, 0]);
         let at = self.code.0.len();
+
         body(self);
         self.call(libc::SYS_exit_group, &[0]);
+
         let past = u32::try_from(self.code.0.len() - at).expect("child code is short");
         self.code.0[at - 4..at].copy_from_slice(&past.to_le_bytes());
     }

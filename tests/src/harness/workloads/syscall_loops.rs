@@ -40,29 +40,46 @@ pub fn exec_loop(count: u64, path: &Path) -> anyhow::Result<StaticProgram> {
     Ok(program)
 }
 
-/// Connects to itself over loopback, accepts, and closes both ends. Clients reset their connections to free the port
-/// immediately.
+/// Connects to its own listener over loopback, accepts, and closes both ends. The client resets each
+/// connection, which frees its port immediately.
 ///
 /// # Errors
 /// Fails if no port is free.
 pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
+    // The descriptors that the kernel will assign.
     const LISTENER: u64 = 3;
     const CLIENT: u64 = 4;
     const SERVER: u64 = 5;
+
+    const AF_INET: u64 = 2;
+    const SOCK_STREAM: u64 = 1;
+    const SOL_SOCKET: u64 = 1;
+    const SO_REUSEADDR: u64 = 2;
+    const SO_LINGER: u64 = 13;
+
     let mut program = StaticProgram::default();
     let port = free_address()?.port().to_be_bytes();
+    // A `sockaddr_in` for 127.0.0.1, and a `struct linger` with a time of zero.
     let address = program.bytes(&[2, 0, port[0], port[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
     let reset = program.bytes(&[1, 0, 0, 0, 0, 0, 0, 0]);
     let yes = program.bytes(&[1, 0, 0, 0]);
+
     program.wait_for_start();
-    program.call(libc::SYS_socket, &[2, 1, 0]);
-    // SO_REUSEADDR, which `free_address` requires.
-    program.call(libc::SYS_setsockopt, &[LISTENER, 1, 2, yes, 4]);
+    program.call(libc::SYS_socket, &[AF_INET, SOCK_STREAM, 0]);
+    // A port from `free_address` can be bound only with SO_REUSEADDR.
+    program.call(
+        libc::SYS_setsockopt,
+        &[LISTENER, SOL_SOCKET, SO_REUSEADDR, yes, 4],
+    );
     program.call(libc::SYS_bind, &[LISTENER, address, 16]);
     program.call(libc::SYS_listen, &[LISTENER, 16]);
+
     program.repeat(count, |program| {
-        program.call(libc::SYS_socket, &[2, 1, 0]);
-        program.call(libc::SYS_setsockopt, &[CLIENT, 1, 13, reset, 8]);
+        program.call(libc::SYS_socket, &[AF_INET, SOCK_STREAM, 0]);
+        program.call(
+            libc::SYS_setsockopt,
+            &[CLIENT, SOL_SOCKET, SO_LINGER, reset, 8],
+        );
         program.call(libc::SYS_connect, &[CLIENT, address, 16]);
         program.call(libc::SYS_accept4, &[LISTENER, 0, 0, 0]);
         program.call(libc::SYS_close, &[CLIENT]);
