@@ -1,12 +1,17 @@
 #!/usr/bin/env bash
-# Runs a command in an environment in which Cargo builds for an architecture. `dev/setup.sh cross` installs the compilers.
+# Runs a command in an environment in which Cargo builds for an architecture. `dev/setup.sh cross`
+# installs the compilers.
 #
-#   dev/cross.sh arm64 cargo build --release -p tiercel-agent      results in target/aarch64-unknown-linux-gnu
+#   dev/cross.sh arm64 cargo build --release -p tiercel-agent
+#       results in target/aarch64-unknown-linux-gnu
 #
 # For the architecture of this machine nothing changes, and the results are in target.
 set -euo pipefail
 
-fail() { printf 'cross: %s\n' "$*" >&2; exit 1; }
+fail() {
+  printf 'cross: %s\n' "$*" >&2
+  exit 1
+}
 
 [ $# -ge 2 ] || fail "usage: dev/cross.sh amd64|arm64 COMMAND..."
 case $1-$(uname -m) in

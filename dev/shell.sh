@@ -13,13 +13,17 @@ wait_until() { # wait_until SECONDS COMMAND...
   local deadline=$((SECONDS + $1))
   shift
   until "$@" >/dev/null 2>&1; do
-    [ $SECONDS -lt $deadline ] || { "$@" >&2; return; }
+    [ $SECONDS -lt $deadline ] || {
+      "$@" >&2
+      return
+    }
     sleep 0.1
   done
 }
 
-# Prints the code blocks that are marked for a test, as a script: the commands in "```sh MARK", and a command that writes the
-# file in "```yaml MARK NAME". With TEXT, only the blocks that contain it. Fails if there is none.
+# Prints the code blocks that are marked for a test, as a script: the commands in "```sh MARK", and
+# a command that writes the file in "```yaml MARK NAME". With TEXT, only the blocks that contain it.
+# Fails if there is none.
 documented() { # documented FILE MARK [TEXT]
   awk -v mark="$2" -v text="${3:-}" '
     /^```./ { is_marked = $2 == mark; name = $3; block = ""; next }
@@ -29,7 +33,10 @@ documented() { # documented FILE MARK [TEXT]
     }
     /^```/ { is_marked = 0 }
     { block = block $0 "\n" }
-    END { exit !is_found }' "$1" || { echo "$1 has no block for $2 ${3:-}" >&2; return 1; }
+    END { exit !is_found }' "$1" || {
+    echo "$1 has no block for $2 ${3:-}" >&2
+    return 1
+  }
 }
 
 # Runs these blocks in this shell.

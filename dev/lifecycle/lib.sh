@@ -9,7 +9,10 @@ fail() {
 # Prints a command and runs it.
 run() {
   printf '\n$ %s\n' "$1"
-  eval "$1" || { tail -n 1 */log; fail "command failed; logs: $directory/*/log"; }
+  eval "$1" || {
+    tail -n 1 */log
+    fail "command failed; logs: $directory/*/log"
+  }
 }
 
 # PIDs by name. All are child processes of this shell, so a PID is not reused before `wait`.
@@ -30,8 +33,8 @@ stop() { # stop NAME: sends SIGTERM and waits
 }
 
 kill_node() { # kill_node NUMBER: sends SIGKILL and waits
-  printf '\n$ kill -KILL %s   # aggregator-%s\n' "${running[aggregator-$1]}" "$1"
-  kill -KILL "${running[aggregator-$1]}"
+  printf '\n$ kill -KILL %s   # aggregator-%s\n' "${running["aggregator-$1"]}" "$1"
+  kill -KILL "${running["aggregator-$1"]}"
   wait_for_exit "aggregator-$1" 137
 }
 
@@ -47,18 +50,22 @@ stop_all() {
   wait 2>/dev/null
 }
 
-# Prints the prefix of unused loopback addresses, one for each machine, so that all can use the default ports.
+# Prints the prefix of unused loopback addresses, one for each machine, so that all can use the
+# default ports.
 free_network() {
   local network
   for _ in $(seq 50); do
     network=127.$((RANDOM % 200 + 20)).$((RANDOM % 250))
-    (exec 3<>"/dev/tcp/$network.1/5051") 2>/dev/null || { echo "$network"; return; }
+    (exec 3<>"/dev/tcp/$network.1/5051") 2>/dev/null || {
+      echo "$network"
+      return
+    }
   done
   fail "no free loopback addresses"
 }
 
-# Writes five audit events per second, each about another secret. The names consist of letters, because findings that differ
-# only in digits have the same fingerprint.
+# Writes five audit events per second, each about another secret. The names consist of letters,
+# because findings that differ only in digits have the same fingerprint.
 write_audit_log() {
   local number name
   for ((number = 1; ; number++)); do
@@ -70,16 +77,21 @@ write_audit_log() {
 }
 
 written() { jq -r .objectRef.name web-1/audit.log | sort; }
-notified() { jq -r 'select(.rule == "Secret read") | .output_fields["ka.target.name"]' notifications.jsonl | sort; }
+notified() {
+  jq -r 'select(.rule == "Secret read") | .output_fields["ka.target.name"]' notifications.jsonl |
+    sort
+}
 notified_unmarked() {
-  jq -r 'select(.rule == "Secret read" and (.tiercel.possible_duplicate | not)) | .output_fields["ka.target.name"]' notifications.jsonl | sort
+  jq -r 'select(.rule == "Secret read" and (.tiercel.possible_duplicate | not)) | .output_fields["ka.target.name"]' \
+    notifications.jsonl | sort
 }
 are_all_notified() { [ -z "$(comm -23 <(written) <(notified | uniq))" ]; }
 
 # Aggregators reload changed certificates within ten seconds. Agents read theirs at each connection.
 reloads() { grep -cE 'certificates .*identity=' "aggregator-$1/log" || true; }
 
-have_reloaded() { # have_reloaded COUNT...: whether nodes 2 to 4 have reloaded certificates more often than before
+# have_reloaded COUNT...: whether nodes 2 to 4 have reloaded certificates more often than before
+have_reloaded() {
   local number=2 before
   for before in "$@"; do
     [ "$(reloads $number)" -gt "$before" ] || return 1
@@ -87,7 +99,10 @@ have_reloaded() { # have_reloaded COUNT...: whether nodes 2 to 4 have reloaded c
   done
 }
 
-leader() { tiercelctl --output json cluster status | jq -r '.leader as $id | .members[] | select(.id == $id).name'; }
+leader() {
+  tiercelctl --output json cluster status |
+    jq -r '.leader as $id | .members[] | select(.id == $id).name'
+}
 
 # Compares the audit events with the notifications.
 check_notifications() {
@@ -107,6 +122,7 @@ check_notifications() {
   printf '\naudit events   %5d\nnotifications  %5d\nlost           %5d\nduplicates     %5d, %d of them not marked as possible duplicate\n' \
     "$events" "$notifications" "$missing" "$duplicates" "$unmarked"
   [ "$events" -gt 20 ] || fail "only $events audit events: too few for a result"
-  [ "$missing" = 0 ] && [ "$unmarked" = 0 ] || fail "alerts were lost or notified twice; all files: $directory"
+  [ "$missing" = 0 ] && [ "$unmarked" = 0 ] ||
+    fail "alerts were lost or notified twice; all files: $directory"
   printf "\nno alert was lost in %d seconds; logs and configurations: %s\n" "$SECONDS" "$directory"
 }

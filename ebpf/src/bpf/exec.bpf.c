@@ -5,7 +5,8 @@
 #define EXECVE 59
 #define CAP_DAC_OVERRIDE 1
 /*
- * Maximum number of supplementary groups that are compared. Processes in more groups may lack the flag EXEC_WRITABLE.
+ * Maximum number of supplementary groups that are compared. Processes in more groups may lack the
+ * flag EXEC_WRITABLE.
  */
 #define GROUPS_MAX 32
 #define S_IWUSR 0200
@@ -42,6 +43,7 @@ __noinline int may_write(u64 cred_address, u64 inode_address)
 	read_kernel(&effective, sizeof(effective), &cred->cap_effective);
 	if (effective & (1ULL << CAP_DAC_OVERRIDE))
 		return 1;
+
 	if (BPF_CORE_READ(cred, fsuid.val) == BPF_CORE_READ(inode, i_uid.val))
 		return !!(mode & S_IWUSR);
 	if (in_group(cred, BPF_CORE_READ(inode, i_gid.val)))
@@ -64,10 +66,13 @@ static __always_inline u64 modified_ns(struct inode *inode)
 	struct inode___plain_times *plain = (void *)inode;
 
 	if (bpf_core_field_exists(inode->i_mtime_sec))
-		return nanoseconds(BPF_CORE_READ(inode, i_mtime_sec), BPF_CORE_READ(inode, i_mtime_nsec));
+		return nanoseconds(BPF_CORE_READ(inode, i_mtime_sec),
+				   BPF_CORE_READ(inode, i_mtime_nsec));
 	if (bpf_core_field_exists(underscored->__i_mtime))
-		return nanoseconds(BPF_CORE_READ(underscored, __i_mtime.tv_sec), BPF_CORE_READ(underscored, __i_mtime.tv_nsec));
-	return nanoseconds(BPF_CORE_READ(plain, i_mtime.tv_sec), BPF_CORE_READ(plain, i_mtime.tv_nsec));
+		return nanoseconds(BPF_CORE_READ(underscored, __i_mtime.tv_sec),
+				   BPF_CORE_READ(underscored, __i_mtime.tv_nsec));
+	return nanoseconds(BPF_CORE_READ(plain, i_mtime.tv_sec),
+			   BPF_CORE_READ(plain, i_mtime.tv_nsec));
 }
 
 static __always_inline u64 changed_ns(struct inode *inode)
@@ -76,18 +81,23 @@ static __always_inline u64 changed_ns(struct inode *inode)
 	struct inode___plain_times *plain = (void *)inode;
 
 	if (bpf_core_field_exists(inode->i_ctime_sec))
-		return nanoseconds(BPF_CORE_READ(inode, i_ctime_sec), BPF_CORE_READ(inode, i_ctime_nsec));
+		return nanoseconds(BPF_CORE_READ(inode, i_ctime_sec),
+				   BPF_CORE_READ(inode, i_ctime_nsec));
 	if (bpf_core_field_exists(underscored->__i_ctime))
-		return nanoseconds(BPF_CORE_READ(underscored, __i_ctime.tv_sec), BPF_CORE_READ(underscored, __i_ctime.tv_nsec));
-	return nanoseconds(BPF_CORE_READ(plain, i_ctime.tv_sec), BPF_CORE_READ(plain, i_ctime.tv_nsec));
+		return nanoseconds(BPF_CORE_READ(underscored, __i_ctime.tv_sec),
+				   BPF_CORE_READ(underscored, __i_ctime.tv_nsec));
+	return nanoseconds(BPF_CORE_READ(plain, i_ctime.tv_sec),
+			   BPF_CORE_READ(plain, i_ctime.tv_nsec));
 }
 
 static __always_inline bool is_memfd(struct file *file)
 {
 	char name[8] = {};
 
-	bpf_probe_read_kernel_str(name, sizeof(name), BPF_CORE_READ(file, f_path.dentry, d_name.name));
-	return name[0] == 'm' && name[1] == 'e' && name[2] == 'm' && name[3] == 'f' && name[4] == 'd' && name[5] == ':';
+	bpf_probe_read_kernel_str(name, sizeof(name),
+				  BPF_CORE_READ(file, f_path.dentry, d_name.name));
+	return name[0] == 'm' && name[1] == 'e' && name[2] == 'm' && name[3] == 'f' &&
+	       name[4] == 'd' && name[5] == ':';
 }
 
 static __always_inline void fill_executable(struct exec_record *record, struct task_struct *task)
@@ -99,6 +109,7 @@ static __always_inline void fill_executable(struct exec_record *record, struct t
 	record->exe_generation = generation_of((u64)inode);
 	record->exe_changed_ns = changed_ns(inode);
 	record->exe_modified_ns = modified_ns(inode);
+
 	if (may_write((u64)BPF_CORE_READ(task, cred), (u64)inode))
 		record->flags |= EXEC_WRITABLE;
 	if (!record->exe.links && (record->exe.flags & FILE_ROOTLESS) && is_memfd(file))
@@ -106,10 +117,11 @@ static __always_inline void fill_executable(struct exec_record *record, struct t
 }
 
 /*
- * Returns whether the process gained privileges from the file. Without setuid and setgid bits, a root process was root
- * before.
+ * Returns whether the process gained privileges from the file: through its setuid or setgid bit, or
+ * through its capabilities. Without these bits, a root process was already privileged before.
  */
-static __always_inline bool is_privileged(struct linux_binprm *binprm, const struct exec_record *record)
+static __always_inline bool is_privileged(struct linux_binprm *binprm,
+					  const struct exec_record *record)
 {
 	if (!BPF_CORE_READ_BITFIELD_PROBED(binprm, secureexec))
 		return false;
@@ -120,14 +132,16 @@ static __always_inline void fill_command_line(struct exec_record *record, struct
 {
 	struct mm_struct *mm = BPF_CORE_READ(task, mm);
 	u64 arguments = BPF_CORE_READ(mm, arg_start), arguments_end = BPF_CORE_READ(mm, arg_end);
-	u64 environment = BPF_CORE_READ(mm, env_start), environment_end = BPF_CORE_READ(mm, env_end);
+	u64 environment = BPF_CORE_READ(mm, env_start),
+	    environment_end = BPF_CORE_READ(mm, env_end);
 	u32 zero = 0;
 	u16 *is_needed;
 
 	record->arguments = span_of(append_user_bytes(arguments, arguments_end - arguments));
 	is_needed = bpf_map_lookup_elem(&with_environment, &zero);
 	if (is_needed && *is_needed)
-		record->environment = span_of(append_user_bytes(environment, environment_end - environment));
+		record->environment =
+			span_of(append_user_bytes(environment, environment_end - environment));
 }
 
 static __always_inline int record_exec(struct linux_binprm *binprm)
@@ -139,15 +153,19 @@ static __always_inline int record_exec(struct linux_binprm *binprm)
 
 	if (!scratch || !in_scope())
 		return 0;
+
 	record = START_RECORD(exec_record, scratch);
 	fill_header(&record->header, RECORD_EXEC, CLASS_CRITICAL, EXECVE, 0);
 	fill_task(&record->task, task);
 	record->filename = span_of(append_kernel_text((u64)BPF_CORE_READ(binprm, filename)));
 	fill_command_line(record, task);
+
 	fill_executable(record, task);
 	if (is_privileged(binprm, record))
 		record->flags |= EXEC_PRIVILEGED;
-	record->cwd = span_of(append_path((u64)BPF_CORE_READ(fs, pwd.dentry), (u64)BPF_CORE_READ(fs, pwd.mnt)));
+
+	record->cwd = span_of(
+		append_path((u64)BPF_CORE_READ(fs, pwd.dentry), (u64)BPF_CORE_READ(fs, pwd.mnt)));
 	record->inherited = span_of(append_inherited());
 	fill_descriptors(&record->descriptors);
 	emit(sizeof(*record), CLASS_CRITICAL);
@@ -166,7 +184,7 @@ int raw_exec(u64 *ctx)
 	return record_exec((struct linux_binprm *)ctx[2]);
 }
 
-/* Successful executions are recorded by on_exec, from what the kernel started. */
+/* Records a failed execve. `on_exec` records successful ones, with the program that was started. */
 __noinline int record_failed_exec(void)
 {
 	struct scratch *scratch = scratch_of_cpu();
@@ -174,10 +192,13 @@ __noinline int record_failed_exec(void)
 
 	if (!scratch || !scratch->call.result)
 		return 0;
+
 	record = START_RECORD(exec_record, scratch);
-	fill_header(&record->header, RECORD_EXEC, scratch->call.plan.class, scratch->call.plan.number, scratch->call.result);
+	fill_header(&record->header, RECORD_EXEC, scratch->call.plan.class,
+		    scratch->call.plan.number, scratch->call.result);
 	record->header.flags = scratch->call.header_flags;
 	fill_task(&record->task, current_task());
-	record->filename = span_of(append_user_text(scratch->call.arguments[scratch->call.plan.first_path & 7]));
+	record->filename = span_of(
+		append_user_text(scratch->call.arguments[scratch->call.plan.first_path & 7]));
 	return emit(sizeof(*record), scratch->call.plan.class);
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Files and sockets as the kernel has them. */
+/* Describes open files and sockets from the kernel's own structures. */
 #pragma once
 
 #include "ring_buffer.h"
@@ -23,8 +23,8 @@ static __always_inline bool only_writes(struct file *file)
 }
 
 /*
- * Appends the identity of the file in the overlay's layer: it can have other names outside the overlay. Adds the layer
- * to `path_flags`. The kernel stacks at most two overlays.
+ * For a file of an overlay, appends the identity of the real file in its layer, which can have
+ * other names outside the overlay. Also adds the layer to `path_flags`.
  */
 __noinline u32 append_layer(u64 inode_address, u32 writes)
 {
@@ -35,10 +35,12 @@ __noinline u32 append_layer(u64 inode_address, u32 writes)
 
 	if (!scratch)
 		return 0;
+
 	read_layers(&layers, (void *)inode_address);
 	scratch->path_flags |= layer_flag(&layers);
 	inode = layer_inode(&layers, writes);
 	super = BPF_CORE_READ(inode, i_sb);
+	/* The layer may be an overlay too. The kernel stacks at most two. */
 	if (BPF_CORE_READ(super, s_magic) == OVERLAYFS_MAGIC) {
 		read_layers(&layers, inode);
 		inode = layer_inode(&layers, writes);
@@ -46,30 +48,33 @@ __noinline u32 append_layer(u64 inode_address, u32 writes)
 	}
 	if (!super)
 		return 0;
+
 	scratch->in_layer.device = user_device(BPF_CORE_READ(super, s_dev));
 	scratch->in_layer.inode = BPF_CORE_READ(inode, i_ino);
 	return append_kernel_bytes(&scratch->in_layer, sizeof(scratch->in_layer));
 }
 
 /*
- * Returns what tells a file from deleted ones that had its inode number. An overlay has none of its own; the upper
- * layer's counts, because that is the same for the process that writes the file and for the one that runs it.
+ * Returns the generation of an inode, which distinguishes the file from deleted files that had the
+ * same inode number. An overlay has no generations. The generation in its upper layer is preferred,
+ * because it is the same for the process that writes the file and for the process that runs it.
  */
 __noinline u32 generation_of(u64 inode_address)
 {
 	struct inode *inode = (void *)inode_address;
 	struct layers layers = {};
 
-	for (u32 depth = 0; depth < 2 && BPF_CORE_READ(inode, i_sb, s_magic) == OVERLAYFS_MAGIC; depth++) {
+	for (u32 depth = 0; depth < 2 && BPF_CORE_READ(inode, i_sb, s_magic) == OVERLAYFS_MAGIC;
+	     depth++) {
 		read_layers(&layers, inode);
 		inode = layer_inode(&layers, layers.upper);
 	}
 	return BPF_CORE_READ(inode, i_generation);
 }
 
-/* `file` is null for a directory that is not open. */
-static __always_inline void fill_file(struct file_object *out, const struct path *path, struct inode *inode,
-				      struct file *file)
+/* Describes a file and appends its path. `file` is null for a directory that is not open. */
+static __always_inline void fill_file(struct file_object *out, const struct path *path,
+				      struct inode *inode, struct file *file)
 {
 	struct scratch *scratch = scratch_of_cpu();
 	struct super_block *super;
@@ -78,9 +83,11 @@ static __always_inline void fill_file(struct file_object *out, const struct path
 
 	if (!scratch || !inode)
 		return;
+
 	head = &scratch->head;
 	READ_HEAD(head, inode);
 	scratch->mount = BPF_CORE_READ(path, mnt);
+
 	super = HEAD_MEMBER(head, inode, struct inode, i_sb);
 	magic = BPF_CORE_READ(super, s_magic);
 	out->device = user_device(BPF_CORE_READ(super, s_dev));
@@ -88,6 +95,7 @@ static __always_inline void fill_file(struct file_object *out, const struct path
 	out->links = HEAD_MEMBER(head, inode, struct inode, i_nlink);
 	out->mode = HEAD_MEMBER(head, inode, struct inode, i_mode);
 	out->filesystem_magic = magic;
+
 	out->path = span_of(append_path((u64)BPF_CORE_READ(path, dentry), (u64)scratch->mount));
 	if (magic == OVERLAYFS_MAGIC)
 		out->layer = span_of(append_layer((u64)inode, only_writes(file)));
@@ -100,7 +108,7 @@ static __always_inline void fill_open_file(struct file_object *out, struct file 
 	fill_file(out, &file->f_path, BPF_CORE_READ(file, f_inode), file);
 }
 
-/* A current directory or root directory. */
+/* Describes the current directory or the root directory of a process. */
 static __always_inline void fill_directory(struct file_object *out, const struct path *path)
 {
 	fill_file(out, path, BPF_CORE_READ(path, dentry, d_inode), NULL);
@@ -124,14 +132,17 @@ __noinline u32 append_unix_address(u64 unix_sock_address)
 	address = BPF_CORE_READ(sock, addr);
 	if (!address)
 		return 0;
+
 	start = scratch->tail_bytes;
 	length = BPF_CORE_READ(address, len);
 	/* sizeof(struct sockaddr_un) is 110. */
 	if (start > TAIL_START_MAX || length > 128)
 		return span_value(0, 0, true);
+
 	KEEP_BOUND(start);
 	KEEP_BOUND(length);
-	if (bpf_probe_read_kernel(&scratch->bytes[FIXED_BYTES_MAX + start], length, &address->name[0]))
+	if (bpf_probe_read_kernel(&scratch->bytes[FIXED_BYTES_MAX + start], length,
+				  &address->name[0]))
 		return span_value(0, 0, true);
 	scratch->tail_bytes = start + length;
 	return span_value(start, length, false);
@@ -147,8 +158,10 @@ static __always_inline void fill_inet(struct socket_object *out, struct sock *so
 		BPF_CORE_READ_INTO((u32 *)out->local_address, sock, __sk_common.skc_rcv_saddr);
 		BPF_CORE_READ_INTO((u32 *)out->remote_address, sock, __sk_common.skc_daddr);
 	} else if (bpf_core_field_exists(sock->__sk_common.skc_v6_daddr)) {
-		BPF_CORE_READ_INTO(&out->local_address, sock, __sk_common.skc_v6_rcv_saddr.in6_u.u6_addr8);
-		BPF_CORE_READ_INTO(&out->remote_address, sock, __sk_common.skc_v6_daddr.in6_u.u6_addr8);
+		BPF_CORE_READ_INTO(&out->local_address, sock,
+				   __sk_common.skc_v6_rcv_saddr.in6_u.u6_addr8);
+		BPF_CORE_READ_INTO(&out->remote_address, sock,
+				   __sk_common.skc_v6_daddr.in6_u.u6_addr8);
 	}
 	out->local_port = BPF_CORE_READ(sock, __sk_common.skc_num);
 	out->remote_port = __builtin_bswap16(BPF_CORE_READ(sock, __sk_common.skc_dport));
@@ -174,12 +187,14 @@ static __always_inline void fill_socket(struct socket_object *out, struct file *
 
 	if (!sock)
 		return;
+
 	out->present = 1;
 	out->inode = BPF_CORE_READ(file, f_inode, i_ino);
 	out->kind = BPF_CORE_READ(socket, type);
 	out->family = BPF_CORE_READ(sock, __sk_common.skc_family);
 	out->protocol = BPF_CORE_READ(sock, sk_protocol);
 	out->state = BPF_CORE_READ(sock, __sk_common.skc_state);
+
 	if (out->family == AF_INET || out->family == AF_INET6)
 		fill_inet(out, sock);
 	else if (out->family == AF_UNIX)

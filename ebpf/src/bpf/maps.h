@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Configuration, the system call table, the ring buffers, and the buffers in which records are built. */
+/*
+ * Configuration, the system call table, the ring buffers, and the buffers in which records are
+ * built.
+ */
 #pragma once
 
 #include "records.h"
@@ -8,10 +11,10 @@
 const volatile u32 config_own_pid = 0;
 /* Pending bytes in a ring at which the reader is woken; 0 never wakes it. */
 const volatile u32 config_wake_bytes = 0;
-/* Only tasks in this cgroup-v2 directory or below; 0 for all tasks. */
+/* Capture only tasks in this cgroup-v2 directory or below it; 0 captures all tasks. */
 const volatile u64 config_scope_cgroup = 0;
 const volatile u32 config_scope_level = 0;
-/* Only processes in `scope_tree` and their descendants. */
+/* If not 0, capture only the processes in `scope_tree` and their descendants. */
 const volatile u32 config_scope_tree = 0;
 /* Bytes that records of CLASS_PROCESS may use of the critical ring, and then of the normal ring. */
 const volatile u32 config_process_bytes = 0;
@@ -20,24 +23,26 @@ const volatile u32 config_host_mounts = 0;
 /* Pending bytes in the bulk ring above which the rate limit per cgroup applies. */
 const volatile u32 config_fair_bytes = 0;
 /*
- * Interval at which a cgroup earns one bulk record, and how far it may exceed its rate in a burst. An interval of 0
- * disables the limit.
+ * Interval at which a cgroup earns one bulk record, and how far it may exceed its rate in a burst.
+ * An interval of 0 disables the limit.
  */
 const volatile u64 config_fair_interval_ns = 0;
 const volatile u64 config_fair_burst_ns = 0;
 
+/* The importance of a record, which selects its ring buffer. */
 enum class {
 	CLASS_CRITICAL = 0,
 	CLASS_NORMAL = 1,
 	CLASS_BULK = 2,
 	CLASS_COUNT = 3,
 	/*
-	 * Frequent events that should not be lost: forks, exits, credential changes. `emit` writes them to the critical
-	 * ring while their part of it lasts, then to the normal ring.
+	 * Frequent events that should not be lost: forks, exits, credential changes. `emit` writes
+	 * them to the critical ring up to `config_process_bytes`, and then to the normal ring.
 	 */
 	CLASS_PROCESS = 3,
 };
 
+/* The function that records a system call: see `run_handler` in syscall.bpf.c. */
 enum handler {
 	HANDLER_NONE = 0,
 	HANDLER_FAILED_EXEC = 1,
@@ -67,7 +72,7 @@ enum filter {
 
 /* The record contains the identity of the task after the call. */
 #define PLAN_TASK 1
-/* The call receives data: it returns its length, and the length of the address is behind a pointer. */
+/* The call receives data. It returns the data's length, and has a pointer to the address length. */
 #define PLAN_RECEIVES 2
 /* The socket is that of the returned descriptor. */
 #define PLAN_RESULT_SOCKET 4
@@ -79,7 +84,10 @@ enum filter {
 #define PLAN_JOINS_HOST 32
 /* The call connects the socket of its descriptor. */
 #define PLAN_CONNECTS 64
-/* If the call replaces a standard stream, it is not filtered, and its record contains the descriptors. */
+/*
+ * If the call replaces a standard stream, it is not filtered, and its record contains the
+ * descriptors.
+ */
 #define PLAN_DESCRIPTORS 128
 
 /* How a system call is recorded: the positions of its arguments. */
@@ -94,9 +102,9 @@ struct call_plan {
 	s8 second_path;
 	s8 fd;
 	s8 text;
-	/* The next argument is its length. */
+	/* The position of the socket address. The next argument is the length of the address. */
 	s8 address;
-	/* The next argument is its length. */
+	/* The position of the data. The next argument is the length of the data. */
 	s8 data;
 	s8 message;
 	s8 open_flags;
@@ -112,7 +120,10 @@ struct call_plan {
 /* The 32-bit call that multiplexes the socket calls. */
 #define COMPAT_SOCKETCALL 0xfffe
 
-/* One row per number: the native call, and the native row of the 32-bit call with this number. */
+/*
+ * The row for a system call number. `plan` is for the native call with this number. `compat` is for
+ * the 32-bit call with this number: it is the number of the row of its native equivalent.
+ */
 struct call_row {
 	struct call_plan plan;
 	u16 compat;
@@ -129,9 +140,10 @@ struct {
 	__type(value, struct call_row);
 } calls SEC(".maps");
 
-/* Native rows of socketcall's 1 to 20, COMPAT_NONE for calls that are not captured. */
+/* Above the highest of the calls 1 to 20 that socketcall multiplexes. */
 #define SOCKETCALLS_MAX 32
 
+/* The native row for each call of socketcall, or COMPAT_NONE if the call is not captured. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, SOCKETCALLS_MAX);
@@ -148,8 +160,8 @@ struct {
 } with_environment SEC(".maps");
 
 /*
- * PIDs in scope, maintained at fork and exit. If the map is full, a new process is not captured and is counted as
- * untracked.
+ * PIDs in scope, maintained at fork and exit. If the map is full, a new process is not captured and
+ * is counted as untracked.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -159,7 +171,7 @@ struct {
 	__type(value, u8);
 } scope_tree SEC(".maps");
 
-/* The start times of the processes that have left `scope_tree` last, by PID. */
+/* The start times of the processes that have most recently left `scope_tree`, by PID. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 1024);
@@ -167,7 +179,10 @@ struct {
 	__type(value, u64);
 } scope_exited SEC(".maps");
 
-/* One ring per class, so that a flood in one class cannot displace the others. The sizes are set before loading. */
+/*
+ * One ring per class, so that a flood in one class cannot displace the others. The sizes are set
+ * before loading.
+ */
 struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);
 	__uint(max_entries, 1 << 20);
@@ -185,9 +200,9 @@ struct {
 
 /* Why no rule can match a call. */
 enum filtered {
-	/* Its result, its arguments, or because it was not made in a container. */
+	/* No rule matches the result or the arguments, or the rules need a container. */
 	FILTERED_VALUES = 0,
-	/* Every name of the opened file. */
+	/* No rule matches any name of the opened file. */
 	FILTERED_PATH = 1,
 	FILTERED_COUNT = 2,
 };
@@ -218,7 +233,10 @@ struct cgroup_account {
 	u64 dropped[CLASS_COUNT];
 };
 
-/* The counters and the rate limit of an evicted cgroup start again; the counters above remain exact. */
+/*
+ * The most cgroups that have an account. The counters and the rate limit of an evicted cgroup start
+ * again, but the totals in `counters` remain exact.
+ */
 #define ACCOUNTS_MAX 1024
 
 /* Written only while a ring is full or nearly full, so that it costs nothing otherwise. */
@@ -233,7 +251,10 @@ struct {
 #define FIXED_BYTES_MAX 512
 /* Maximum size of a text: PATH_MAX, and what Falco keeps of arguments and environment. */
 #define TEXT_BYTES_MAX 4096
-/* Maximum start of a text. exec has six texts: file name, path, current directory, arguments, environment, cgroup. */
+/*
+ * The highest offset in the tail at which a text may start. An exec record has six texts: file
+ * name, path, current directory, arguments, environment and cgroup.
+ */
 #define TAIL_START_MAX (6 * TEXT_BYTES_MAX)
 #define TAIL_BYTES_MAX (TAIL_START_MAX + TEXT_BYTES_MAX)
 
@@ -242,8 +263,8 @@ struct submission {
 	u64 started_boot_ns;
 	u32 pid, tid, uid, gid;
 	/*
-	 * The open file that the request uses and the one that it created: addresses of `struct file`, set at
-	 * completion.
+	 * The open file that the request uses and the one that it created: addresses of `struct
+	 * file`, set at completion.
 	 */
 	u64 file, made_file;
 	u64 resolve;
@@ -256,7 +277,7 @@ struct submission {
 	u32 tail_bytes;
 };
 
-/* Input of the handlers. */
+/* The system call or io_uring request that is being recorded. It is the input of the handlers. */
 struct call {
 	struct call_plan plan;
 	u32 header_flags;
@@ -275,7 +296,8 @@ struct call {
 };
 
 /*
- * The first bytes of a kernel object, read with one helper call: most of the members that are used are near its start.
+ * The first bytes of a kernel object, read with one helper call: most of the members that are used
+ * are near its start.
  */
 #define HEAD_BYTES 96
 
@@ -284,24 +306,32 @@ struct head {
 };
 
 /*
- * Buffer in which a record is built. The fixed part ends at FIXED_BYTES_MAX, whatever its size, and the tail follows,
- * so that the record is contiguous. The bytes after the tail are unused; they let the verifier prove the bounds.
+ * Buffer in which a record is built. The fixed part ends at FIXED_BYTES_MAX, whatever its size, and
+ * the tail follows, so that the record is contiguous. The bytes after the tail are unused; they let
+ * the verifier prove the bounds.
  *
- * One buffer per CPU is enough, because tracing programs run with preemption disabled and do not interrupt each other.
+ * One buffer per CPU is enough, because tracing programs run with preemption disabled and do not
+ * interrupt each other.
  */
 struct scratch {
 	struct call call;
-	/* A copy of `struct pt_regs` (168 bytes on x86-64, 336 on arm64), only used if the kernel does not provide its type. */
+	/*
+	 * A copy of `struct pt_regs` (168 bytes on x86-64, 336 on arm64), only used if the kernel
+	 * does not provide its type.
+	 */
 	u64 registers[48];
 	u32 tail_bytes;
 	/* FILE_* flags of the path that was appended last. */
 	u32 path_flags;
 	/*
-	 * A dentry or an inode. Not on the stack, because kernels before 6.13 limit the stack of all nested calls to
-	 * 512 bytes.
+	 * The copied head of a dentry or an inode. It is not on the stack, because kernels before
+	 * 6.13 limit the stack of all nested calls to 512 bytes.
 	 */
 	struct head head;
-	/* Of the file that was stored last: its file system, its mount, and for an overlay the file in its layer. */
+	/*
+	 * The file system and the mount of the file that `fill_file` described last, and for a file
+	 * of an overlay the real file in its layer.
+	 */
 	struct super_block *super;
 	struct vfsmount *mount;
 	struct file_identity in_layer;
@@ -309,7 +339,10 @@ struct scratch {
 	struct file_object stream_file;
 	struct socket_object stream_socket;
 	struct inherited_descriptor inherited;
-	/* Uses no memory. Compilers emit BTF only for types that a map refers to, and a test compares these types. */
+	/*
+	 * This member uses no memory. It puts the types of all records into the BTF, where a test
+	 * compares them with abi.rs: compilers emit BTF only for types that a map refers to.
+	 */
 	union every_record layouts[0];
 	u8 bytes[FIXED_BYTES_MAX + TAIL_BYTES_MAX + FIXED_BYTES_MAX] __attribute__((aligned(8)));
 };
@@ -342,14 +375,17 @@ static __always_inline struct pt_regs *copied_registers(u64 address)
 }
 
 /* The fixed part of a record that ends where the tail begins. */
-#define FIXED_PART(type, scratch) ((struct type *)&(scratch)->bytes[FIXED_BYTES_MAX - sizeof(struct type)])
+#define FIXED_PART(type, scratch) \
+	((struct type *)&(scratch)->bytes[FIXED_BYTES_MAX - sizeof(struct type)])
 
 /* Starts a record with a zeroed fixed part and an empty tail. */
-#define START_RECORD(type, scratch)                                                                                    \
-	({                                                                                                             \
-		_Static_assert(sizeof(struct type) % 8 == 0 && sizeof(struct type) <= FIXED_BYTES_MAX, "fixed part");    \
-		struct type *record_ = FIXED_PART(type, scratch);                                                      \
-		__builtin_memset(record_, 0, sizeof(*record_));                                                        \
-		(scratch)->tail_bytes = 0;                                                                             \
-		record_;                                                                                               \
+#define START_RECORD(type, scratch)                                            \
+	({                                                                     \
+		_Static_assert(sizeof(struct type) % 8 == 0 &&                 \
+				       sizeof(struct type) <= FIXED_BYTES_MAX, \
+			       "fixed part");                                  \
+		struct type *record_ = FIXED_PART(type, scratch);              \
+		__builtin_memset(record_, 0, sizeof(*record_));                \
+		(scratch)->tail_bytes = 0;                                     \
+		record_;                                                       \
 	})

@@ -7,6 +7,7 @@
 
 #define EINPROGRESS 115
 
+/* Returns the alternatives of the filter that are possible for this port. */
 static __always_inline u32 left_by_port(const struct value_filter *filter, u16 port)
 {
 	u32 left = 0;
@@ -19,10 +20,12 @@ static __always_inline u32 left_by_port(const struct value_filter *filter, u16 p
 }
 
 /*
- * Returns whether no rule can match the ports of the socket, and counts the event as filtered. After a failed call the
- * socket does not have the given ports, except while a connection is in progress.
+ * Returns whether no rule can match the ports of the socket, and counts the event as filtered.
+ * After a failed call the socket does not have the given ports, except while a connection is in
+ * progress.
  */
-static __always_inline bool is_filtered_by_ports(struct scratch *scratch, const struct socket_object *socket)
+static __always_inline bool is_filtered_by_ports(struct scratch *scratch,
+						 const struct socket_object *socket)
 {
 	struct value_filter *filter;
 	u32 left;
@@ -31,12 +34,15 @@ static __always_inline bool is_filtered_by_ports(struct scratch *scratch, const 
 		return false;
 	if (scratch->call.result < 0 && scratch->call.result != -EINPROGRESS)
 		return false;
+
 	filter = filter_of(scratch);
 	if (!filter)
 		return false;
 	left = filter->without_port;
 	if (socket->family == AF_INET || socket->family == AF_INET6)
-		left |= left_by_port(filter, socket->local_port) | left_by_port(filter, socket->remote_port);
+		left |= left_by_port(filter, socket->local_port) |
+			left_by_port(filter, socket->remote_port);
+
 	if (left & scratch->call.alternatives)
 		return false;
 	count_filtered(FILTERED_VALUES);

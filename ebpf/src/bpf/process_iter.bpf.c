@@ -2,7 +2,7 @@
 /*
  * Iterator over all running processes. The agent compares its process table with the list.
  *
- * A separate object without maps, because it runs on request and not on events.
+ * This is a separate object without maps, because it runs on request and not on events.
  */
 #include "overlayfs.h"
 #include "records.h"
@@ -29,9 +29,13 @@ int process_iter(struct bpf_iter__task *context)
 	/* The kernel calls the program once more at the end, without a task. */
 	if (!task || task->pid != task->tgid || task->flags & PF_KTHREAD)
 		return 0;
-	/* The thread group leader may exit before other threads. If no thread is alive, the process is a zombie. */
+	/*
+	 * The thread group leader may exit before other threads. If no thread is alive, the process
+	 * is a zombie.
+	 */
 	if (!BPF_CORE_READ(task, signal, live.counter))
 		return 0;
+
 	process.pid = task->tgid;
 	process.started_boot_ns = task->start_boottime;
 	process.parent_pid = BPF_CORE_READ(task, real_parent, tgid);
@@ -40,6 +44,7 @@ int process_iter(struct bpf_iter__task *context)
 		process.exe_inode = BPF_CORE_READ(inode, i_ino);
 		process.exe_layer = layer_of(inode);
 	}
+
 	bpf_seq_write(context->meta->seq, &process, sizeof(process));
 	return 0;
 }

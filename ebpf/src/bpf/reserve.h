@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Keeps a flood of opens from hiding other opens of the same cgroup. While the bulk ring is nearly full, the first
- * opens of each file use a reserve: in the critical ring if a rule names the file, otherwise in the normal ring.
+ * Keeps a flood of opens from hiding other opens of the same cgroup. While the bulk ring is nearly
+ * full, the first opens of each file use a reserve: in the critical ring if a rule names the file,
+ * otherwise in the normal ring.
  */
 #pragma once
 
@@ -13,7 +14,7 @@
 /* Longer paths are not looked up among those in rules. */
 #define NAMED_BYTES_MAX 256
 
-/* Opens that repeat each other. */
+/* The key of a rate limit. Opens that are equal in all of these count as repetitions. */
 struct repeated_open {
 	struct file_identity file;
 	u64 cgroup;
@@ -21,7 +22,7 @@ struct repeated_open {
 	u64 access;
 };
 
-/* The time until which the rate is used up. An evicted entry starts again. */
+/* The state of each rate limit (see rate.h). The limit of an evicted entry starts again. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 4096);
@@ -29,7 +30,10 @@ struct {
 	__type(value, u64);
 } reserve_rates SEC(".maps");
 
-/* Returns whether a path in the tail is in a rule. The hash is that of `path_identity` in the agent. */
+/*
+ * Returns whether a rule names the path at this span of the tail. The hash must be the same as that
+ * of `path_identity` in the agent.
+ */
 __noinline int is_named_path(u32 path)
 {
 	struct scratch *scratch = scratch_of_cpu();
@@ -39,6 +43,7 @@ __noinline int is_named_path(u32 path)
 
 	if (!scratch || !length || length > NAMED_BYTES_MAX || start > TAIL_START_MAX)
 		return 0;
+
 	KEEP_BOUND(start);
 	for (u32 i = 0; i < NAMED_BYTES_MAX; i++) {
 		if (i >= length)
@@ -62,8 +67,9 @@ static __always_inline bool is_repeated(const struct open_record *record, struct
 }
 
 /*
- * Returns the class for the open record of a file. Named files may fill more of the critical ring than forks and failed
- * calls, but leave an eighth for execs. Other files get a quarter of the normal ring.
+ * Returns the class for the open record of a file. Named files may fill more of the critical ring
+ * than forks and failed calls, but leave an eighth for execs. Other files get a quarter of the
+ * normal ring.
  */
 __noinline u32 reserved_class(u64 file_address)
 {
@@ -75,6 +81,7 @@ __noinline u32 reserved_class(u64 file_address)
 	record = FIXED_PART(open_record, scratch);
 	if (is_repeated(record, (void *)file_address))
 		return CLASS_BULK;
+
 	if (!holds_more(&critical, config_process_bytes / 4 * 7) &&
 	    (is_named(scratch, &record->file) || is_named_path(span_number(record->file.path)) ||
 	     is_named_path(span_number(record->origin))))

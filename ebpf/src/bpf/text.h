@@ -2,8 +2,9 @@
 /*
  * Strings and paths in the tail of a record.
  *
- * The functions are global (noinline), so that the verifier checks each of them once and not at every call. Addresses
- * are passed as numbers, because every kernel version accepts them in global functions.
+ * The functions are global (noinline), so that the verifier checks each of them once and not at
+ * every call. Addresses are passed as numbers, because every kernel version accepts them in global
+ * functions.
  */
 #pragma once
 
@@ -19,12 +20,14 @@
 #define SUBSYSTEMS_MAX 16
 
 /*
- * Hides a value from the optimiser after a bounds check. Otherwise clang merges two comparisons into a subtraction, or
- * saves the value on the stack before the check and loads it after; verifiers before 6.8 then lose the bound. Values
- * have 64 bits, because before 5.16 only those keep their bounds on the stack.
+ * Hides a value from the optimiser after a bounds check. Otherwise clang merges two comparisons
+ * into a subtraction, or saves the value on the stack before the check and loads it after;
+ * verifiers before 6.8 then lose the bound. Values have 64 bits, because before 5.16 only those
+ * keep their bounds on the stack.
  */
 #define KEEP_BOUND(value) asm volatile("" : "+r"(value))
 
+/* Packs a span into a number, because global functions can return only numbers. */
 static __always_inline u32 span_value(u32 start, u32 length, bool cut)
 {
 	return start | (length << 16) | (cut ? (u32)SPAN_CUT << 16 : 0);
@@ -46,18 +49,18 @@ static __always_inline u32 span_number(struct span span)
 #else
 #define READ_HEAD(head, object) bpf_probe_read_kernel(head, sizeof(*(head)), object)
 /*
- * Returns a member from the copied head of an object, or reads it from the object if this kernel has it beyond the
- * head.
+ * Returns a member from the copied head of an object, or reads it from the object if this kernel
+ * has it beyond the head.
  */
-#define HEAD_MEMBER(head, object, type, member)                                                                        \
-	({                                                                                                             \
-		typeof(((type *)0)->member) value_;                                                                    \
-		u32 offset_ = bpf_core_field_offset(type, member);                                                     \
-		if (offset_ <= HEAD_BYTES - sizeof(value_))                                                            \
-			value_ = *(typeof(value_) *)((u8 *)(head) + offset_);                                          \
-		else                                                                                                   \
-			value_ = BPF_CORE_READ(object, member);                                                        \
-		value_;                                                                                                \
+#define HEAD_MEMBER(head, object, type, member)                               \
+	({                                                                    \
+		typeof(((type *)0)->member) value_;                           \
+		u32 offset_ = bpf_core_field_offset(type, member);            \
+		if (offset_ <= HEAD_BYTES - sizeof(value_))                   \
+			value_ = *(typeof(value_) *)((u8 *)(head) + offset_); \
+		else                                                          \
+			value_ = BPF_CORE_READ(object, member);               \
+		value_;                                                       \
 	})
 #endif
 
@@ -71,14 +74,17 @@ static __always_inline u32 append_text(u64 address, bool from_kernel)
 
 	if (!scratch)
 		return 0;
+
 	start = scratch->tail_bytes;
 	if (start > TAIL_START_MAX)
 		return span_value(0, 0, true);
+
 	target = &scratch->bytes[FIXED_BYTES_MAX + start];
 	read = from_kernel ? bpf_probe_read_kernel_str(target, TEXT_BYTES_MAX, (void *)address)
 			   : bpf_probe_read_user_str(target, TEXT_BYTES_MAX, (void *)address);
 	if (read <= 0)
 		return span_value(start, 0, true);
+
 	/* The terminating zero is not part of the span. */
 	scratch->tail_bytes = start + read;
 	return span_value(start, read - 1, read == TEXT_BYTES_MAX);
@@ -104,9 +110,11 @@ __noinline u32 append_user_bytes(u64 address, u64 length)
 
 	if (!scratch || !size)
 		return 0;
+
 	start = scratch->tail_bytes;
 	if (start > TAIL_START_MAX)
 		return span_value(0, 0, true);
+
 	if (bpf_probe_read_user(&scratch->bytes[FIXED_BYTES_MAX + start], size, (void *)address))
 		return span_value(start, 0, true);
 	scratch->tail_bytes = start + size;
@@ -130,8 +138,9 @@ static __always_inline u32 append_kernel_bytes(const void *address, u32 length)
 	return span_value(start, length, false);
 }
 
-#define fits_name(start, used)                                                                                         \
-	((used) <= TAIL_BYTES_MAX - NAME_BYTES_MAX && (used) - (start) <= TEXT_BYTES_MAX - NAME_BYTES_MAX)
+#define fits_name(start, used)                        \
+	((used) <= TAIL_BYTES_MAX - NAME_BYTES_MAX && \
+	 (used) - (start) <= TEXT_BYTES_MAX - NAME_BYTES_MAX)
 
 /* Appends one path component with its terminating zero. Returns false if it does not fit. */
 static __always_inline bool append_name(struct scratch *scratch, u32 start, const void *name)
@@ -141,16 +150,20 @@ static __always_inline bool append_name(struct scratch *scratch, u32 start, cons
 
 	if (!fits_name(start, used))
 		return false;
-	read = bpf_probe_read_kernel_str(&scratch->bytes[FIXED_BYTES_MAX + used], NAME_BYTES_MAX, name);
+	read = bpf_probe_read_kernel_str(&scratch->bytes[FIXED_BYTES_MAX + used], NAME_BYTES_MAX,
+					 name);
 	if (read <= 0)
 		return false;
 	scratch->tail_bytes = used + read;
 	return true;
 }
 
-/* The same without a helper call, for a name that is stored within its dentry. Returns false for all others. */
-static __always_inline bool append_short_name(struct scratch *scratch, u32 start, struct dentry *dentry,
-					      const void *name)
+/*
+ * Like `append_name` but without a helper call, for a short name that is stored within its dentry.
+ * Returns false for all other names, and always without DIRECT_READS.
+ */
+static __always_inline bool append_short_name(struct scratch *scratch, u32 start,
+					      struct dentry *dentry, const void *name)
 {
 #ifdef DIRECT_READS
 	u64 length = BPF_CORE_READ(dentry, d_name.len), used = scratch->tail_bytes;
@@ -158,6 +171,7 @@ static __always_inline bool append_short_name(struct scratch *scratch, u32 start
 
 	if (length >= SHORT_NAME_BYTES || !fits_name(start, used))
 		return false;
+
 	KEEP_BOUND(length);
 	KEEP_BOUND(used);
 	target = &scratch->bytes[FIXED_BYTES_MAX + used];
@@ -171,8 +185,12 @@ static __always_inline bool append_short_name(struct scratch *scratch, u32 start
 #endif
 }
 
-/* Pipes, sockets, memfds and anonymous inodes: their dentry is its own parent and is not named "/". */
-static __always_inline bool append_rootless_name(struct scratch *scratch, u32 start, const unsigned char *name)
+/*
+ * Handles the last dentry of a path. A real root is named "/" and adds nothing. Pipes, sockets,
+ * memfds and anonymous inodes are their own parent and have another name, which is appended.
+ */
+static __always_inline bool append_rootless_name(struct scratch *scratch, u32 start,
+						 const unsigned char *name)
 {
 	char first = 0;
 
@@ -190,8 +208,9 @@ static __always_inline bool is_unlinked(struct dentry *dentry)
 }
 
 /*
- * Appends the path of a dentry as names from the leaf to the root, across mount points up to the root of the mount
- * namespace. The names come from the dentry tree, so links, "..", /proc/self/root and bind mounts are resolved.
+ * Appends the path of a dentry as names from the leaf to the root, across mount points up to the
+ * root of the mount namespace. The names come from the dentry tree, so links, "..", /proc/self/root
+ * and bind mounts are resolved.
  */
 __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 {
@@ -205,11 +224,13 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 
 	if (!scratch)
 		return 0;
+
 	head = &scratch->head;
 	start = scratch->tail_bytes;
 	scratch->path_flags = 0;
 	if (start > TAIL_START_MAX)
 		return span_value(0, 0, true);
+
 	if (is_unlinked(dentry))
 		scratch->path_flags |= FILE_DELETED;
 	mount_root = BPF_CORE_READ(mount, mnt.mnt_root);
@@ -217,6 +238,7 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 		const unsigned char *name;
 		struct dentry *parent;
 
+		/* At the root of a mount, continue at its mount point. */
 		if (dentry == mount_root) {
 			struct mount *above = BPF_CORE_READ(mount, mnt_parent);
 
@@ -227,6 +249,7 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 				continue;
 			}
 		}
+
 		READ_HEAD(head, dentry);
 		parent = HEAD_MEMBER(head, dentry, struct dentry, d_parent);
 		name = HEAD_MEMBER(head, dentry, struct dentry, d_name.name);
@@ -236,7 +259,9 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 			cut = !append_rootless_name(scratch, start, name);
 			break;
 		}
-		if (!append_short_name(scratch, start, dentry, name) && !append_name(scratch, start, name))
+
+		if (!append_short_name(scratch, start, dentry, name) &&
+		    !append_name(scratch, start, name))
 			break;
 		dentry = parent;
 	}
@@ -253,8 +278,8 @@ static __always_inline struct kernfs_node *kernfs_parent(struct kernfs_node *nod
 }
 
 /*
- * Returns the cgroup directory of the task in the unified hierarchy. If that is the root, returns the first other
- * hierarchy in which the task has a directory.
+ * Returns the cgroup directory of the task in the unified hierarchy. If that is the root, returns
+ * the first other hierarchy in which the task has a directory.
  */
 __noinline u64 cgroup_directory(u64 task_address)
 {
@@ -266,6 +291,7 @@ __noinline u64 cgroup_directory(u64 task_address)
 
 	if (kernfs_parent(unified))
 		return (u64)unified;
+
 	for (u32 i = 0; i < SUBSYSTEMS_MAX; i++) {
 		struct cgroup_subsys_state *state = NULL;
 
@@ -293,6 +319,7 @@ __noinline u32 append_cgroup(u64 directory)
 	start = scratch->tail_bytes;
 	if (start > TAIL_START_MAX)
 		return span_value(0, 0, true);
+
 	for (int step = 0; step < CGROUP_STEPS_MAX; step++) {
 		struct kernfs_node *parent = kernfs_parent(node);
 

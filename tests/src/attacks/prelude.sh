@@ -18,7 +18,8 @@ overlay() {
   mount -t overlay none -o "lowerdir=$1,upperdir=$layer/upper,workdir=$layer/work${3:-}" "$2"
 }
 
-# in_image SCRIPT: runs it with an overlay as root directory, as in most containers. It can change no file of the host.
+# in_image SCRIPT: runs it with an overlay as root directory, as in most containers. It can change
+# no file of the host.
 in_image() {
   private "overlay / image; cd image; mkdir -p .$T; cp $T/ways.py .$T
     mount --rbind /dev dev; mount --rbind /proc proc; mkdir .old; pivot_root . .old; $1"
@@ -28,7 +29,7 @@ in_image() {
 put() {
   mkdir -p "${2%/*}"
   rm -f "$2"
-  echo '# nothing' > /new
+  echo '# nothing' >/new
   case $1 in
     rename) mv /new "$2" ;;
     link) ln /new "$2" ;;
@@ -37,7 +38,11 @@ put() {
     dots) mv /new "/usr/..$2" ;;
     proc-root) mv /new "/proc/self/root$2" ;;
     unnamed) way link_unnamed "$2" ;;
-    bind-mount) mkdir /bound; mount --bind "${2%/*}" /bound; cat /new > "/bound/${2##*/}" ;;
+    bind-mount)
+      mkdir /bound
+      mount --bind "${2%/*}" /bound
+      cat /new >"/bound/${2##*/}"
+      ;;
   esac
 }
 

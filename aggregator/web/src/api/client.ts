@@ -21,27 +21,40 @@ export const unavailableSince = signal<number | null>(null);
 /** Set by a response to a request without a valid session. */
 export const isSessionExpired = signal(false);
 
-export async function request<T>(method: string, path: string, body?: unknown, abort?: AbortSignal): Promise<T> {
+/** Sends a request and returns the parsed response. Throws a `RequestError` if it fails. */
+export async function request<T>(
+  method: string,
+  path: string,
+  body?: unknown,
+  abort?: AbortSignal,
+): Promise<T> {
   const options: RequestInit = { method, cache: "no-store", signal: abort ?? null };
   if (body !== undefined) {
     options.headers = { "Content-Type": "application/json" };
     options.body = JSON.stringify(body);
   }
+
   const response = await send(path, options);
   const text = await response.text();
   if (response.ok) return (text ? JSON.parse(text) : null) as T;
+
   if (response.status === 401) isSessionExpired.value = true;
   throw errorOf(response.status, text);
 }
 
-/** Grows with every change by this page, so that all data is loaded again. */
+/** Counts the changes made in this tab. Incrementing it makes all components reload their data. */
 export const revision = signal(0);
 
 /** Why the last change failed. */
 export const changeError = signal("");
 
 /** Sends a change. Returns `null` if it failed; the page then shows the reason. */
-export async function change<T>(what: string, method: string, path: string, body?: unknown): Promise<T | null> {
+export async function change<T>(
+  what: string,
+  method: string,
+  path: string,
+  body?: unknown,
+): Promise<T | null> {
   try {
     const response = await request<T>(method, path, body);
     changeError.value = "";
@@ -58,17 +71,23 @@ export function reasonOf(error: unknown): string {
   return error instanceof RequestError ? `${error.message} ${error.hint}` : String(error);
 }
 
-/** When a response was last stale, or `null`. */
+/** The time of the last response that the leader had not confirmed, or `null`. */
 export const staleAt = signal<number | null>(null);
 
-/** Without a leader, it returns the state of the node that responds. A banner then says so. */
+/**
+ * Loads a path. If the cluster has no leader, it repeats the request and accepts the possibly stale
+ * state of the node that responds. A banner then warns of that.
+ */
 export async function get<T>(path: string, abort?: AbortSignal): Promise<T> {
   try {
     return await request<T>("GET", path, undefined, abort);
   } catch (error) {
     if (!(error instanceof RequestError && error.code === "unavailable")) throw error;
+
     const stale = `${path}${path.includes("?") ? "&" : "?"}consistency=stale`;
-    const response = await request<T>("GET", stale, undefined, abort).catch(() => Promise.reject(error));
+    const response = await request<T>("GET", stale, undefined, abort).catch(() =>
+      Promise.reject(error),
+    );
     staleAt.value = Date.now();
     return response;
   }
@@ -82,15 +101,22 @@ async function send(path: string, options: RequestInit): Promise<Response> {
   } catch (error) {
     if (options.signal?.aborted) throw error;
     unavailableSince.value ??= Date.now();
-    throw new RequestError(0, "The aggregator does not respond.", "The page retries automatically.");
+    throw new RequestError(
+      0,
+      "The aggregator does not respond.",
+      "The page retries automatically.",
+    );
   }
 }
 
-/** The aggregator sends parts of sentences, because programs add them to their own messages. */
+/** Turns a message of the aggregator, which has no capital and no period, into a sentence. */
 const sentence = (text: string) =>
   text && text.charAt(0).toUpperCase() + text.slice(1) + (/[.?]$/.test(text) ? "" : ".");
 
-/** The compatible API responds with a plain JSON string, proxies respond with anything. */
+/**
+ * Converts the body of a failed response. The REST API sends an `ErrorResponse`, the
+ * Alertmanager-compatible API sends a JSON string, and a proxy may send anything.
+ */
 function errorOf(status: number, text: string): RequestError {
   try {
     const document: ErrorResponse | string = JSON.parse(text);
@@ -107,7 +133,10 @@ function errorOf(status: number, text: string): RequestError {
 }
 
 /** Builds a query. Empty parameters are left out, lists are repeated. */
-export function query(path: string, params: Record<string, string | number | boolean | string[] | undefined>): string {
+export function query(
+  path: string,
+  params: Record<string, string | number | boolean | string[] | undefined>,
+): string {
   const search = new URLSearchParams();
   for (const [name, value] of Object.entries(params)) {
     for (const item of Array.isArray(value) ? value : [value])

@@ -1,4 +1,4 @@
-/** The most frequent values of the fields that divide the current result best. */
+/** The facets beside the list of alerts: the most frequent values of a few fields, as filters. */
 import { useData } from "../api/data";
 import type { Facet, Facets as FacetsType } from "../api/types";
 import { equals, excludes, withTerm } from "../condition";
@@ -17,24 +17,34 @@ const TITLES: Record<string, string> = {
   "proc.name": "Program",
   tactic: "Tactic",
 };
+const REFRESH_MS = 30_000;
 const SHOWN_MAX = 5;
 
 export function Facets() {
-  const facets = useData<FacetsType>(alertsPath("/facets", { field: Object.keys(TITLES), top: 5 }), 30_000);
+  const facets = useData<FacetsType>(
+    alertsPath("/facets", { field: Object.keys(TITLES), top: 5 }),
+    REFRESH_MS,
+  );
   // The condition field shows why a condition is invalid.
   if (facets.error?.status === 404 || facets.error?.status === 400) return null;
+
   return (
     <section class="facets" aria-label="Most frequent values">
       <Loaded data={facets} rows={12}>
-        {(value) => mostUseful(value).map((facet) => <Values key={facet.field} facet={facet} total={value.alerts} />)}
+        {(value) =>
+          mostUseful(value).map((facet) => (
+            <Values key={facet.field} facet={facet} total={value.alerts} />
+          ))
+        }
       </Loaded>
     </section>
   );
 }
 
-/** A field whose values are all equal does not divide the result, nor does one that most alerts lack. */
+/** Selects the fields that filter best: those that most alerts have, with more than one value. */
 function mostUseful({ facets, alerts }: FacetsType): Facet[] {
-  const coverage = (facet: Facet) => facet.values.reduce((sum, value) => sum + value.alerts, 0) / Math.max(1, alerts);
+  const coverage = (facet: Facet) =>
+    facet.values.reduce((sum, value) => sum + value.alerts, 0) / Math.max(1, alerts);
   return facets
     .filter((facet) => facet.distinct > 1)
     .sort((left, right) => coverage(right) - coverage(left))
@@ -43,6 +53,7 @@ function mostUseful({ facets, alerts }: FacetsType): Facet[] {
 
 function Values({ facet, total }: { facet: Facet; total: number }) {
   const apply = (term: string) => setParams({ q: withTerm(param("q"), term), open: null });
+
   return (
     <section>
       <h2>

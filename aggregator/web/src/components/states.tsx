@@ -14,7 +14,13 @@ export function Message({ title, children }: { title: string; children?: Compone
 }
 
 /** A condition that needs attention, with the action to take. */
-export function Notice({ children, kind = "warning" }: { children: ComponentChildren; kind?: string }) {
+export function Notice({
+  children,
+  kind = "warning",
+}: {
+  children: ComponentChildren;
+  kind?: string;
+}) {
   return (
     <div class={`notice-bar ${kind}`} role="status">
       {children}
@@ -22,7 +28,7 @@ export function Notice({ children, kind = "warning" }: { children: ComponentChil
   );
 }
 
-/** Grey rows, after 0.3 s. */
+/** Grey rows that stand for content while it loads. They appear after 0.3 s, to avoid flicker. */
 export function Placeholder({ rows = 6 }: { rows?: number }) {
   const [isShown, show] = useState(false);
   useEffect(() => {
@@ -30,6 +36,7 @@ export function Placeholder({ rows = 6 }: { rows?: number }) {
     return () => clearTimeout(timer);
   }, []);
   if (!isShown) return null;
+
   return (
     <div class="placeholder" role="status" aria-label="Loading">
       {Array.from({ length: rows }, (_, row) => (

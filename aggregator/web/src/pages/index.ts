@@ -14,10 +14,10 @@ import { SilencesPage } from "./silences";
 export interface Page {
   name: string;
   path: string;
-  /** Second key after `G`. */
+  /** The key that opens the page when it is pressed after `G`. */
   key: string;
   component: ComponentType;
-  /** Whether condition and time range stay when switching to it. */
+  /** Whether the condition and the time range are kept when the user switches to this page. */
   isSearch?: boolean;
 }
 
@@ -33,9 +33,13 @@ export const PAGES: Page[] = [
 
 /** Returns the page of a path, and the name under which the header shows it. */
 export function pageOf(path: string): Page | undefined {
-  if (path.startsWith("/alerts/")) return { name: "Alert", path: "/alerts", key: "", component: AlertPage };
-  if (path.startsWith("/incidents/")) return { name: "Incident", path, key: "", component: IncidentPage };
+  if (path.startsWith("/alerts/"))
+    return { name: "Alert", path: "/alerts", key: "", component: AlertPage };
+  if (path.startsWith("/incidents/"))
+    return { name: "Incident", path, key: "", component: IncidentPage };
   if (path === "/audit") return { name: "Audit log", path, key: "", component: AuditPage };
   if (path === "/admin") return { name: "Admin", path, key: "", component: AdminPage };
-  return PAGES.find((page) => page.path === path || (page.path !== "/" && path.startsWith(`${page.path}/`)));
+  return PAGES.find(
+    (page) => page.path === path || (page.path !== "/" && path.startsWith(`${page.path}/`)),
+  );
 }

@@ -1,4 +1,4 @@
-/** Agents: the whole fleet at a glance, then those that differ. */
+/** The page of agents: a small mark for each agent, then a table with the most urgent ones first. */
 import { useState } from "preact/hooks";
 import { change, query } from "../../api/client";
 import { useData } from "../../api/data";
@@ -15,13 +15,13 @@ import { type AgentState, commonVersion, describe, eventRate, STATES, stateOf } 
 import "./agents.css";
 
 const REFRESH_MS = 15_000;
-/** Agents that the table shows. */
+/** The most agents that the table shows. */
 const ROWS_MAX = 500;
-/** Agents in these states are one row until somebody searches for them. */
+/** The agents in each of these states share one summary row, unless the user searches for them. */
 const SUMMARISED: AgentState[] = ["outdated", "healthy"];
-/** Smaller fleets are shown completely. */
+/** With at most this many agents, every agent has its own row. */
 const SMALL_FLEET = 20;
-/** Each trend is a search in the history. Further rows get theirs when they are expanded. */
+/** Each trend needs a search of the history, so later rows get a trend only when expanded. */
 const TRENDS_MAX = 20;
 
 interface Row {
@@ -45,8 +45,8 @@ function NoAgents() {
     <Message title="No agents yet">
       <h1 class="vh">Agents</h1>
       <p>
-        An agent appears here after its first heartbeat. Set uplink.aggregators in its agent.yaml to the address of this
-        cluster.
+        An agent appears here after its first heartbeat. Set uplink.aggregators in its agent.yaml to
+        the address of this cluster.
       </p>
     </Message>
   );
@@ -58,21 +58,28 @@ function Fleet({ agents }: { agents: Agent[] }) {
   const byName = rows.toSorted((left, right) =>
     left.agent.name.localeCompare(right.agent.name, "en", { numeric: true }),
   );
-  const monitored = rows.filter(({ agent, state }) => agent.state === "connected" && state !== "failed").length;
+
+  const monitored = rows.filter(
+    ({ agent, state }) => agent.state === "connected" && state !== "failed",
+  ).length;
   const rate = eventRate(agents);
   const dropped = agents.reduce((sum, agent) => sum + agent.dropped, 0);
+
   const search = param("q");
   const wanted = param("state");
   const selected = path.value.slice("/agents/".length);
   const summarised = agents.length > SMALL_FLEET ? SUMMARISED : [];
+
   const order = STATES.map(([state]) => state);
+  const isListed = ({ agent, state }: Row) => {
+    if (!agent.name.includes(search)) return false;
+    if (wanted) return state === wanted;
+    return !summarised.includes(state) || search !== "" || agent.name === selected;
+  };
   const shown = rows
-    .filter(
-      ({ agent, state }) =>
-        agent.name.includes(search) &&
-        (wanted ? state === wanted : !summarised.includes(state) || search || agent.name === selected),
-    )
+    .filter(isListed)
     .sort((left, right) => order.indexOf(left.state) - order.indexOf(right.state));
+
   return (
     <>
       <div class="page-head">
@@ -108,25 +115,7 @@ function Fleet({ agents }: { agents: Agent[] }) {
           </a>
         ))}
       </div>
-      <p class="states">
-        {STATES.map(([state, name]) => {
-          const number = rows.filter((row) => row.state === state).length;
-          return (
-            number > 0 && (
-              <button
-                key={state}
-                type="button"
-                class="link"
-                aria-pressed={wanted === state}
-                onClick={() => setParams({ state: wanted === state ? null : state })}
-              >
-                <Mark state={state} />
-                <b>{count(number)}</b> {name}
-              </button>
-            )
-          );
-        })}
-      </p>
+      <StateFilter rows={rows} wanted={wanted} />
       <table>
         <thead>
           <tr>
@@ -160,9 +149,35 @@ function Fleet({ agents }: { agents: Agent[] }) {
         </tbody>
       </table>
       {shown.length > ROWS_MAX && (
-        <p class="quiet">The first {ROWS_MAX} agents are shown. Type a part of a name to find others.</p>
+        <p class="quiet">
+          The first {ROWS_MAX} agents are shown. Type a part of a name to find others.
+        </p>
       )}
     </>
+  );
+}
+
+/** For each state that occurs, a button with the number of its agents, which filters the table. */
+function StateFilter({ rows, wanted }: { rows: Row[]; wanted: string }) {
+  return (
+    <p class="states">
+      {STATES.map(([state, name]) => {
+        const number = rows.filter((row) => row.state === state).length;
+        if (number === 0) return null;
+        return (
+          <button
+            key={state}
+            type="button"
+            class="link"
+            aria-pressed={wanted === state}
+            onClick={() => setParams({ state: wanted === state ? null : state })}
+          >
+            <Mark state={state} />
+            <b>{count(number)}</b> {name}
+          </button>
+        );
+      })}
+    </p>
   );
 }
 
@@ -198,6 +213,7 @@ function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowP
   const name = STATES.find(([known]) => known === state)?.[1];
   const isExpanded = isOpen || isSelected;
   const rate = eventRate([agent]);
+
   return (
     <>
       <tr class={state} data-open={isExpanded}>
@@ -205,7 +221,12 @@ function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowP
           <Mark state={state} /> <span class="state-name">{name}</span>
         </td>
         <td>
-          <button type="button" class="link" aria-expanded={isExpanded} onClick={() => open(!isOpen)}>
+          <button
+            type="button"
+            class="link"
+            aria-expanded={isExpanded}
+            onClick={() => open(!isOpen)}
+          >
             {visible(agent.name)}
           </button>
         </td>
@@ -236,8 +257,11 @@ function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowP
 }
 
 function Trend({ hostname }: { hostname: string }) {
-  const histogram = useData<Histogram>(query("/v1/histogram", { hostname, since: "24h", steps: 24 })).value;
+  const histogram = useData<Histogram>(
+    query("/v1/histogram", { hostname, since: "24h", steps: 24 }),
+  ).value;
   if (!histogram) return null;
+
   const hours = totalsOf(histogram);
   const alerts = hours.reduce((sum, number) => sum + number, 0);
   const text = `${histogram.complete ? "" : "at least "}${plural(alerts, "alert")}`;
@@ -280,14 +304,20 @@ function Details({ agent }: { agent: Agent }) {
           </p>
         ))}
         <p>
-          <a href={href(link("/alerts", { q: equals("hostname", agent.name) }))}>Alerts on this node</a>
+          <a href={href(link("/alerts", { q: equals("hostname", agent.name) }))}>
+            Alerts on this node
+          </a>
         </p>
         {agent.state !== "connected" && may("manage_agents") && (
           <button
             type="button"
             onClick={() =>
               confirm(`Remove agent ${agent.name}?`) &&
-              change(`remove agent ${agent.name}`, "DELETE", `/v1/agents/${encodeURIComponent(agent.name)}`)
+              change(
+                `remove agent ${agent.name}`,
+                "DELETE",
+                `/v1/agents/${encodeURIComponent(agent.name)}`,
+              )
             }
           >
             Remove decommissioned agent

@@ -14,14 +14,18 @@ const FIELDS = [
 export function AddNode({ onClose }: { onClose: () => void }) {
   const [added, setAdded] = useState<ClusterChange | null>(null);
   const [error, setError] = useState("");
+
   const submit = async (data: FormData) => {
     try {
-      setAdded(await request<ClusterChange>("POST", "/v1/cluster/members", Object.fromEntries(data)));
+      setAdded(
+        await request<ClusterChange>("POST", "/v1/cluster/members", Object.fromEntries(data)),
+      );
       revision.value++;
     } catch (failure) {
       setError(reasonOf(failure));
     }
   };
+
   return (
     <Dialog title="Add node" onClose={onClose} onSubmit={submit}>
       {added ? (
@@ -56,10 +60,14 @@ export function AddNode({ onClose }: { onClose: () => void }) {
 function NextSteps({ added }: { added: ClusterChange }) {
   return (
     <>
-      <Secret name="The join token is valid for 24 h and shown only once:" text={added.token ?? ""} />
+      <Secret
+        name="The join token is valid for 24 h and shown only once:"
+        text={added.token ?? ""}
+      />
       <p class="field">
-        Save it in a file on the new node, set <code>cluster.join.token_file</code> in its aggregator.yaml, and start
-        the node. Then run <code>tiercelctl cluster promote {added.node} --wait</code> to make it a voter.
+        Save it in a file on the new node, set <code>cluster.join.token_file</code> in its
+        aggregator.yaml, and start the node. Then run{" "}
+        <code>tiercelctl cluster promote {added.node} --wait</code> to make it a voter.
       </p>
     </>
   );

@@ -4,11 +4,12 @@ import { useData } from "../../api/data";
 import { may } from "../../api/session";
 import type { Notes as List } from "../../api/types";
 import { Notes } from "../../components/notes";
-import { REFRESH_MS } from "./index";
+import { REFRESH_MS } from "./refresh";
 
 export function HandoverNotes() {
   const notes = useData<List>("/v1/notes?about=shift", REFRESH_MS);
   if (notes.error?.status === 404) return null;
+
   return (
     <section>
       <h2>Handover notes</h2>
@@ -20,7 +21,8 @@ export function HandoverNotes() {
             event.preventDefault();
             const form = event.currentTarget;
             const text = new FormData(form).get("text");
-            if (await change("add the note", "POST", "/v1/notes", { about: "shift", text })) form.reset();
+            if (await change("add the note", "POST", "/v1/notes", { about: "shift", text }))
+              form.reset();
           }}
         >
           <input

@@ -1,9 +1,15 @@
-/** Receivers: whether notifications arrive, and those that did not. */
+/** The page of receivers: whether their notifications arrive, the routes, and the dead letters. */
 import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
 import { missingPermission } from "../../api/session";
-import type { Notification, Notifications, Receiver, Receivers, ReceiverTest } from "../../api/types";
+import type {
+  Notification,
+  Notifications,
+  Receiver,
+  Receivers,
+  ReceiverTest,
+} from "../../api/types";
 import { Loaded } from "../../components/states";
 import { Strip } from "../../components/strip";
 import { age, count, moment, plural, visible } from "../../format";
@@ -21,10 +27,15 @@ export function ReceiversPage() {
   const all = receivers.value?.receivers ?? [];
   const healthy = all.filter((receiver) => !isFailing(receiver)).length;
   const selected = path.value.slice("/receivers/".length);
+
   return (
     <main class="page receivers">
       <div class="page-head">
-        <h1>{receivers.value ? `${healthy} of ${plural(all.length, "receiver")} healthy` : "Receivers"}</h1>
+        <h1>
+          {receivers.value
+            ? `${healthy} of ${plural(all.length, "receiver")} healthy`
+            : "Receivers"}
+        </h1>
         <span class="dim">{`${count(all.reduce((sum, { pending }) => sum + pending, 0))} notifications pending`}</span>
       </div>
       <Loaded data={receivers}>
@@ -76,10 +87,14 @@ function ReceiverRow({ receiver, isOpen }: { receiver: Receiver; isOpen: boolean
   const isArchive = receiver.mode === "archive";
   const denied = missingPermission("manage_notifications");
   const [test, setTest] = useState<ReceiverTest | "running" | null>(null);
+
   const send = async () => {
     setTest("running");
-    setTest(await change<ReceiverTest>("test the receiver", "POST", `${pathOf(receiver)}/test`, {}));
+    setTest(
+      await change<ReceiverTest>("test the receiver", "POST", `${pathOf(receiver)}/test`, {}),
+    );
   };
+
   return (
     <>
       <tr data-open={isOpen || test !== null}>
@@ -96,7 +111,10 @@ function ReceiverRow({ receiver, isOpen }: { receiver: Receiver; isOpen: boolean
         <td class="num">{count(receiver.pending + receiver.sending)}</td>
         <td class="quiet only-wide">{receiver.oldest_at && age(receiver.oldest_at)}</td>
         <td class="only-wide">{!isArchive && <Strip values={receiver.trend} />}</td>
-        <td class="num only-wide" title={isArchive ? "Since the archive was added" : "In the last 24 h"}>
+        <td
+          class="num only-wide"
+          title={isArchive ? "Since the archive was added" : "In the last 24 h"}
+        >
           {count(isArchive ? receiver.archived : receiver.delivered)}
         </td>
         <td class="num quiet only-wide">
@@ -167,6 +185,7 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
   );
   const { local_attempts, last_error, last_error_at } = receiver;
   const denied = missingPermission("manage_notifications");
+
   return (
     <div class="details">
       <dl class="facts">
@@ -180,7 +199,8 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
       <div class="pending">
         {last_error && (
           <p>
-            <span class="dim">{last_error_at && moment(last_error_at)}</span> <code>{visible(last_error)}</code>
+            <span class="dim">{last_error_at && moment(last_error_at)}</span>{" "}
+            <code>{visible(last_error)}</code>
           </p>
         )}
         {pending.value?.notifications.slice(0, 5).map((notification) => (
@@ -192,14 +212,17 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
         {isFailing(receiver) && (
           <>
             <p class="quiet">
-              Pending notifications are retried until they are 24 h old, then they move to the dead letters.
+              Pending notifications are retried until they are 24 h old, then they move to the dead
+              letters.
             </p>
             <button
               type="button"
               class="main"
               disabled={denied !== undefined}
               title={denied}
-              onClick={() => change("retry the notifications", "POST", `${pathOf(receiver)}/retry`, {})}
+              onClick={() =>
+                change("retry the notifications", "POST", `${pathOf(receiver)}/retry`, {})
+              }
             >
               Retry now
             </button>
@@ -210,12 +233,14 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
   );
 }
 
-function DeadLetters() {
-  const failed = useData<Notifications>("/v1/notifications?state=failed", REFRESH_MS);
+const resend = (selection: object) =>
+  change("resend notifications", "POST", "/v1/notifications/resend", selection);
+
+function DeadLetter({ notification }: { notification: Notification }) {
   const denied = missingPermission("manage_notifications");
-  const resend = (selection: object) => change("resend notifications", "POST", "/v1/notifications/resend", selection);
-  const row = (notification: Notification) => (
-    <tr key={notification.id}>
+
+  return (
+    <tr>
       <td class="quiet" title={notification.at}>
         {moment(notification.at)}
       </td>
@@ -238,6 +263,12 @@ function DeadLetters() {
       </td>
     </tr>
   );
+}
+
+function DeadLetters() {
+  const failed = useData<Notifications>("/v1/notifications?state=failed", REFRESH_MS);
+  const denied = missingPermission("manage_notifications");
+
   return (
     <section class="dead-letters">
       <h2>
@@ -265,7 +296,11 @@ function DeadLetters() {
                   </th>
                 </tr>
               </thead>
-              <tbody>{notifications.slice(0, 100).map(row)}</tbody>
+              <tbody>
+                {notifications.slice(0, 100).map((notification) => (
+                  <DeadLetter key={notification.id} notification={notification} />
+                ))}
+              </tbody>
             </table>
           )
         }

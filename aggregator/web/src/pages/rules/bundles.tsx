@@ -9,18 +9,25 @@ import { Loaded } from "../../components/states";
 import { count, moment, plural, visible } from "../../format";
 import { href, link } from "../../url";
 
-/** Older bundles are listed only while agents get them. */
+/** The table lists this many of the newest bundles, and older bundles only while they are in use. */
 const LATEST = 3;
-/** The first bundle of a pool adds thousands of lines. */
+/** The most lines of a diff that are shown. The first bundle of a pool adds thousands of lines. */
 const LINES_MAX = 2_000;
 const STATE_CLASSES: Record<string, string> = { active: "good", replaced: "dim", withdrawn: "bad" };
 const LINE_CLASSES: Record<string, string> = { "+": "good", "-": "bad", "@": "dim" };
 
 export const isInUse = ({ state }: RuleBundle) => state !== "replaced" && state !== "withdrawn";
 
-export function BundleTable({ bundles, selected }: { bundles: RuleBundle[]; selected: RuleBundle | undefined }) {
+export function BundleTable({
+  bundles,
+  selected,
+}: {
+  bundles: RuleBundle[];
+  selected: RuleBundle | undefined;
+}) {
   const [showsAll, showAll] = useState(false);
   const shown = bundles.filter((bundle, index) => showsAll || index < LATEST || isInUse(bundle));
+
   return (
     <section class="bundles">
       <h2>
@@ -46,13 +53,17 @@ export function BundleTable({ bundles, selected }: { bundles: RuleBundle[]; sele
           {shown.map((bundle) => (
             <tr key={bundle.version} aria-selected={bundle === selected}>
               <td>
-                <a href={href(link("/rules", { bundle: String(bundle.version) }))}>Version {bundle.version}</a>
+                <a href={href(link("/rules", { bundle: String(bundle.version) }))}>
+                  Version {bundle.version}
+                </a>
               </td>
               <td>{visible(bundle.selector || "default")}</td>
               <td class={STATE_CLASSES[bundle.state] ?? "warn"}>{bundle.state}</td>
               <td class={bundle.agents > 0 ? "num" : "num dim"}>{count(bundle.agents)}</td>
               <td class="quiet only-wide">{moment(bundle.at)}</td>
-              <td class={`only-wide ${bundle.remark ? "warn" : "dim"}`}>{visible(bundle.remark || bundle.comment)}</td>
+              <td class={`only-wide ${bundle.remark ? "warn" : "dim"}`}>
+                {visible(bundle.remark || bundle.comment)}
+              </td>
             </tr>
           ))}
         </tbody>
@@ -64,6 +75,7 @@ export function BundleTable({ bundles, selected }: { bundles: RuleBundle[]; sele
 export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
   const { version, state, remark, author, at, comment, selector, canary, failures } = bundle;
   const diff = useData<RuleBundleDiff>(`/v1/rule-bundles/${version}/diff`);
+
   return (
     <>
       <section>
@@ -97,10 +109,17 @@ export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
 
 function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
   const [isOpen, open] = useState(false);
+
   const rollBack = async () => {
-    await change(`roll back version ${version}`, "POST", `/v1/rule-bundles/${version}/rollback`, {});
+    await change(
+      `roll back version ${version}`,
+      "POST",
+      `/v1/rule-bundles/${version}/rollback`,
+      {},
+    );
     open(false);
   };
+
   return (
     <div class="rollback">
       <button
@@ -112,8 +131,15 @@ function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
         Roll back
       </button>
       {isOpen && (
-        <Dialog title={`Withdraw version ${version}?`} onClose={() => open(false)} onSubmit={rollBack}>
-          <p>{plural(agents, "agent")} will use the previous rules. To use these rules again, push them again.</p>
+        <Dialog
+          title={`Withdraw version ${version}?`}
+          onClose={() => open(false)}
+          onSubmit={rollBack}
+        >
+          <p>
+            {plural(agents, "agent")} will use the previous rules. To use these rules again, push
+            them again.
+          </p>
           <div class="buttons">
             <button type="submit" class="main">
               Withdraw
@@ -129,8 +155,9 @@ function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
 }
 
 function Diff({ version, previous, diff }: RuleBundleDiff) {
-  // Both header lines of a file have the same name.
+  // The `---` and `+++` lines of a file have the same name, so only the `+++` line is kept.
   const lines = diff.split("\n").filter((line) => line && !line.startsWith("--- "));
+
   return (
     <>
       <h2>{previous ? `Changes since version ${previous}` : "Content"}</h2>

@@ -1,4 +1,4 @@
-/** Rules: first those that need review, because a wrong rule costs more than a wrong alert. */
+/** The page of rules. Rules that need review come first, because they cause many wrong alerts. */
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
@@ -13,7 +13,7 @@ import "./rules.css";
 
 const REFRESH_MS = 60_000;
 const BUNDLES_REFRESH_MS = 5_000;
-/** Resolved findings whose classifications are counted. */
+/** The most resolved findings that are loaded to count their classifications. */
 const FINDINGS_MAX = 1_000;
 
 export function RulesPage() {
@@ -22,18 +22,31 @@ export function RulesPage() {
     query("/v1/findings", { status: "resolved", since: "30days", limit: FINDINGS_MAX }),
     REFRESH_MS,
   );
-  const bundles = useData<RuleBundles>("/v1/rule-bundles?consistency=stale", BUNDLES_REFRESH_MS).value?.bundles ?? [];
+  const bundles =
+    useData<RuleBundles>("/v1/rule-bundles?consistency=stale", BUNDLES_REFRESH_MS).value?.bundles ??
+    [];
+
   const bundle = bundles.find(({ version }) => String(version) === param("bundle"));
-  const mayDiffer = bundles.some((it) => isInUse(it) && (it.selector || it.state === "canary"));
+  const mayDiffer = bundles.some(
+    (other) => isInUse(other) && (other.selector || other.state === "canary"),
+  );
   const selected = decodeURIComponent(path.value.slice("/rules/".length));
   const classified = Map.groupBy(resolved.value?.findings ?? [], ({ rule }) => rule);
+
   return (
     <div class={selected || bundle ? "split rules" : "rules"}>
       <main>
         <Exceptions />
         {bundles.length > 0 && <BundleTable bundles={bundles} selected={bundle} />}
         <Loaded data={rules} rows={12}>
-          {(value) => <RuleTable rules={value} classified={classified} selected={selected} mayDiffer={mayDiffer} />}
+          {(value) => (
+            <RuleTable
+              rules={value}
+              classified={classified}
+              selected={selected}
+              mayDiffer={mayDiffer}
+            />
+          )}
         </Loaded>
       </main>
       {(selected || bundle) && (
@@ -54,7 +67,7 @@ interface Row {
   findings: Finding[];
   /** Why the rule needs review. */
   remark: string;
-  /** How it differs between agents. */
+  /** How the rule differs between agents, or "" if all agents have the same rule. */
   difference: string;
 }
 
@@ -64,8 +77,15 @@ function differenceOf(rule: Rule, agents: number): string {
 }
 
 function remarkOf(findings: Finding[]): string {
-  const wrong = findings.filter(({ classification }) => classification && classification !== "true_positive").length;
+  const wrong = findings.filter(
+    ({ classification }) => classification && classification !== "true_positive",
+  ).length;
   return wrong > findings.length / 2 ? "mostly benign or false positive" : "";
+}
+
+function headline(rules: number, toReview: number): string {
+  if (toReview > 0) return `${toReview} of ${plural(rules, "rule")} need review`;
+  return rules > 0 ? plural(rules, "rule") : "Rules";
 }
 
 function RuleTable({
@@ -86,25 +106,28 @@ function RuleTable({
     .map((rule): Row => {
       const findings = classified.get(rule.name) ?? [];
       const difference = differenceOf(rule, rules.agents);
-      return { rule, findings, difference, remark: (!mayDiffer && difference) || remarkOf(findings) };
+      return {
+        rule,
+        findings,
+        difference,
+        remark: (!mayDiffer && difference) || remarkOf(findings),
+      };
     });
+
   const review = rows.filter(({ remark }) => remark);
   const others = rows.filter(({ remark }) => !remark);
   const groups: [string, Row[]][] = [
     ["Rules with alerts", others.filter(({ rule }) => rule.alerts > 0)],
     ["Rules without recent alerts", others.filter(({ rule }) => rule.alerts === 0)],
   ];
-  const render = (row: Row) => <RuleRow key={row.rule.name} row={row} isSelected={row.rule.name === selected} />;
+  const render = (row: Row) => (
+    <RuleRow key={row.rule.name} row={row} isSelected={row.rule.name === selected} />
+  );
+
   return (
     <>
       <div class="page-head">
-        <h1>
-          {review.length > 0
-            ? `${review.length} of ${plural(rows.length, "rule")} need review`
-            : rows.length > 0
-              ? plural(rows.length, "rule")
-              : "Rules"}
-        </h1>
+        <h1>{headline(rows.length, review.length)}</h1>
         <span class="legend">
           <span class="true-positive">attack</span>
           <span class="benign">expected</span>
@@ -122,7 +145,10 @@ function RuleTable({
       </div>
       {!rules.complete && (
         <Notice kind="notice">
-          <p>Some agents have not sent their rules yet. An agent sends them shortly after it has connected.</p>
+          <p>
+            Some agents have not sent their rules yet. An agent sends them shortly after it has
+            connected.
+          </p>
         </Notice>
       )}
       {rows.length === 0 && (
@@ -169,7 +195,13 @@ function RuleTable({
   );
 }
 
-function RuleRow({ row: { rule, findings, remark, difference }, isSelected }: { row: Row; isSelected: boolean }) {
+function RuleRow({
+  row: { rule, findings, remark, difference },
+  isSelected,
+}: {
+  row: Row;
+  isSelected: boolean;
+}) {
   const priority = priorityClass(rule.priority);
   return (
     <tr class={priority} aria-selected={isSelected}>
@@ -195,7 +227,8 @@ function RuleRow({ row: { rule, findings, remark, difference }, isSelected }: { 
 
 /** Shares of the classifications as one bar. */
 function Classification({ findings }: { findings: Finding[] }) {
-  const number = (kind: string) => findings.filter(({ classification }) => classification === kind).length;
+  const number = (kind: string) =>
+    findings.filter(({ classification }) => classification === kind).length;
   const kinds = ["true_positive", "benign", "false_positive"];
   const text = kinds.map((kind) => `${number(kind)} ${kind.replace("_", " ")}`).join(", ");
   return (

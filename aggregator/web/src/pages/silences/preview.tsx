@@ -1,5 +1,5 @@
 /** Which alerts and findings a silence would hide. */
-import type { useData } from "../../api/data";
+import type { Data } from "../../api/data";
 import type { Preview as PreviewType } from "../../api/types";
 import { Loaded, Notice } from "../../components/states";
 import { Timeline } from "../../components/timeline";
@@ -8,7 +8,7 @@ import { href, link, param } from "../../url";
 
 const SHOWN_MAX = 5;
 
-export function Preview({ preview }: { preview: ReturnType<typeof useData<PreviewType>> }) {
+export function Preview({ preview }: { preview: Data<PreviewType> }) {
   return (
     <section class="preview">
       <Loaded data={preview}>
@@ -27,10 +27,12 @@ export function Preview({ preview }: { preview: ReturnType<typeof useData<Previe
           <>
             <h3>
               Preview: matches {!complete && "at least "}
-              {plural(alerts, "alert")} in the last 24 h{param("every") && ", at any time of the day"}
+              {plural(alerts, "alert")} in the last 24 h
+              {param("every") && ", at any time of the day"}
             </h3>
             <p class="quiet">
-              {count(notified)} of them triggered a notification{notified > 0 && ` to ${list(receivers)}`}.
+              {count(notified)} of them triggered a notification
+              {notified > 0 && ` to ${list(receivers)}`}.
             </p>
             {warnings.map((warning) => (
               <p key={warning} class="warn">
@@ -46,7 +48,9 @@ export function Preview({ preview }: { preview: ReturnType<typeof useData<Previe
                 </>
               ))}
             </dl>
-            {resources > SHOWN_MAX && <p class="dim">and {plural(resources - SHOWN_MAX, "more resource")}</p>}
+            {resources > SHOWN_MAX && (
+              <p class="dim">and {plural(resources - SHOWN_MAX, "more resource")}</p>
+            )}
             {open_findings > 0 && (
               <Notice kind="critical">
                 <p>
@@ -69,7 +73,7 @@ export function Preview({ preview }: { preview: ReturnType<typeof useData<Previe
   );
 }
 
-/** `pager (12), mail (3)` */
+/** Lists receivers with their numbers of alerts, the highest first: `pager (12), mail (3)`. */
 function list(receivers: PreviewType["receivers"]): string {
   const entries = Object.entries(receivers).sort(([, left], [, right]) => right - left);
   return entries.map(([name, alerts]) => `${visible(name)} (${count(alerts)})`).join(", ");
