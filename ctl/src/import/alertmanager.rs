@@ -8,6 +8,7 @@ use regex::Regex;
 use serde_json::{Value, json};
 
 use super::converter::{Converter, Section, discard, rules, set, text};
+use super::rule::Rule;
 use super::{expect_one_of, parse};
 
 /// Where the values of the charts of Prometheus contain the configuration.
@@ -110,7 +111,7 @@ fn integrations(
     for (key, rules) in rules(&table["receivers"]) {
         for integration in receiver.items(key) {
             let Some(kind) = rules["kind"].as_str() else {
-                let reason = rules.as_str().unwrap_or_default().trim_start_matches("- ");
+                let reason = Rule::of(rules).and_then(Rule::reason).unwrap_or_default();
                 converter.mark(&integration);
                 converter.leave_out(&integration.path, reason);
                 continue;

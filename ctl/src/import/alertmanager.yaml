@@ -1,4 +1,4 @@
-# Settings of Alertmanager. converter.rs describes the rules.
+# Settings of Alertmanager. rule.rs describes the rules.
 left_out:
   templates: files are not read; write their templates again as `title`, `text` or `body` of receivers
   global: no receiver uses it

@@ -1,26 +1,4 @@
-//! Converts settings by a table, and remembers what a person has to do.
-//!
-//! A table maps each setting to one of:
-//!
-//! ```yaml
-//! channel: channel                        # the option with the same value
-//! rules: copy switches                    # the same, also if it looks like a template or a secret
-//! brokers: list brokers                   # the option with a list; the setting can have commas
-//! customheaders: map headers              # the option with keys and values; the setting can be `a:b,c:d`
-//! templatedfields: template fields        # the same with Go templates of values, which become templates of Jinja
-//! messageformat: event title              # the option with a Go template about an alert of falcosidekick
-//! text: notification text                 # the same for a notification of Alertmanager
-//! extralabels: labels labels              # the option with a label for each of these output fields
-//! webhookurl: secret url_file             # the option with the path of a file, which gets the value
-//! endpoint: path url                      # added to the end of the option, after `/`
-//! port: port address                      # the same, after `:`
-//! region: {us: "", eu: url=https://eu/}   # depends on the value, in lower case: nothing to do, or an option with its value
-//! timeout: timeout={}ms                   # the option with the setting as a part of its value
-//! servers: hosts servers                  # the hosts and ports of URLs; `host` for only one
-//! hostport: each url                      # the option with the first item of a list
-//! icon: "- set it in the webhook"         # not converted: the reason
-//! /aws.region: region                     # a setting outside the section, unless the option is set already
-//! ```
+//! Converts settings by the rules of a table, and remembers what a person has to do.
 
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
@@ -31,10 +9,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tiercel_rest::Secret;
 
 use super::go_template::{Dot, jinja, literal};
+use super::rule::{Rule, Verb};
 
 /// Keys of a table that are not settings: the kind of the receiver, whether it is an archive, options that it always has,
 /// and what to check.
@@ -233,13 +212,14 @@ impl Converter {
         for (option, value) in table["options"].as_object().into_iter().flatten() {
             set(target, option, value.clone());
         }
-        for (name, rule) in rules(table) {
+        for (name, entry) in rules(table) {
             let shared = name
                 .strip_prefix('/')
                 .map(|name| (Section::root(section.root), name));
             let is_shared = shared.is_some();
             let (section, name) = shared.unwrap_or_else(|| (section.clone(), name));
             if let Some(setting) = self.take(&section, name) {
+                let rule = Rule::for_value(entry, &setting.text());
                 self.convert(rule, &setting, target, is_shared);
             }
         }
@@ -261,85 +241,98 @@ impl Converter {
         );
     }
 
-    fn convert<'a>(
+    fn convert(
         &mut self,
-        rule: &'a Value,
+        rule: Rule<'_>,
         setting: &Section<'_>,
         target: &mut Value,
         is_shared: bool,
     ) {
-        let choice = |choices: &'a Map<String, Value>| {
-            choices
-                .get(&setting.text().to_ascii_lowercase())
-                .or_else(|| choices.get("else"))
+        let (option, verb) = match rule {
+            Rule::Ignore => return,
+            Rule::LeaveOut { reason } => return self.leave_out(&setting.path, reason),
+            Rule::Set { option, verb } => (option, verb),
         };
-        let rule = rule.as_object().map_or(Some(rule), choice);
-        let rule = rule
-            .and_then(Value::as_str)
-            .unwrap_or("- this value is not supported");
-        let (verb, rest) = rule.split_once(' ').unwrap_or(("", rule));
-        let (option, about) = rest.split_once(' ').unwrap_or((rest, ""));
-        let name = option.split('=').next().unwrap_or_default();
-        if is_shared && has(target, name) {
+        if is_shared && has(target, option) {
             return;
         }
-        let text = setting.text();
-        let is_secret =
-            |part: &String| has_credentials(part) || rest == "url" && has_secret_path(part);
-        let is_secret = setting.list().iter().any(is_secret);
-        match verb {
-            "-" => self.leave_out(&setting.path, rest),
-            "secret" => self.secret(option, setting, about, target),
-            "copy" => set(target, option, setting.value.clone()),
-            "map" => self.map(option, setting, target),
-            "template" => self.templates(option, setting, target),
-            "event" => self.message(option, setting, Dot::Event, target),
-            "notification" => self.message(option, setting, Dot::Notification, target),
-            "labels" => setting
-                .list()
-                .iter()
-                .for_each(|field| add_label(target, field)),
-            "host" | "hosts" => self.hosts(option, verb == "host", setting, target),
-            _ if rule.is_empty() => {}
-            _ if text.contains("{{") => {
-                self.leave_out(
-                    &setting.path,
-                    &format!("it is a Go template; set `{name}`, in a receiver for each value"),
-                );
-            }
-            _ if is_secret && rest == "url" && verb != "path" => {
-                self.secret("url_file", setting, "", target)
-            }
-            _ if is_secret => self.leave_out(
-                &setting.path,
-                &format!("it may be a secret; set `{name}` yourself"),
-            ),
-            "list" => set(target, option, setting.list().into()),
-            "each" => set(target, option, setting.list().into_iter().next().into()),
-            "path" | "port" => match target[option].as_str() {
-                Some(start) if verb == "path" => {
-                    let url = format!(
-                        "{}/{}",
-                        start.trim_end_matches('/'),
-                        text.trim_start_matches('/')
-                    );
-                    set(target, option, url.into());
-                }
-                Some(start) => set(target, option, format!("{start}:{text}").into()),
-                None => self.leave_out(
-                    &setting.path,
-                    &format!("add it to the value in the file of `{option}_file`"),
-                ),
-            },
-            _ => match rule.split_once('=') {
-                Some((_, value)) => set(
-                    target,
-                    name,
-                    value.replace("{}", text.trim_end_matches('/')).into(),
-                ),
-                None => set(target, option, setting.value.clone()),
-            },
+        if verb.needs_plain_value() && self.divert_template_or_secret(option, verb, setting, target)
+        {
+            return;
         }
+
+        match verb {
+            Verb::Plain | Verb::Copy => set(target, option, setting.value.clone()),
+            Verb::Fill { pattern } => {
+                let value = pattern.replace("{}", setting.text().trim_end_matches('/'));
+                set(target, option, value.into());
+            }
+            Verb::List => set(target, option, setting.list().into()),
+            Verb::Each => set(target, option, setting.list().into_iter().next().into()),
+            Verb::Path | Verb::Port => self.append(option, verb, setting, target),
+            Verb::Host | Verb::Hosts => self.hosts(option, verb == Verb::Host, setting, target),
+            Verb::Map => self.map(option, setting, target),
+            Verb::Template => self.templates(option, setting, target),
+            Verb::Event => self.message(option, setting, Dot::Event, target),
+            Verb::Notification => self.message(option, setting, Dot::Notification, target),
+            Verb::Labels => {
+                for field in setting.list() {
+                    add_label(target, &field);
+                }
+            }
+            Verb::Secret { about } => self.secret(option, setting, about, target),
+        }
+    }
+
+    /// Keeps a Go template or a possible secret out of the result, and returns whether the setting
+    /// was one. A secret URL goes to a file; everything else is reported as not imported.
+    fn divert_template_or_secret(
+        &mut self,
+        option: &str,
+        verb: Verb<'_>,
+        setting: &Section<'_>,
+        target: &mut Value,
+    ) -> bool {
+        if setting.text().contains("{{") {
+            let reason =
+                format!("it is a Go template; set `{option}`, in a receiver for each value");
+            self.leave_out(&setting.path, &reason);
+            return true;
+        }
+
+        let is_url = option == "url" && !matches!(verb, Verb::Fill { .. });
+        let is_secret = |part: &String| has_credentials(part) || is_url && has_secret_path(part);
+        if !setting.list().iter().any(is_secret) {
+            return false;
+        }
+
+        if is_url && verb != Verb::Path {
+            self.secret("url_file", setting, "", target);
+        } else {
+            let reason = format!("it may be a secret; set `{option}` yourself");
+            self.leave_out(&setting.path, &reason);
+        }
+        true
+    }
+
+    /// Appends a path or a port to an option that an earlier rule has set.
+    fn append(&mut self, option: &str, verb: Verb<'_>, setting: &Section<'_>, target: &mut Value) {
+        let Some(start) = target[option].as_str() else {
+            let reason = format!("add it to the value in the file of `{option}_file`");
+            return self.leave_out(&setting.path, &reason);
+        };
+
+        let end = setting.text();
+        let joined = if verb == Verb::Path {
+            format!(
+                "{}/{}",
+                start.trim_end_matches('/'),
+                end.trim_start_matches('/')
+            )
+        } else {
+            format!("{start}:{end}")
+        };
+        set(target, option, joined.into());
     }
 
     /// Removes schemes, credentials and paths from URLs.

@@ -6,6 +6,7 @@ use anyhow::{Context as _, anyhow};
 use serde_json::{Value, json};
 
 use super::converter::{Converter, Section, rules, set, text};
+use super::rule::Rule;
 use super::{falco_rules, falcosidekick, merge, parse};
 
 /// The Secret with the files that the receivers need.
@@ -103,7 +104,7 @@ pub(super) fn convert(
         let Some(section) = name.strip_suffix(".else").and_then(|path| values.get(path)) else {
             continue;
         };
-        if let Some(reason) = rule.as_str().and_then(|rule| rule.strip_prefix("- ")) {
+        if let Some(reason) = Rule::of(rule).and_then(Rule::reason) {
             converter.leave_out_rest(&section, &json!({"else": reason}));
         }
         converter.mark(&section);

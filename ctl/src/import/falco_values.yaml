@@ -1,4 +1,4 @@
-# Values of Falco's charts that do not shape Kubernetes objects; converter.rs describes the rules, and falco_values.rs has those that
+# Values of Falco's charts that do not shape Kubernetes objects; rule.rs describes the rules, and falco_values.rs has those that
 # need more. The empty rule belongs to a value without meaning here, or to a default that nobody has chosen. `else` is the rule for
 # all other values of a section, and must follow those of its parts.
 

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 
 use super::converter::{Converter, Section, add_label, discard, rules, set};
+use super::rule::{Rule, Verb};
 use super::{Input, expect_one_of, parse};
 
 /// Where the values of the charts of Falco and of falcosidekick contain the configuration.
@@ -221,7 +222,7 @@ fn outputs(table: &Value, config: &Section<'_>, converter: &mut Converter, targe
             continue;
         };
         let Some(kind) = rules["kind"].as_str() else {
-            let reason = self::rules(rules).find_map(|(_, rule)| rule.as_str()?.strip_prefix("- "));
+            let reason = self::rules(rules).find_map(|(_, rule)| Rule::of(rule)?.reason());
             converter.mark(&output);
             converter.leave_out(name, reason.unwrap_or_default());
             continue;
@@ -334,7 +335,13 @@ fn addresses(output: &Section<'_>, table: &Value) -> Option<Vec<String>> {
             .into_iter()
             .try_for_each(|name| output.get(name).map(drop))?;
     }
-    let is_list = rule.as_str().is_some_and(|rule| rule.starts_with("each "));
+    let is_list = matches!(
+        Rule::of(rule),
+        Some(Rule::Set {
+            verb: Verb::Each,
+            ..
+        })
+    );
     let addresses = if is_list {
         address.list()
     } else {

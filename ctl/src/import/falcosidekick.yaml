@@ -1,4 +1,4 @@
-# Settings of falcosidekick. converter.rs describes the rules. The first setting of each output enables it.
+# Settings of falcosidekick. rule.rs describes the rules. The first setting of each output enables it.
 general:
   customfields: map http_input.custom_fields
   existingsecret: "- outputs whose addresses are in this secret are missing; import its variables too"

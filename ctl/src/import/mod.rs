@@ -10,6 +10,7 @@ mod falco_rules;
 mod falco_values;
 mod falcosidekick;
 mod go_template;
+mod rule;
 #[cfg(test)]
 mod tests;
 mod wrappers;
