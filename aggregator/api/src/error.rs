@@ -8,7 +8,7 @@ use actix_web::{HttpResponse, HttpResponseBuilder, ResponseError};
 use tiercel_history::HistoryError;
 use tiercel_proto::error::Chain;
 use tiercel_raft::ProposeError;
-use tiercel_rest::{ErrorDetails, ErrorResponse};
+use tiercel_rest::{ErrorCode, ErrorDetails, ErrorResponse};
 use tiercel_state::UserActionError;
 
 /// Reason why a request failed.
@@ -95,20 +95,20 @@ impl ApiError {
         }
     }
 
-    fn code(&self) -> &'static str {
+    fn code(&self) -> ErrorCode {
         match self {
-            Self::InvalidParameter { .. } => "invalid_parameter",
-            Self::Unauthorized { .. } => "unauthorized",
-            Self::LoginFailed { .. } => "login_failed",
-            Self::PasswordChangeRequired => "password_change_required",
-            Self::TooManyLogins { .. } => "too_many_logins",
-            Self::NotFound { .. } => "not_found",
-            Self::MethodNotAllowed { .. } => "method_not_allowed",
-            Self::Forbidden { .. } => "forbidden",
-            Self::Rejected { .. } => "rejected",
-            Self::Unavailable { .. } | Self::DatabaseUnavailable { .. } => "unavailable",
-            Self::UnknownOutcome => "unknown_outcome",
-            Self::Internal { .. } => "internal",
+            Self::InvalidParameter { .. } => ErrorCode::InvalidParameter,
+            Self::Unauthorized { .. } => ErrorCode::Unauthorized,
+            Self::LoginFailed { .. } => ErrorCode::LoginFailed,
+            Self::PasswordChangeRequired => ErrorCode::PasswordChangeRequired,
+            Self::TooManyLogins { .. } => ErrorCode::TooManyLogins,
+            Self::NotFound { .. } => ErrorCode::NotFound,
+            Self::MethodNotAllowed { .. } => ErrorCode::MethodNotAllowed,
+            Self::Forbidden { .. } => ErrorCode::Forbidden,
+            Self::Rejected { .. } => ErrorCode::Rejected,
+            Self::Unavailable { .. } | Self::DatabaseUnavailable { .. } => ErrorCode::Unavailable,
+            Self::UnknownOutcome => ErrorCode::UnknownOutcome,
+            Self::Internal { .. } => ErrorCode::Internal,
         }
     }
 
@@ -217,7 +217,7 @@ impl ResponseError for ApiError {
     }
 
     fn error_response(&self) -> HttpResponse {
-        let code = self.code().to_owned();
+        let code = self.code();
         let message = self.to_string();
         let hint = self.hint().to_owned();
         let mut response = HttpResponseBuilder::new(self.status_code());

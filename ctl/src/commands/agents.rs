@@ -4,7 +4,8 @@ use std::num::NonZeroU32;
 
 use clap::Subcommand;
 use tiercel_rest::{
-    Agent, AgentToken, AgentTokens, Agents, Component, Empty, NewAgentToken, TokenAdded,
+    Agent, AgentState, AgentToken, AgentTokens, Agents, Component, ComponentState, Empty,
+    NewAgentToken, TokenAdded,
 };
 
 use super::revocations::{RevokeArguments, revoke_agent};
@@ -181,7 +182,7 @@ fn table(agents: &[Agent]) -> Table {
         let bundle = agent.rule_bundle.map(|version| format!("bundle {version}"));
         table.row(&[
             &agent.name,
-            &agent.state,
+            agent.state.as_str(),
             last_heartbeat(agent),
             &agent.version,
             bundle.as_deref().unwrap_or(rules),
@@ -197,7 +198,7 @@ fn table(agents: &[Agent]) -> Table {
 
 /// The cluster stores the time of the last heartbeat only when an agent stops sending them.
 fn last_heartbeat(agent: &Agent) -> &str {
-    if agent.state == "connected" {
+    if agent.state == AgentState::Connected {
         "now"
     } else {
         &agent.last_heartbeat_at
@@ -215,7 +216,7 @@ fn remarks(agent: &Agent) -> String {
                 .map(|it| it.name.clone()),
         )
     };
-    let [failed, degraded] = ["failed", "degraded"].map(with_state);
+    let [failed, degraded] = [ComponentState::Failed, ComponentState::Degraded].map(with_state);
     let remarks = [
         ("failed", &failed),
         ("degraded", &degraded),
@@ -232,7 +233,7 @@ fn remarks(agent: &Agent) -> String {
 fn details(agent: &Agent) -> Vec<String> {
     let mut table = Table::new(&[]);
     table.row(&["name", &agent.name]);
-    table.row(&["state", &agent.state]);
+    table.row(&["state", agent.state.as_str()]);
     table.row(&["last heartbeat", last_heartbeat(agent)]);
     table.row(&["version", &agent.version]);
     table.row(&["kernel", &agent.kernel]);

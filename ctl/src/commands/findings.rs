@@ -1,7 +1,7 @@
 //! `findings ...`.
 
 use clap::{Args, Subcommand};
-use tiercel_rest::{Alert, Empty, Finding, Findings, NewStatus};
+use tiercel_rest::{Alert, Empty, Finding, Findings, NewStatus, TargetStatus};
 
 use crate::client::Client;
 use crate::output::{Output, optional};
@@ -76,8 +76,8 @@ pub(crate) async fn run(
     command: &FindingsCommand,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let status = |name: &str, note: &str| NewStatus {
-        status: name.to_owned(),
+    let status = |status, note: &str| NewStatus {
+        status,
         note: note.to_owned(),
         ..NewStatus::default()
     };
@@ -91,7 +91,7 @@ pub(crate) async fn run(
             selection,
             NewStatus {
                 idle_timeout: Some(idle_timeout.clone()),
-                ..status("acknowledged", note)
+                ..status(TargetStatus::Acknowledged, note)
             },
         ),
         FindingsCommand::Resolve(ResolveArguments {
@@ -101,11 +101,11 @@ pub(crate) async fn run(
         }) => (
             selection,
             NewStatus {
-                classification: Some(classification.clone()),
-                ..status("resolved", note)
+                classification: Some(classification.as_str().into()),
+                ..status(TargetStatus::Resolved, note)
             },
         ),
-        FindingsCommand::Reopen(selection) => (selection, status("open", "")),
+        FindingsCommand::Reopen(selection) => (selection, status(TargetStatus::Open, "")),
     };
     let status = NewStatus {
         fingerprints: fingerprints(client, selection).await?,
@@ -200,7 +200,7 @@ fn table(findings: &[Finding]) -> Table {
         let owner = optional(it.owner.as_ref());
         table.row(&[
             &it.fingerprint,
-            &it.priority,
+            it.priority.as_str(),
             &status,
             &owner,
             &it.last_seen,

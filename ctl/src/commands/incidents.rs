@@ -3,7 +3,9 @@
 use std::io::Write as _;
 
 use clap::{Args, Subcommand};
-use tiercel_rest::{ChangedFindings, Incident, IncidentDetails, IncidentStatus, Incidents};
+use tiercel_rest::{
+    ChangedFindings, Incident, IncidentDetails, IncidentStatus, Incidents, TargetStatus,
+};
 
 use crate::client::Client;
 use crate::output::{Output, optional, warn};
@@ -92,21 +94,21 @@ pub(crate) async fn run(
             return export(client, selection, format).await;
         }
         IncidentsCommand::Acknowledge(Decision { selection, note }) => {
-            (selection, "acknowledged", None, &**note)
+            (selection, TargetStatus::Acknowledged, None, &**note)
         }
         IncidentsCommand::Resolve {
             decision,
             classification,
         } => (
             &decision.selection,
-            "resolved",
-            Some(classification.clone()),
+            TargetStatus::Resolved,
+            Some(classification.as_str().into()),
             &*decision.note,
         ),
-        IncidentsCommand::Reopen(selection) => (selection, "open", None, ""),
+        IncidentsCommand::Reopen(selection) => (selection, TargetStatus::Open, None, ""),
     };
     let change = IncidentStatus {
-        status: status.to_owned(),
+        status: status.clone(),
         classification,
         note: note.to_owned(),
     };
@@ -173,8 +175,8 @@ fn table(incidents: &[Incident]) -> Table {
         );
         table.row(&[
             &it.id,
-            &it.priority,
-            &it.status,
+            it.priority.as_str(),
+            it.status.as_str(),
             &it.last_seen,
             &findings,
             &tactics,
@@ -205,7 +207,7 @@ async fn show(client: &Client, selection: &Selection, output: &mut Output) -> an
                 let (alerts, user) = (it.alerts.to_string(), optional(it.user.as_ref()));
                 table.row(&[
                     it.alert.time.get(..19).unwrap_or_default(),
-                    &it.alert.priority,
+                    it.alert.priority.as_str(),
                     &alerts,
                     &it.alert.rule,
                     &user,

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
-use tiercel_rest::{Empty, Login, Secret, Session};
+use tiercel_rest::{AuthorKind, Empty, Login, Secret, Session};
 
 use super::users::read_password;
 use crate::client::{Client, Connection, session_file};
@@ -55,7 +55,7 @@ pub(crate) async fn log_in(
         }
         (None, Some(token)) => {
             let Session { kind, name, .. } = client.get(SESSION, &[]).await?;
-            ensure!(kind != "certificate", "unknown or expired token");
+            ensure!(kind != AuthorKind::Certificate, "unknown or expired token");
             (name, Secret(token.to_owned()))
         }
         (None, None) => bail!("name the user, or set --token-file"),
@@ -70,7 +70,7 @@ pub(crate) async fn log_out(client: &Client, connection: &Connection) -> anyhow:
     let is_token = client
         .get::<Session>(SESSION, &[])
         .await
-        .is_ok_and(|session| session.kind == "token");
+        .is_ok_and(|session| session.kind == AuthorKind::Token);
     let ended = if is_token {
         Ok(Empty {})
     } else {

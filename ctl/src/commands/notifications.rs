@@ -107,7 +107,7 @@ async fn resend(
 /// Sends or discards notifications held after a restore.
 async fn held(client: &Client, policy: &str, output: &mut Output) -> anyhow::Result<()> {
     let policy = HeldPolicy {
-        policy: policy.to_owned(),
+        policy: policy.into(),
     };
     let response: Response = client
         .post(&format!("{NOTIFICATIONS}/held"), &policy)
@@ -127,7 +127,7 @@ fn table(notifications: &[Notification]) -> Table {
         table.row(&[
             &id,
             &it.receiver,
-            &it.state,
+            it.state.as_str(),
             &attempts,
             &it.created_at,
             &it.about,

@@ -91,7 +91,7 @@ fn table(revocations: &[Revocation]) -> Table {
         reason,
     } in revocations
     {
-        table.row(&[role, name, revoked_at, author, reason]);
+        table.row(&[role.as_str(), name, revoked_at, author, reason]);
     }
     table
 }

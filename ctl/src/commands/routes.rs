@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use serde_json::Value;
-use tiercel_rest::{Group, OtherRoute, Route, RouteTest, Routes};
+use tiercel_rest::{Group, OtherRoute, OutcomeKind, Route, RouteTest, Routes};
 
 use crate::client::Client;
 use crate::output::{Output, optional, warn};
@@ -112,26 +112,30 @@ fn read(file: &Path) -> anyhow::Result<Value> {
 }
 
 fn details(result: &RouteTest) -> Vec<String> {
-    let outcome = match result.outcome.as_str() {
-        "notified" => "would trigger a notification".to_owned(),
-        "rate_limited" => "above the rate limit of the rule, would be part of a summary".to_owned(),
-        "silenced" => format!("silenced by silence {}", result.silences.join(", ")),
-        "acknowledged" => format!(
+    let outcome = match &result.outcome {
+        OutcomeKind::Notified => "would trigger a notification".to_owned(),
+        OutcomeKind::RateLimited => {
+            "above the rate limit of the rule, would be part of a summary".to_owned()
+        }
+        OutcomeKind::Silenced => format!("silenced by silence {}", result.silences.join(", ")),
+        OutcomeKind::Acknowledged => format!(
             "acknowledged by {}",
             optional(result.acknowledged_by.as_ref())
         ),
-        "inhibited" => format!("inhibited by {}", optional(result.inhibited_by.as_ref())),
-        "duplicate" => {
+        OutcomeKind::Inhibited => {
+            format!("inhibited by {}", optional(result.inhibited_by.as_ref()))
+        }
+        OutcomeKind::Duplicate => {
             let first = result
                 .duplicate
                 .as_ref()
                 .map(|it| format!("{}; next notification after {}", it.duplicate_of, it.until));
             format!("duplicate of {}", optional(first))
         }
-        "expected" => "its finding is resolved as expected".to_owned(),
-        "muted" => "muted by a time interval".to_owned(),
-        "no_route" => "no matching route".to_owned(),
-        other => other.to_owned(),
+        OutcomeKind::Expected => "its finding is resolved as expected".to_owned(),
+        OutcomeKind::Muted => "muted by a time interval".to_owned(),
+        OutcomeKind::NoRoute => "no matching route".to_owned(),
+        OutcomeKind::Unknown(other) => other.clone(),
     };
     let mut lines = vec![format!("{} on {}: {outcome}", result.rule, result.resource)];
     for route in &result.routes {

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use tiercel_rest::{Empty, NewSilence, Preview, Recurrence, Silence, SilenceAdded};
+use tiercel_rest::{Empty, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceState};
 
 use crate::client::Client;
 use crate::output::{Output, message, warn};
@@ -134,7 +134,7 @@ fn new_silence(arguments: &SilenceArguments, now: SystemTime) -> anyhow::Result<
 /// Lists silences.
 async fn list(client: &Client, all: bool, output: &mut Output) -> anyhow::Result<()> {
     let mut shown: Vec<Silence> = client.get(SILENCES, &[]).await?;
-    shown.retain(|silence| all || silence.status.state != "expired");
+    shown.retain(|silence| all || silence.status.state != SilenceState::Expired);
     output.list(&shown, table, "no silences")
 }
 
@@ -199,7 +199,7 @@ fn table(silences: &[Silence]) -> Table {
             .recurrence
             .as_ref()
             .map(|it| format!(" ({} every {})", it.duration, it.every));
-        let start = (it.status.state == "pending" || recurs.is_some())
+        let start = (it.status.state == SilenceState::Pending || recurs.is_some())
             .then(|| format!(", start {}", it.starts_at));
         let state = format!(
             "{}{}{}",

@@ -148,7 +148,7 @@ pub(crate) async fn run(
             let password = read_password(password_file.as_deref())?;
             let user = NewUser {
                 name: name.clone(),
-                role: role.clone(),
+                role: role.as_str().into(),
                 scope: scope.clone(),
                 password,
             };
@@ -182,7 +182,7 @@ pub(crate) async fn run(
         }
         UserCommand::SetRole { name, role, scope } => {
             let change = UserChange {
-                role: Some(role.clone()),
+                role: Some(role.as_str().into()),
                 scope: scope.clone(),
                 disabled: None,
             };
@@ -230,7 +230,7 @@ pub(crate) async fn run_token(
             let token = NewToken {
                 name: name.clone(),
                 user: user.clone(),
-                role: Some(role.clone()),
+                role: Some(role.as_str().into()),
                 scope: scope.clone(),
                 expires_in: Some(expires_in.clone()),
             };
@@ -302,11 +302,11 @@ fn user_table(users: &[User]) -> Table {
         let login = if user.oidc.is_some() {
             &format!("{} as {}", user.login, oidc.name)
         } else {
-            &user.login
+            user.login.as_str()
         };
         table.row(&[
             &user.name,
-            &user.role,
+            user.role.as_str(),
             state,
             login,
             &last_used_at,
@@ -326,7 +326,7 @@ fn token_table(tokens: &[Token]) -> Table {
         let name = format!("{}/{}", token.user, token.name);
         table.row(&[
             &name,
-            &token.role,
+            token.role.as_str(),
             &token.expires_at,
             &optional(token.last_used_at.as_ref()),
             &token.scope,

@@ -5,6 +5,9 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::AuthorKind;
+use crate::string_enum::string_enum;
+
 /// A password, a token or a one-time link. It is not shown in logs.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Secret(pub String);
@@ -15,10 +18,14 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Permissions of a user or token. Each role includes the previous ones.
-#[derive(Debug, JsonSchema)]
-#[schemars(extend("enum" = ["viewer", "analyst", "admin"]))]
-pub struct Role(pub String);
+string_enum! {
+    /// Permissions of a user or token. Each role includes the previous ones.
+    pub enum Role {
+        Viewer = "viewer",
+        Analyst = "analyst",
+        Admin = "admin",
+    }
+}
 
 /// Ways to log in.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -46,13 +53,13 @@ pub struct Login {
 #[serde(default)]
 pub struct Session {
     /// `user`, `certificate` or `token`. Only a `user` can change his password and create tokens.
-    pub kind: String,
+    pub kind: AuthorKind,
     /// Name of the user or in the certificate; for tokens `USER/TOKEN`, or the name in `api.tokens`.
     pub name: String,
     /// Name at the provider after single sign-on, otherwise the same as `name`. It is not unique.
     pub display_name: String,
     /// `viewer`, `analyst` or `admin`.
-    pub role: String,
+    pub role: Role,
     /// Permissions, such as `read` or `silence`.
     pub permissions: Vec<String>,
     /// Condition that all visible alerts match; empty for all alerts.
@@ -94,13 +101,13 @@ pub struct User {
     /// Unique name, which never changes. After single sign-on, the first name at the provider with a suffix: `ada~5f0c2b1e`.
     pub name: String,
     /// `viewer`, `analyst` or `admin`.
-    pub role: String,
+    pub role: Role,
     /// Condition that all alerts visible to the user match; empty for all alerts.
     pub scope: String,
     /// Whether the user cannot log in. His tokens are invalid, too.
     pub disabled: bool,
     /// How the user logs in: `password`, `link` (has to set a password), `oidc`, or `none` (only tokens).
-    pub login: String,
+    pub login: LoginMethod,
     /// The person at the provider, if `login` is `oidc`.
     pub oidc: Option<OidcIdentity>,
     /// Creation time.
@@ -111,6 +118,17 @@ pub struct User {
     pub sessions: usize,
     /// Number of tokens.
     pub tokens: usize,
+}
+
+string_enum! {
+    /// How a user logs in. With `link`, the user has yet to set a password. With `none`, only the
+    /// tokens of the user are valid.
+    pub enum LoginMethod {
+        Password = "password",
+        Link = "link",
+        Oidc = "oidc",
+        None = "none",
+    }
 }
 
 /// A person at an OpenID Connect provider.
@@ -132,8 +150,7 @@ pub struct NewUser {
     /// Letters, digits and `. _ - + @`.
     pub name: String,
     /// `viewer`, `analyst` or `admin`.
-    #[schemars(with = "Role")]
-    pub role: String,
+    pub role: Role,
     /// Condition that all alerts visible to the user match; empty for all alerts.
     #[serde(default)]
     pub scope: String,
@@ -146,8 +163,7 @@ pub struct NewUser {
 #[serde(deny_unknown_fields)]
 pub struct UserChange {
     /// `viewer`, `analyst` or `admin`.
-    #[schemars(with = "Option<Role>")]
-    pub role: Option<String>,
+    pub role: Option<Role>,
     /// Condition that all alerts visible to the user match; empty for all alerts.
     pub scope: Option<String>,
     /// Whether the user cannot log in.
@@ -189,7 +205,7 @@ pub struct Token {
     /// Name, unique for each user.
     pub name: String,
     /// `viewer`, `analyst` or `admin`.
-    pub role: String,
+    pub role: Role,
     /// Condition that all alerts visible with the token match, including the scopes of its user; empty for all alerts.
     pub scope: String,
     /// Creation time.
@@ -209,8 +225,7 @@ pub struct NewToken {
     /// User. Default: the sender. Only admins can create tokens for others.
     pub user: Option<String>,
     /// `viewer`, `analyst` or `admin`, at most the role of the user. Default: `viewer`.
-    #[schemars(with = "Option<Role>")]
-    pub role: Option<String>,
+    pub role: Option<Role>,
     /// Condition that all alerts visible with the token match; empty for all alerts of the user.
     #[serde(default)]
     pub scope: String,

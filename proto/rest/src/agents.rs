@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::accounts::Secret;
 use crate::status::Component;
+use crate::string_enum::string_enum;
 
 /// Agents, those that need attention first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -30,7 +31,7 @@ pub struct Agent {
     /// Name in its certificate.
     pub name: String,
     /// `connected`, `offline` or `stopped`.
-    pub state: String,
+    pub state: AgentState,
     /// Time of the last heartbeat. Updated only when the state changes.
     pub last_heartbeat_at: String,
     /// Release.
@@ -65,6 +66,15 @@ pub struct Agent {
     pub dropped_per_second: Option<u64>,
     /// Alerts.
     pub alerts: u64,
+}
+
+string_enum! {
+    /// State of an agent. A `stopped` agent has shut down cleanly; an `offline` agent has not.
+    pub enum AgentState {
+        Connected = "connected",
+        Offline = "offline",
+        Stopped = "stopped",
+    }
 }
 
 /// Valid tokens with which hosts join as agents.

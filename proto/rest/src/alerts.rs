@@ -6,6 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::string_enum::string_enum;
+
 /// One page of alerts, newest first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -48,7 +50,7 @@ pub struct Alert {
     /// Values of the fields in the text.
     pub output_fields: Map<String, Value>,
     /// Priority.
-    pub priority: String,
+    pub priority: Priority,
     /// Rule.
     pub rule: String,
     /// Event source.
@@ -57,6 +59,20 @@ pub struct Alert {
     pub tags: Vec<String>,
     /// Time of the event.
     pub time: String,
+}
+
+string_enum! {
+    /// Priority of an alert or a rule, the most severe first.
+    pub enum Priority {
+        Emergency = "Emergency",
+        Alert = "Alert",
+        Critical = "Critical",
+        Error = "Error",
+        Warning = "Warning",
+        Notice = "Notice",
+        Informational = "Informational",
+        Debug = "Debug",
+    }
 }
 
 /// What the aggregator decided about an alert.
@@ -109,14 +125,39 @@ pub enum Outcome {
     },
 }
 
+string_enum! {
+    /// What the aggregator decides about an alert, without the details.
+    pub enum OutcomeKind {
+        Notified = "notified",
+        Duplicate = "duplicate",
+        RateLimited = "rate_limited",
+        NoRoute = "no_route",
+        Acknowledged = "acknowledged",
+        Inhibited = "inhibited",
+        Silenced = "silenced",
+        Muted = "muted",
+        Expected = "expected",
+    }
+}
+
 /// Who delivered an alert to the cluster.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Sender {
     /// `agent`, `http_input` or `cluster`.
-    pub kind: String,
+    pub kind: SenderKind,
     /// Name in the certificate of the agent, or address of the client.
     pub name: String,
+}
+
+string_enum! {
+    /// How an alert reached the cluster. Alerts of the kind `cluster` are created by the cluster
+    /// itself.
+    pub enum SenderKind {
+        Agent = "agent",
+        HttpInput = "http_input",
+        Cluster = "cluster",
+    }
 }
 
 /// What would happen to an alert now.
@@ -130,7 +171,7 @@ pub struct RouteTest {
     /// Where it happened: a Kubernetes workload, a container on a host, or a host.
     pub resource: String,
     /// `notified`, `silenced`, `acknowledged`, `inhibited`, `muted`, `duplicate`, `rate_limited` or `no_route`.
-    pub outcome: String,
+    pub outcome: OutcomeKind,
     /// Routes that select their receivers.
     pub routes: Vec<MatchedRoute>,
     /// Routes that do not. Those below a route that does not match are left out.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::string_enum::string_enum;
+
 /// The stored rule bundles.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -24,7 +26,7 @@ pub struct RuleBundle {
     /// Matchers for its canary nodes; empty if it has none.
     pub canary: String,
     /// `canary`, `trial`, `active`, `replaced` or `withdrawn`.
-    pub state: String,
+    pub state: RolloutState,
     /// Why it was withdrawn, or what its rollout waits for.
     pub remark: String,
     /// When it was pushed.
@@ -37,6 +39,18 @@ pub struct RuleBundle {
     pub agents: usize,
     /// Agents that should use it but do not, with the reason: the first 10.
     pub failures: BTreeMap<String, String>,
+}
+
+string_enum! {
+    /// Progress of a rule bundle. In `canary`, only the canary nodes get the bundle. In `trial`,
+    /// all nodes of its pool get it and still check its limits.
+    pub enum RolloutState {
+        Canary = "canary",
+        Trial = "trial",
+        Active = "active",
+        Replaced = "replaced",
+        Withdrawn = "withdrawn",
+    }
 }
 
 /// The content of a rule bundle, compared with another one.

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::string_enum::string_enum;
+
 /// Adds a member.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -163,7 +165,21 @@ pub struct AuditEntry {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Author {
     /// `certificate`, `token`, or `member` if a member of the cluster acts by itself.
-    pub kind: String,
+    pub kind: AuthorKind,
     /// Name in the certificate, or name of the token.
     pub name: String,
+}
+
+string_enum! {
+    /// How the author of a request or a change was identified. `member` means that a member of the
+    /// cluster acted by itself, and `link` that somebody used a link in a notification.
+    pub enum AuthorKind {
+        Certificate = "certificate",
+        User = "user",
+        Token = "token",
+        Member = "member",
+        Agent = "agent",
+        Link = "link",
+        PagerDuty = "pagerduty",
+    }
 }

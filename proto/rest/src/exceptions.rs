@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Finding;
+use crate::string_enum::string_enum;
 
 /// Proposed and accepted exceptions.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -77,9 +78,18 @@ pub struct ExceptionField {
     /// Field.
     pub name: String,
     /// `=`, `startswith` or `endswith`.
-    pub operator: String,
+    pub operator: ExceptionOperator,
     /// Value.
     pub value: String,
     /// Whether it cannot be left out.
     pub required: bool,
+}
+
+string_enum! {
+    /// How an exception compares a field with its value.
+    pub enum ExceptionOperator {
+        Equals = "=",
+        StartsWith = "startswith",
+        EndsWith = "endswith",
+    }
 }

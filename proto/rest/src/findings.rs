@@ -4,6 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Alert, Empty};
+use crate::alerts::Priority;
+use crate::string_enum::string_enum;
 
 /// One page of findings.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -30,7 +32,7 @@ pub struct Finding {
     /// Rule.
     pub rule: String,
     /// Highest priority of its alerts.
-    pub priority: String,
+    pub priority: Priority,
     /// Where it happened: a Kubernetes workload, a container on a host, or a host.
     pub resource: String,
     /// The first eight hosts.
@@ -48,7 +50,7 @@ pub struct Finding {
     /// Receivers whose notification about it is pending or has failed. Only in the list of findings.
     pub undelivered: Vec<String>,
     /// `open`, `acknowledged`, `silenced` or `resolved`. Findings below warning have none until somebody sets it.
-    pub status: Option<String>,
+    pub status: Option<FindingStatus>,
     /// Who acknowledged or resolved it.
     pub owner: Option<String>,
     /// Note of the owner.
@@ -60,7 +62,7 @@ pub struct Finding {
     /// Number of alerts that its acknowledgement has suppressed.
     pub suppressed_alerts: Option<u64>,
     /// `true_positive`, `benign` or `false_positive`, if it is resolved.
-    pub classification: Option<String>,
+    pub classification: Option<Classification>,
     /// The silence, if it is silenced.
     pub silence: Option<String>,
     /// Findings with the same text belong to one process tree. Absent if the latest alert contains no processes.
@@ -71,6 +73,25 @@ pub struct Finding {
     pub latest: Option<Alert>,
 }
 
+string_enum! {
+    /// Status of a finding or an incident.
+    pub enum FindingStatus {
+        Open = "open",
+        Acknowledged = "acknowledged",
+        Silenced = "silenced",
+        Resolved = "resolved",
+    }
+}
+
+string_enum! {
+    /// The verdict of an analyst: an attack, a permitted activity, or a wrong rule.
+    pub enum Classification {
+        TruePositive = "true_positive",
+        Benign = "benign",
+        FalsePositive = "false_positive",
+    }
+}
+
 /// Changes the status of findings.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -78,16 +99,23 @@ pub struct NewStatus {
     /// IDs of the findings, at most 1,000.
     pub fingerprints: Vec<String>,
     /// `open`, `acknowledged` or `resolved`.
-    #[schemars(extend("enum" = ["open", "acknowledged", "resolved"]))]
-    pub status: String,
+    pub status: TargetStatus,
     /// `true_positive`, `benign` or `false_positive`. Required for `resolved`.
-    #[schemars(extend("enum" = ["true_positive", "benign", "false_positive"]))]
-    pub classification: Option<String>,
+    pub classification: Option<Classification>,
     /// Note for other operators.
     #[serde(default)]
     pub note: String,
     /// An acknowledgement expires after the finding had no alerts for this time. Default: `1h`.
     pub idle_timeout: Option<String>,
+}
+
+string_enum! {
+    /// A status that a person can set. To silence a finding, create a silence.
+    pub enum TargetStatus {
+        Open = "open",
+        Acknowledged = "acknowledged",
+        Resolved = "resolved",
+    }
 }
 
 /// An event of the stream. `event` and `data` are the fields of a server-sent event; `data` is JSON.
@@ -150,11 +178,21 @@ pub struct Note {
     /// Author.
     pub author: String,
     /// `finding`, `alert`, `host` or `shift`.
-    pub about: String,
+    pub about: NoteSubjectKind,
     /// Fingerprint of the finding, ID of the alert, or name of the host; empty for a note about the shift.
     pub subject: String,
     /// Text.
     pub text: String,
+}
+
+string_enum! {
+    /// What a note is about.
+    pub enum NoteSubjectKind {
+        Finding = "finding",
+        Alert = "alert",
+        Host = "host",
+        Shift = "shift",
+    }
 }
 
 /// A new note.
@@ -162,8 +200,7 @@ pub struct Note {
 #[serde(deny_unknown_fields)]
 pub struct NewNote {
     /// `finding`, `alert`, `host` or `shift`.
-    #[schemars(extend("enum" = ["finding", "alert", "host", "shift"]))]
-    pub about: String,
+    pub about: NoteSubjectKind,
     /// Fingerprint of the finding, ID of the alert, or name of the host.
     #[serde(default)]
     pub subject: String,

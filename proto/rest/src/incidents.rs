@@ -4,6 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Alert, Note, ProcessTree};
+use crate::alerts::Priority;
+use crate::findings::{Classification, FindingStatus, TargetStatus};
+use crate::string_enum::string_enum;
 
 /// One page of incidents: by priority, then by the number of tactics, then by the latest alert.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -28,9 +31,9 @@ pub struct Incident {
     /// Where it happened, such as `www-2, service nginx`.
     pub name: String,
     /// Highest priority of its findings.
-    pub priority: String,
+    pub priority: Priority,
     /// `open` if one of its findings is, otherwise `acknowledged`, `silenced` or `resolved`.
-    pub status: String,
+    pub status: FindingStatus,
     /// Who has decided last about one of its findings.
     pub owner: Option<String>,
     /// When the cluster accepted its first alert.
@@ -58,9 +61,9 @@ pub struct IncidentFinding {
     /// Rule.
     pub rule: String,
     /// Highest priority of its alerts.
-    pub priority: String,
+    pub priority: Priority,
     /// As in the list of findings.
-    pub status: Option<String>,
+    pub status: Option<FindingStatus>,
 }
 
 /// The findings that a decision about an incident has changed. Some may have arrived a moment ago.
@@ -116,7 +119,7 @@ pub struct TimelineEntry {
     /// The user, with the login user if that is another one.
     pub user: Option<String>,
     /// Status of the finding.
-    pub status: Option<String>,
+    pub status: Option<FindingStatus>,
     /// Index of its process in the tree.
     pub process: Option<usize>,
 }
@@ -136,7 +139,7 @@ pub struct Artifacts {
 #[serde(default)]
 pub struct Artifact {
     /// `program`, `file` or `address`.
-    pub kind: String,
+    pub kind: ArtifactKind,
     /// Path, or address and port.
     pub value: String,
     /// Whether the incident has written or removed the file.
@@ -159,16 +162,23 @@ pub struct Artifact {
     pub other_workload_names: Vec<String>,
 }
 
+string_enum! {
+    /// What an artifact is.
+    pub enum ArtifactKind {
+        Program = "program",
+        File = "file",
+        Address = "address",
+    }
+}
+
 /// Changes the status of the present findings of an incident. Resolved ones are only changed by `open`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct IncidentStatus {
     /// `open`, `acknowledged` or `resolved`.
-    #[schemars(extend("enum" = ["open", "acknowledged", "resolved"]))]
-    pub status: String,
+    pub status: TargetStatus,
     /// Required for `resolved`.
-    #[schemars(extend("enum" = ["true_positive", "benign", "false_positive"]))]
-    pub classification: Option<String>,
+    pub classification: Option<Classification>,
     /// Note for other operators.
     #[serde(default)]
     pub note: String,
@@ -207,9 +217,9 @@ pub struct QueueRow {
     /// The same as long as the row has the same oldest item.
     pub key: String,
     /// `incident` or `finding`.
-    pub kind: String,
+    pub kind: QueueRowKind,
     /// Highest priority.
-    pub priority: String,
+    pub priority: Priority,
     /// The rules, in the order of their first alerts.
     pub rules: Vec<String>,
     /// Those of the incidents.
@@ -230,6 +240,14 @@ pub struct QueueRow {
     pub items: Vec<QueueItem>,
     /// Their number.
     pub total: usize,
+}
+
+string_enum! {
+    /// Whether a row of the queue consists of incidents or of findings.
+    pub enum QueueRowKind {
+        Incident = "incident",
+        Finding = "finding",
+    }
 }
 
 /// An incident or a finding in the queue.

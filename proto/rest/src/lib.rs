@@ -21,55 +21,65 @@ mod rules;
 mod search;
 mod silences;
 mod status;
+mod string_enum;
 
 pub use accounts::{
-    LinkLogin, Login, LoginOptions, NewToken, NewUser, OidcIdentity, PasswordChange, PasswordLink,
-    PasswordReset, Role, Secret, Session, Token, TokenAdded, Tokens, User, UserChange, Users,
+    LinkLogin, Login, LoginMethod, LoginOptions, NewToken, NewUser, OidcIdentity, PasswordChange,
+    PasswordLink, PasswordReset, Role, Secret, Session, Token, TokenAdded, Tokens, User,
+    UserChange, Users,
 };
-pub use agents::{Agent, AgentAdded, AgentToken, AgentTokens, Agents, NewAgent, NewAgentToken};
+pub use agents::{
+    Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, NewAgent, NewAgentToken,
+};
 pub use alerts::{
-    Alert, Alerts, Duplicate, Group, MatchedRoute, OtherRoute, Outcome, RouteTest, Sender,
+    Alert, Alerts, Duplicate, Group, MatchedRoute, OtherRoute, Outcome, OutcomeKind, Priority,
+    RouteTest, Sender, SenderKind,
 };
 pub use bundles::{
-    NewRuleBundle, Rollback, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
+    NewRuleBundle, Rollback, RolloutState, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
 };
 pub use cluster::{
-    Addresses, AuditEntry, AuditLog, Author, Force, HealthReport, NewMember, NodeHealth,
-    Replacement, Response, Snapshot, TransferTarget,
+    Addresses, AuditEntry, AuditLog, Author, AuthorKind, Force, HealthReport, NewMember,
+    NodeHealth, Replacement, Response, Snapshot, TransferTarget,
 };
 pub use config::{Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig};
-pub use exceptions::{Exception, ExceptionField, ExceptionPreview, Exceptions, NewException};
+pub use exceptions::{
+    Exception, ExceptionField, ExceptionOperator, ExceptionPreview, Exceptions, NewException,
+};
 pub use findings::{
-    Duplicates, Finding, Findings, NewNote, NewStatus, NewView, Note, Notes, StreamEvent,
-    StreamStatus, View, Views,
+    Classification, Duplicates, Finding, FindingStatus, Findings, NewNote, NewStatus, NewView,
+    Note, NoteSubjectKind, Notes, StreamEvent, StreamStatus, TargetStatus, View, Views,
 };
 pub use incidents::{
-    Artifact, Artifacts, ChangedFindings, Incident, IncidentDetails, IncidentFinding,
-    IncidentStatus, Incidents, Notified, Queue, QueueItem, QueueRow, QueueSection, TimelineEntry,
+    Artifact, ArtifactKind, Artifacts, ChangedFindings, Incident, IncidentDetails, IncidentFinding,
+    IncidentStatus, Incidents, Notified, Queue, QueueItem, QueueRow, QueueRowKind, QueueSection,
+    TimelineEntry,
 };
 pub use notifications::{
-    AlertNotification, AlertNotifications, Attempt, HeldPolicy, LocalAttempts, Notification,
-    Notifications, Receiver, ReceiverTest, Receivers, Resend, ResendAlerts, Resent, Route, Routes,
-    Step,
+    AlertNotification, AlertNotifications, Attempt, FailureReason, HeldDecision, HeldPolicy,
+    LocalAttempts, Notification, NotificationState, Notifications, Receiver, ReceiverMode,
+    ReceiverTest, Receivers, Resend, ResendAlerts, Resent, Route, Routes, Step, StepKind,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
-pub use revocations::{NewRevocation, Revocation, Revocations};
+pub use revocations::{CertificateRole, NewRevocation, Revocation, Revocations};
 pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules};
 pub use search::{
-    Condition, ConditionCheck, ConditionError, Facet, FacetValue, Facets, Field, Fields, Histogram,
-    PageQuery, Priority, SearchQuery,
+    Condition, ConditionCheck, ConditionError, ConditionErrorCode, Facet, FacetValue, Facets,
+    Field, FieldArgument, FieldType, Fields, Histogram, MinimumPriority, PageQuery, SearchQuery,
 };
 pub use silences::{
-    Matcher, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceStatus, TopResource,
-    TopRule,
+    Matcher, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceState, SilenceStatus,
+    TopResource, TopRule,
 };
 pub use status::{
-    Component, Counters, History, JoiningMember, Member, Node, NotificationCounters, RejectedAlert,
-    Status,
+    Component, ComponentState, Counters, History, JoiningMember, Member, Node,
+    NotificationCounters, RaftRole, RejectedAlert, RejectionReason, Status,
 };
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::string_enum::string_enum;
 
 /// Response to a failed request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -82,11 +92,29 @@ pub struct ErrorResponse {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorDetails {
     /// Code for programs.
-    pub code: String,
+    pub code: ErrorCode,
     /// Message for people.
     pub message: String,
     /// Next step.
     pub hint: String,
+}
+
+string_enum! {
+    /// Kind of an error, for programs.
+    pub enum ErrorCode {
+        InvalidParameter = "invalid_parameter",
+        Unauthorized = "unauthorized",
+        LoginFailed = "login_failed",
+        PasswordChangeRequired = "password_change_required",
+        TooManyLogins = "too_many_logins",
+        NotFound = "not_found",
+        MethodNotAllowed = "method_not_allowed",
+        Forbidden = "forbidden",
+        Rejected = "rejected",
+        Unavailable = "unavailable",
+        UnknownOutcome = "unknown_outcome",
+        Internal = "internal",
+    }
 }
 
 /// Response without content.

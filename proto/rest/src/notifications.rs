@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::string_enum::string_enum;
+
 /// Pending and failed notifications.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -24,9 +26,9 @@ pub struct Notification {
     /// Summary of the content.
     pub about: String,
     /// `pending`, `sending` or `failed`.
-    pub state: String,
+    pub state: NotificationState,
     /// Reason of the failure.
-    pub reason: Option<String>,
+    pub reason: Option<FailureReason>,
     /// Time when it was created.
     pub created_at: String,
     /// Time of the failure, or earliest time of the next attempt.
@@ -35,6 +37,26 @@ pub struct Notification {
     pub attempts: u32,
     /// Last error.
     pub error: Option<String>,
+}
+
+string_enum! {
+    /// Progress of a notification.
+    pub enum NotificationState {
+        Pending = "pending",
+        Sending = "sending",
+        Delivered = "delivered",
+        Failed = "failed",
+    }
+}
+
+string_enum! {
+    /// Why a notification has failed.
+    pub enum FailureReason {
+        Rejected = "rejected",
+        Expired = "expired",
+        Restored = "restored",
+        ResultUnknown = "result_unknown",
+    }
 }
 
 /// How the aggregator processed an alert, as it was decided at that time.
@@ -52,7 +74,7 @@ pub struct AlertNotifications {
 #[serde(default)]
 pub struct Step {
     /// `silence`, `acknowledgement`, `inhibition`, `time_interval`, `duplicate`, `rate_limit` or `route`.
-    pub kind: String,
+    pub kind: StepKind,
     /// Whether the step decided the outcome. If not, it did not apply.
     pub decided: bool,
     /// What decided, for people: the author of a silence, the owner of an acknowledgement, a time
@@ -60,6 +82,20 @@ pub struct Step {
     pub by: String,
     /// ID of the silence, or of the alert that inhibits this one or that it repeats.
     pub id: Option<String>,
+}
+
+string_enum! {
+    /// A step in the processing of an alert, in the order of evaluation.
+    pub enum StepKind {
+        Silence = "silence",
+        Acknowledgement = "acknowledgement",
+        Resolution = "resolution",
+        Inhibition = "inhibition",
+        TimeInterval = "time_interval",
+        Duplicate = "duplicate",
+        RateLimit = "rate_limit",
+        Route = "route",
+    }
 }
 
 /// A notification that contains an alert.
@@ -73,7 +109,7 @@ pub struct AlertNotification {
     /// Summary of the content, such as the labels of the group.
     pub about: String,
     /// `pending`, `sending`, `delivered` or `failed`.
-    pub state: String,
+    pub state: NotificationState,
     /// Time when it was created.
     pub created_at: String,
     /// The latest attempts, oldest first.
@@ -116,8 +152,15 @@ pub struct Resent {
 #[serde(deny_unknown_fields)]
 pub struct HeldPolicy {
     /// `send` or `discard`.
-    #[schemars(extend("enum" = ["send", "discard"]))]
-    pub policy: String,
+    pub policy: HeldDecision,
+}
+
+string_enum! {
+    /// What to do with the notifications that are held since a restore.
+    pub enum HeldDecision {
+        Send = "send",
+        Discard = "discard",
+    }
 }
 
 /// The configured receivers.
@@ -139,7 +182,7 @@ pub struct Receiver {
     /// Destination, without secrets.
     pub target: String,
     /// `notify` or `archive`.
-    pub mode: String,
+    pub mode: ReceiverMode,
     /// Whether it gets what is sent to it. Missing in the first second after it was added.
     pub health: Option<crate::Component>,
     /// Notifications or, in an archive, alerts that are pending.
@@ -168,6 +211,14 @@ pub struct Receiver {
     pub rejected: u64,
     /// Alerts that left the history before they were archived.
     pub missed: u64,
+}
+
+string_enum! {
+    /// Whether a receiver gets notifications, or stores alerts as an archive.
+    pub enum ReceiverMode {
+        Notify = "notify",
+        Archive = "archive",
+    }
 }
 
 /// Alerts for an archive that has given them up.

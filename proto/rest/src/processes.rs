@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::alerts::Priority;
+
 /// The process of an alert, the ones that started it, and processes with other alerts that the same ones started.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -49,7 +51,7 @@ pub struct ProcessAlert {
     /// Rule.
     pub rule: String,
     /// Priority.
-    pub priority: String,
+    pub priority: Priority,
     /// Number of alerts.
     pub count: u64,
 }

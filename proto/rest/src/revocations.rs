@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::string_enum::string_enum;
+
 /// The names whose certificates were revoked.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -16,7 +18,7 @@ pub struct Revocations {
 #[serde(default)]
 pub struct Revocation {
     /// `agent` or `client`.
-    pub role: String,
+    pub role: CertificateRole,
     /// Name in the certificates.
     pub name: String,
     /// Certificates whose validity begins later are accepted.
@@ -25,6 +27,15 @@ pub struct Revocation {
     pub author: String,
     /// Can be empty.
     pub reason: String,
+}
+
+string_enum! {
+    /// The role in a certificate.
+    pub enum CertificateRole {
+        Agent = "agent",
+        Aggregator = "aggregator",
+        Client = "client",
+    }
 }
 
 /// Revokes all certificates of a name whose validity has begun.

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::alerts::Priority;
+
 /// The rules of all agents, the most severe first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -22,7 +24,7 @@ pub struct Rule {
     /// Name.
     pub name: String,
     /// Priority. If agents have different definitions, this and the following values are those of most agents.
-    pub priority: String,
+    pub priority: Priority,
     /// Event source.
     pub source: String,
     /// Tags.
@@ -62,7 +64,7 @@ pub struct RuleDefinition {
     /// Line in the file.
     pub line: usize,
     /// Priority.
-    pub priority: String,
+    pub priority: Priority,
     /// Event source.
     pub source: String,
     /// Tags.

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::alerts::Priority;
+use crate::string_enum::string_enum;
+
 /// Query parameters that select alerts. An alert must match all of them.
 #[derive(Debug, JsonSchema)]
 pub struct SearchQuery {
@@ -13,7 +16,7 @@ pub struct SearchQuery {
     /// Name of the rule. `*` matches any text, and case is ignored.
     pub rule: Option<String>,
     /// This priority and all higher ones.
-    pub priority: Option<Priority>,
+    pub priority: Option<MinimumPriority>,
     /// Host name. `*` matches any text.
     pub hostname: Option<String>,
     /// Event source, such as `syscall`. `*` matches any text.
@@ -34,10 +37,10 @@ pub struct SearchQuery {
     pub after: Option<String>,
 }
 
-/// Priority of an alert, the highest first.
+/// A priority as a query parameter, the highest first.
 #[derive(Debug, JsonSchema)]
 #[schemars(extend("enum" = ["emergency", "alert", "critical", "error", "warning", "notice", "informational", "debug"]))]
-pub struct Priority(pub String);
+pub struct MinimumPriority(pub String);
 
 /// Query parameters that select one page of results.
 #[derive(Debug, JsonSchema)]
@@ -65,13 +68,34 @@ pub struct Field {
     pub name: String,
     /// `text`, `number`, `boolean`, `address`, `bytes` or `priority`.
     #[serde(rename = "type")]
-    pub kind: String,
+    pub kind: FieldType,
     /// Whether it has several values.
     pub list: bool,
     /// Whether the name takes an argument in brackets: `none`, `optional` or `required`.
-    pub argument: String,
+    pub argument: FieldArgument,
     /// Description.
     pub description: String,
+}
+
+string_enum! {
+    /// Type of the values of a field.
+    pub enum FieldType {
+        Text = "text",
+        Number = "number",
+        Boolean = "boolean",
+        Address = "address",
+        Bytes = "bytes",
+        Priority = "priority",
+    }
+}
+
+string_enum! {
+    /// Whether the name of a field takes an argument in brackets, as in `proc.aname[2]`.
+    pub enum FieldArgument {
+        None = "none",
+        Optional = "optional",
+        Required = "required",
+    }
 }
 
 /// A condition to check.
@@ -98,13 +122,22 @@ pub struct ConditionError {
     /// End of the invalid part.
     pub to: usize,
     /// `syntax`, `unknown_field` or `invalid_value`.
-    pub code: String,
+    pub code: ConditionErrorCode,
     /// Message.
     pub message: String,
     /// Next step; empty if there is none.
     pub hint: String,
     /// Names that can replace the invalid part.
     pub suggestions: Vec<String>,
+}
+
+string_enum! {
+    /// Kind of an error in a condition.
+    pub enum ConditionErrorCode {
+        Syntax = "syntax",
+        UnknownField = "unknown_field",
+        InvalidValue = "invalid_value",
+    }
 }
 
 /// Number of alerts over time.
@@ -161,7 +194,7 @@ pub struct FacetValue {
     /// Number of alerts.
     pub alerts: u64,
     /// The highest priority of these alerts.
-    pub priority: String,
+    pub priority: Priority,
     /// Number of alerts by the values of the field in `by`.
     pub by: BTreeMap<String, u64>,
 }

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Finding, Histogram};
+use crate::string_enum::string_enum;
 
 /// A silence.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -48,7 +49,16 @@ pub struct Recurrence {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SilenceStatus {
     /// `pending`, `active` or `expired`.
-    pub state: String,
+    pub state: SilenceState,
+}
+
+string_enum! {
+    /// State of a silence. A `pending` silence waits for its start or for its next period.
+    pub enum SilenceState {
+        Pending = "pending",
+        Active = "active",
+        Expired = "expired",
+    }
 }
 
 /// Matcher of a silence.

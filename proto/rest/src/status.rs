@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Sender;
+use crate::string_enum::string_enum;
 
 /// The cluster as seen by one node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -16,7 +17,7 @@ pub struct Status {
     /// ID of the cluster.
     pub cluster_id: Option<String>,
     /// `leader`, `follower`, `candidate` or `learner`.
-    pub role: String,
+    pub role: RaftRole,
     /// ID of the leader.
     pub leader: Option<u64>,
     /// Raft term.
@@ -47,6 +48,17 @@ pub struct Status {
     pub components: Vec<Component>,
 }
 
+string_enum! {
+    /// Role of a node in the cluster.
+    pub enum RaftRole {
+        Leader = "leader",
+        Follower = "follower",
+        Candidate = "candidate",
+        Learner = "learner",
+        Stopping = "stopping",
+    }
+}
+
 /// The state of a part of an aggregator or an agent, or of a receiver.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -56,11 +68,20 @@ pub struct Component {
     /// ID of its node. Receivers belong to the whole cluster.
     pub node: Option<u64>,
     /// `ok`, `degraded` or `failed`.
-    pub state: String,
+    pub state: ComponentState,
     /// Why it has this state.
     pub reason: String,
     /// When it got this state.
     pub since: String,
+}
+
+string_enum! {
+    /// Health of a component.
+    pub enum ComponentState {
+        Ok = "ok",
+        Degraded = "degraded",
+        Failed = "failed",
+    }
 }
 
 /// An alert that the HTTP input rejected, or several of one request.
@@ -76,11 +97,24 @@ pub struct RejectedAlert {
     /// Name of the node, if known.
     pub hostname: String,
     /// `method`, `body`, `json`, `alert` or `not_stored`.
-    pub reason: String,
+    pub reason: RejectionReason,
     /// Description of the error.
     pub message: String,
     /// Number of alerts.
     pub alerts: u64,
+}
+
+string_enum! {
+    /// Which part of a request the HTTP input rejected, or `not_stored` if the cluster could not
+    /// store the alerts.
+    pub enum RejectionReason {
+        Token = "token",
+        Method = "method",
+        Body = "body",
+        Json = "json",
+        Alert = "alert",
+        NotStored = "not_stored",
+    }
 }
 
 /// A node.

@@ -23,6 +23,7 @@ use crate::auth::Sender;
 use crate::resources::audit::apply_user_action;
 use crate::resources::findings::{self, Order};
 use crate::resources::search;
+use crate::resources::to_rest;
 use crate::server::body::{TEXT_BYTES_MAX, bounded_text};
 use crate::server::consistency::Consistency;
 use crate::server::query;
@@ -418,7 +419,7 @@ fn describe(silence: &Silence, now: UnixMillis) -> rest::Silence {
     rest::Silence {
         id: silence.id.to_string(),
         status: rest::SilenceStatus {
-            state: silence.state(now).name().to_owned(),
+            state: to_rest::silence_state(silence.state(now)),
         },
         matchers: silence.matchers.iter().map(describe_matcher).collect(),
         starts_at: rfc3339(silence.starts_at),

@@ -10,6 +10,7 @@ use tiercel_state::{AlertOutcome, Sender, rfc3339};
 
 use super::search::STOPPING;
 use crate::auth::Principal;
+use crate::resources::to_rest;
 use crate::{Api, ApiError};
 
 /// Splits a list of columns; returns `None` if it is empty.
@@ -119,7 +120,7 @@ pub(crate) fn alert_json(alert: &HistoryAlert) -> String {
 
 pub(crate) fn sender(sender: &Sender) -> rest::Sender {
     rest::Sender {
-        kind: sender.kind.name().to_owned(),
+        kind: to_rest::sender_kind(sender.kind),
         name: sender.name.to_string(),
     }
 }

@@ -5,11 +5,13 @@ use tiercel_raft::NodeId;
 use tiercel_rest as rest;
 use tiercel_state::{UnixMillis, rfc3339};
 
+use crate::resources::to_rest;
+
 pub(crate) fn describe(node: Option<NodeId>, component: &Component) -> rest::Component {
     rest::Component {
         name: component.name.clone(),
         node,
-        state: component.state.name().to_owned(),
+        state: to_rest::component_state(component.state),
         reason: component.reason.clone(),
         since: rfc3339(UnixMillis(component.since_ms)),
     }

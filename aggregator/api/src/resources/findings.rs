@@ -16,6 +16,7 @@ use tiercel_state::{
 };
 
 use super::search;
+use crate::resources::to_rest;
 use crate::server::body::bounded_text;
 use crate::server::query;
 use crate::{Api, ApiError};
@@ -177,13 +178,13 @@ pub(crate) fn parse_status(text: &str) -> Result<FindingStatus, ApiError> {
 
 /// Parses the status that a person sets.
 pub(crate) fn new_status(
-    status: &str,
-    classification: Option<String>,
+    status: &rest::TargetStatus,
+    classification: Option<rest::Classification>,
     note: String,
     idle_timeout_ms: u64,
 ) -> Result<NewStatus, ApiError> {
     let note = bounded_text("note", note)?.into();
-    match parse_status(status)? {
+    match parse_status(status.as_str())? {
         FindingStatus::Open => Ok(NewStatus::Open),
         FindingStatus::Acknowledged => Ok(NewStatus::Acknowledged {
             note,
@@ -193,7 +194,7 @@ pub(crate) fn new_status(
             let name = classification.unwrap_or_default();
             let classification = Classification::ALL
                 .into_iter()
-                .find(|known| known.name() == name);
+                .find(|known| known.name() == name.as_str());
             let hint = "true_positive, benign or false_positive";
             let classification = classification.ok_or_else(|| {
                 ApiError::parameter("classification", format!("`{name}` is unknown"), hint)
@@ -287,7 +288,7 @@ pub(crate) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) 
     rest::Finding {
         fingerprint: Fingerprint(*fingerprint).to_string(),
         rule: finding.rule.to_string(),
-        priority: finding.priority.name().to_owned(),
+        priority: to_rest::priority(finding.priority),
         resource: finding.resource.to_string(),
         hostnames: texts(&finding.hostnames),
         first_seen: rfc3339(finding.first_at),
@@ -296,7 +297,7 @@ pub(crate) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) 
         trend: finding.trend(now).into(),
         notified: texts(&finding.notified),
         undelivered: Vec::new(),
-        status: status.map(|status| status.name().to_owned()),
+        status: status.map(to_rest::finding_status),
         owner: decided.map(|(owner, ..)| owner.to_string()),
         note: decided
             .map(|(_, note, _)| note.to_string())
@@ -304,7 +305,7 @@ pub(crate) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) 
         status_since: decided.map(|(.., since)| rfc3339(since)),
         acknowledged_until: finding.acknowledgement(now).map(|it| rfc3339(it.ends_at())),
         suppressed_alerts: finding.acknowledgement(now).map(|it| it.alerts),
-        classification: classification.map(|it| it.name().to_owned()),
+        classification: classification.map(to_rest::classification),
         silence: finding
             .silence
             .filter(|_| *status == Some(FindingStatus::Silenced))

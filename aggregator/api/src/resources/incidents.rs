@@ -12,6 +12,7 @@ use tiercel_rest as rest;
 use tiercel_state::{Decision, Incident, State, UnixMillis, rfc3339};
 
 use super::search;
+use crate::resources::to_rest;
 use crate::{Api, ApiError};
 
 /// Limit for the findings that one decision changes, as for those that a request names.
@@ -151,10 +152,8 @@ pub(crate) fn describe(state: &State, record: &Incident, now: UnixMillis) -> res
     let findings = tracked().map(|(it, finding)| rest::IncidentFinding {
         fingerprint: Fingerprint(it.fingerprint).to_string(),
         rule: finding.rule.to_string(),
-        priority: it.priority.name().to_owned(),
-        status: state
-            .status_of(finding, now)
-            .map(|status| status.name().to_owned()),
+        priority: to_rest::priority(it.priority),
+        status: state.status_of(finding, now).map(to_rest::finding_status),
     });
     let decision = tracked()
         .filter_map(|(_, finding)| finding.decision.as_ref())
@@ -167,11 +166,8 @@ pub(crate) fn describe(state: &State, record: &Incident, now: UnixMillis) -> res
     rest::Incident {
         id: record.id.to_string(),
         name: record.name.to_string(),
-        priority: record.priority.name().to_owned(),
-        status: state
-            .status_of_incident(&record.findings, now)
-            .name()
-            .to_owned(),
+        priority: to_rest::priority(record.priority),
+        status: to_rest::finding_status(state.status_of_incident(&record.findings, now)),
         owner: decision.map(Decision::owner).map(ToString::to_string),
         first_seen: rfc3339(record.first_at),
         last_seen: rfc3339(record.last_at),

@@ -9,3 +9,4 @@ pub(crate) mod notes;
 pub(crate) mod position;
 pub(crate) mod process_tree;
 pub(crate) mod search;
+pub(crate) mod to_rest;

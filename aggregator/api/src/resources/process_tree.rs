@@ -8,6 +8,8 @@ use tiercel_history::HistoryAlert;
 use tiercel_rest as rest;
 use tiercel_state::{UnixMillis, rfc3339};
 
+use crate::resources::to_rest;
+
 /// Returns the processes of all alerts in the order of the response, and the index of the process of each of the `own` alerts.
 /// There can be several topmost processes.
 pub(crate) fn build<'a>(
@@ -81,7 +83,7 @@ impl<'a> Tree<'a> {
             None => alerts.push(rest::ProcessAlert {
                 id: alert.alert_id.to_string(),
                 rule: alert.rule.clone(),
-                priority: alert.priority.name().to_owned(),
+                priority: to_rest::priority(alert.priority),
                 count: 1,
             }),
         }

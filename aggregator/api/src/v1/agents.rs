@@ -12,6 +12,7 @@ use tiercel_state::{Agent, AgentState, State, UserAction, rfc3339};
 use crate::auth::Sender;
 use crate::resources::audit::apply_user_action;
 use crate::resources::components;
+use crate::resources::to_rest;
 use crate::{Api, ApiError};
 
 /// Query of the list.
@@ -179,7 +180,7 @@ fn describe(
         .filter(|(_, count)| **count > 0);
     rest::Agent {
         name: name.to_owned(),
-        state: agent.state.name().to_owned(),
+        state: to_rest::agent_state(agent.state),
         last_heartbeat_at: rfc3339(agent.last_heartbeat_at),
         version: report.version.to_string(),
         kernel: report.kernel.to_string(),

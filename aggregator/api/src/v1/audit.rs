@@ -6,6 +6,7 @@ use serde::Deserialize;
 use tiercel_rest as rest;
 use tiercel_state::{AuditEntry, rfc3339};
 
+use crate::resources::to_rest;
 use crate::server::consistency::Consistency;
 use crate::server::query;
 use crate::{Api, ApiError};
@@ -50,7 +51,7 @@ fn entry(entry: &AuditEntry) -> rest::AuditEntry {
     rest::AuditEntry {
         at: rfc3339(*at),
         author: rest::Author {
-            kind: author.kind.name().to_owned(),
+            kind: to_rest::author_kind(author.kind),
             name: author.name.to_string(),
         },
         action: change.action.to_string(),

@@ -140,6 +140,7 @@ pub(crate) async fn decide_held(
 ) -> Result<web::Json<Response>, ApiError> {
     let policy = body
         .policy
+        .as_str()
         .parse()
         .map_err(|error| ApiError::parameter("policy", error, "send or discard"))?;
     operate(&principal, &api, Operation::DecideHeld { policy }).await

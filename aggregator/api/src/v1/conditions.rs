@@ -14,13 +14,12 @@ pub(crate) async fn fields() -> Result<Constant<rest::Fields>, ApiError> {
     let properties = PROPERTIES.iter().map(|property| rest::Field {
         name: property.name.to_owned(),
         kind: if property.name == "priority" {
-            "priority"
+            rest::FieldType::Priority
         } else {
-            "text"
-        }
-        .to_owned(),
+            rest::FieldType::Text
+        },
         list: property.list,
-        argument: "none".to_owned(),
+        argument: rest::FieldArgument::None,
         description: property.description.to_owned(),
     });
     // Alerts contain only fields of outputs.
@@ -35,9 +34,9 @@ pub(crate) async fn fields() -> Result<Constant<rest::Fields>, ApiError> {
         .filter(|field| !unusable.iter().any(|flag| field.flags.has(*flag)));
     let fields = fields.map(|field| rest::Field {
         name: field.name.to_owned(),
-        kind: type_name(field.kind).to_owned(),
+        kind: field_type(field.kind),
         list: field.flags.has(FieldFlags::LIST),
-        argument: argument_name(field.argument).to_owned(),
+        argument: field_argument(field.argument),
         description: field.description.to_owned(),
     });
     Ok(Constant(rest::Fields {
@@ -45,26 +44,26 @@ pub(crate) async fn fields() -> Result<Constant<rest::Fields>, ApiError> {
     }))
 }
 
-fn type_name(kind: FieldType) -> &'static str {
+fn field_type(kind: FieldType) -> rest::FieldType {
     match kind {
-        FieldType::Text | FieldType::Dynamic => "text",
+        FieldType::Text | FieldType::Dynamic => rest::FieldType::Text,
         FieldType::Signed
         | FieldType::Unsigned
         | FieldType::AbsoluteTime
         | FieldType::RelativeTime
         | FieldType::Double
-        | FieldType::Port => "number",
-        FieldType::Bool => "boolean",
-        FieldType::Address | FieldType::Network => "address",
-        FieldType::Bytes => "bytes",
+        | FieldType::Port => rest::FieldType::Number,
+        FieldType::Bool => rest::FieldType::Boolean,
+        FieldType::Address | FieldType::Network => rest::FieldType::Address,
+        FieldType::Bytes => rest::FieldType::Bytes,
     }
 }
 
-fn argument_name(rule: ArgumentRule) -> &'static str {
+fn field_argument(rule: ArgumentRule) -> rest::FieldArgument {
     match rule {
-        ArgumentRule::None => "none",
-        ArgumentRule::Optional => "optional",
-        ArgumentRule::Required => "required",
+        ArgumentRule::None => rest::FieldArgument::None,
+        ArgumentRule::Optional => rest::FieldArgument::Optional,
+        ArgumentRule::Required => rest::FieldArgument::Required,
     }
 }
 
@@ -98,14 +97,14 @@ fn describe(text: &str, error: SearchError) -> rest::ConditionError {
     };
     let from = before.encode_utf16().count();
     let code = match error.kind {
-        SearchErrorKind::Syntax => "syntax",
-        SearchErrorKind::UnknownField => "unknown_field",
-        SearchErrorKind::InvalidValue => "invalid_value",
+        SearchErrorKind::Syntax => rest::ConditionErrorCode::Syntax,
+        SearchErrorKind::UnknownField => rest::ConditionErrorCode::UnknownField,
+        SearchErrorKind::InvalidValue => rest::ConditionErrorCode::InvalidValue,
     };
     rest::ConditionError {
         from,
         to: from + after[..length].encode_utf16().count(),
-        code: code.to_owned(),
+        code,
         message: error.message,
         hint: error.hint.unwrap_or_default(),
         suggestions: error.suggestion.into_iter().map(str::to_owned).collect(),

@@ -238,7 +238,7 @@ async fn derive(
     let is_required = |field: &ExceptionField| SUBJECTS.contains(&&*field.name);
     let narrowest = Vec::from_iter(fields.iter().map(|it| rest::ExceptionField {
         name: it.name.to_string(),
-        operator: it.operator.to_string(),
+        operator: rest::ExceptionOperator::from(&*it.operator),
         value: it.value.to_string(),
         required: is_required(it),
     }));
@@ -413,7 +413,7 @@ fn describe(id: &str, exception: &Exception) -> rest::Exception {
         },
         json!(rule),
         list(|it| it.name.to_string()),
-        list(|it| it.operator.to_string()),
+        list(|it| rest::ExceptionOperator::from(&*it.operator)),
         list(|it| literal(&it.value)),
     );
     rest::Exception {

@@ -17,6 +17,7 @@ use tiercel_state::{
     AlertOutcome, Explanation, RouteResult, Sender, SenderKind, State, Target, UnixMillis, rfc3339,
 };
 
+use crate::resources::to_rest;
 use crate::resources::{alerts, search};
 use crate::{Api, ApiError, auth};
 
@@ -190,7 +191,7 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<web::Json<rest::Rout
         rule: alert.rule.to_string(),
         fingerprint: Fingerprint(stored.fingerprint).to_string(),
         resource: stored.resource.to_string(),
-        outcome: explanation.outcome.name().to_owned(),
+        outcome: to_rest::outcome(&explanation.outcome),
         routes,
         other_routes,
         silences: explanation

@@ -39,7 +39,7 @@ pub(crate) async fn list(
         query
             .about
             .as_ref()
-            .is_none_or(|about| *about == note.about)
+            .is_none_or(|about| about == note.about.as_str())
             && query
                 .subject
                 .as_ref()
@@ -73,17 +73,17 @@ pub(crate) async fn add(
         return Err(ApiError::parameter("text", "empty", "the text of the note"));
     }
     let text = bounded_text("text", text)?.into();
-    let subject = match &*about {
-        "finding" => NoteSubject::Finding(parse_fingerprint(&subject)?),
-        "alert" => {
+    let subject = match about {
+        rest::NoteSubjectKind::Finding => NoteSubject::Finding(parse_fingerprint(&subject)?),
+        rest::NoteSubjectKind::Alert => {
             let id = subject.parse();
             NoteSubject::Alert(
                 id.map_err(|error| ApiError::parameter("subject", error, "the ID of an alert"))?,
             )
         }
-        "host" => NoteSubject::Host(bounded_text("subject", subject)?.into()),
-        "shift" => NoteSubject::Shift,
-        _ => {
+        rest::NoteSubjectKind::Host => NoteSubject::Host(bounded_text("subject", subject)?.into()),
+        rest::NoteSubjectKind::Shift => NoteSubject::Shift,
+        rest::NoteSubjectKind::Unknown(about) => {
             return Err(ApiError::parameter(
                 "about",
                 format!("`{about}` is unknown"),

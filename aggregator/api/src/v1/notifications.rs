@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_rest::{
     AlertNotification, AlertNotifications, Attempt, Notification, Notifications, Resend, Resent,
-    Step,
+    Step, StepKind,
 };
 use tiercel_state::{
     self as triage, AlertOutcome, LoggedNotification, NotificationId, NotificationInfo,
@@ -15,6 +15,7 @@ use tiercel_state::{
 use crate::auth::Sender;
 use crate::resources::alerts;
 use crate::resources::audit::apply_user_action;
+use crate::resources::to_rest;
 use crate::{Api, ApiError};
 
 /// Limit for the notifications in a response.
@@ -120,37 +121,41 @@ pub(crate) async fn about(
 
 /// Returns the steps up to the one that decided, in the order of their evaluation.
 fn steps(outcome: &AlertOutcome) -> Vec<Step> {
-    const KINDS: [&str; 8] = [
-        "silence",
-        "acknowledgement",
-        "resolution",
-        "inhibition",
-        "time_interval",
-        "duplicate",
-        "rate_limit",
-        "route",
+    const KINDS: [StepKind; 8] = [
+        StepKind::Silence,
+        StepKind::Acknowledgement,
+        StepKind::Resolution,
+        StepKind::Inhibition,
+        StepKind::TimeInterval,
+        StepKind::Duplicate,
+        StepKind::RateLimit,
+        StepKind::Route,
     ];
     let (decided, by, id) = match outcome {
         AlertOutcome::Silenced { by, author } => {
-            ("silence", author.to_string(), Some(by.to_string()))
+            (StepKind::Silence, author.to_string(), Some(by.to_string()))
         }
-        AlertOutcome::Acknowledged { by } => ("acknowledgement", by.to_string(), None),
-        AlertOutcome::Expected { by } => ("resolution", by.to_string(), None),
-        AlertOutcome::Inhibited { by } => ("inhibition", String::new(), Some(by.to_string())),
-        AlertOutcome::Muted { by } => ("time_interval", by.to_string(), None),
-        AlertOutcome::Duplicate { of } => ("duplicate", String::new(), Some(of.to_string())),
-        AlertOutcome::RateLimited => ("rate_limit", String::new(), None),
-        AlertOutcome::NoRoute => ("route", String::new(), None),
-        AlertOutcome::Notified { receivers } => ("route", receivers.join(", "), None),
+        AlertOutcome::Acknowledged { by } => (StepKind::Acknowledgement, by.to_string(), None),
+        AlertOutcome::Expected { by } => (StepKind::Resolution, by.to_string(), None),
+        AlertOutcome::Inhibited { by } => {
+            (StepKind::Inhibition, String::new(), Some(by.to_string()))
+        }
+        AlertOutcome::Muted { by } => (StepKind::TimeInterval, by.to_string(), None),
+        AlertOutcome::Duplicate { of } => {
+            (StepKind::Duplicate, String::new(), Some(of.to_string()))
+        }
+        AlertOutcome::RateLimited => (StepKind::RateLimit, String::new(), None),
+        AlertOutcome::NoRoute => (StepKind::Route, String::new(), None),
+        AlertOutcome::Notified { receivers } => (StepKind::Route, receivers.join(", "), None),
     };
-    let before = KINDS.iter().take_while(|kind| **kind != decided);
+    let before = KINDS.into_iter().take_while(|kind| *kind != decided);
     let before = before.map(|kind| Step {
-        kind: (*kind).to_owned(),
+        kind,
         ..Step::default()
     });
     before
         .chain([Step {
-            kind: decided.to_owned(),
+            kind: decided.clone(),
             decided: true,
             by,
             id,
@@ -164,10 +169,10 @@ fn logged(
     is_pending: bool,
 ) -> AlertNotification {
     let state = match notification.attempts.back().map(|attempt| &attempt.result) {
-        Some(None) => "sending",
-        Some(Some((_, None))) => "delivered",
-        Some(Some((_, Some(_)))) if !is_pending => "failed",
-        Some(Some((_, Some(_)))) | None => "pending",
+        Some(None) => tiercel_rest::NotificationState::Sending,
+        Some(Some((_, None))) => tiercel_rest::NotificationState::Delivered,
+        Some(Some((_, Some(_)))) if !is_pending => tiercel_rest::NotificationState::Failed,
+        Some(Some((_, Some(_)))) | None => tiercel_rest::NotificationState::Pending,
     };
     let attempt = |attempt: &triage::Attempt| Attempt {
         started_at: rfc3339(attempt.started_at),
@@ -181,7 +186,7 @@ fn logged(
         id: id.0,
         receiver: notification.receiver.to_string(),
         about: notification.about.to_string(),
-        state: state.to_owned(),
+        state,
         created_at: rfc3339(notification.created_at),
         attempts: notification.attempts.iter().map(attempt).collect(),
     }
@@ -218,8 +223,8 @@ fn notification(info: &NotificationInfo) -> Notification {
         id: info.id.0,
         receiver: info.receiver.to_string(),
         about: info.about.clone(),
-        state: info.state.name().to_owned(),
-        reason: info.reason.map(|reason| reason.name().to_owned()),
+        state: to_rest::notification_state(info.state),
+        reason: info.reason.map(to_rest::failure_reason),
         created_at: rfc3339(info.created_at),
         at: rfc3339(info.at),
         attempts: info.attempts,

@@ -15,6 +15,7 @@ use tiercel_state::{Incident, UnixMillis, rfc3339};
 use crate::auth::Sender;
 use crate::resources::findings::{self, Entry};
 use crate::resources::search::STOPPING;
+use crate::resources::to_rest;
 use crate::resources::{alerts, incidents};
 use crate::server::consistency::Consistency;
 use crate::server::query;
@@ -209,8 +210,8 @@ fn describe(
     let describe_finding = |(fingerprint, finding, status): &&Entry| rest::IncidentFinding {
         fingerprint: Fingerprint(*fingerprint).to_string(),
         rule: finding.rule.to_string(),
-        priority: finding.priority.name().to_owned(),
-        status: status.map(|status| status.name().to_owned()),
+        priority: to_rest::priority(finding.priority),
+        status: status.map(to_rest::finding_status),
     };
     let describe_item = |item: &Item<'_>| {
         let (fingerprint, finding, _) = item.findings[0];
@@ -253,12 +254,11 @@ fn describe(
             |it| it.id.to_string(),
         ),
         kind: if newest.incident.is_some() {
-            "incident"
+            rest::QueueRowKind::Incident
         } else {
-            "finding"
-        }
-        .to_owned(),
-        priority: priority(row).name().to_owned(),
+            rest::QueueRowKind::Finding
+        },
+        priority: to_rest::priority(priority(row)),
         rules,
         tactics: tactics(row).names().map(str::to_owned).collect(),
         owner: decision

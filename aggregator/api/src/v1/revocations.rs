@@ -8,6 +8,7 @@ use tiercel_tls::{Identity, Role};
 
 use crate::auth::Sender;
 use crate::resources::audit::apply_user_action;
+use crate::resources::to_rest;
 use crate::server::consistency::Consistency;
 use crate::{Api, ApiError};
 
@@ -25,7 +26,7 @@ pub(crate) async fn list(
                 .revocations()
                 .iter()
                 .map(|((role, name), revocation)| rest::Revocation {
-                    role: role.to_string(),
+                    role: to_rest::certificate_role(*role),
                     name: name.to_string(),
                     revoked_at: rfc3339(revocation.at),
                     author: revocation.author.to_string(),

@@ -38,7 +38,7 @@ struct DescribedRule {
 struct Info {
     name: String,
     condition: String,
-    priority: String,
+    priority: rest::Priority,
     output: String,
     description: String,
     enabled: bool,
@@ -102,7 +102,7 @@ pub(crate) async fn list(api: web::Data<Api>) -> Result<web::Json<rest::Rules>, 
             }
         }
         let mut rules: Vec<_> = rules.into_values().collect();
-        rules.sort_by_key(|rule| Priority::from_name(&rule.priority));
+        rules.sort_by_key(|rule| Priority::from_name(rule.priority.as_str()));
         rest::Rules {
             rules,
             agents: sets.iter().map(|set| set.agents.len()).sum(),

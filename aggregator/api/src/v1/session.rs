@@ -11,6 +11,7 @@ use crate::auth::{
     Permission, Principal, Sender, new_secret, parse_secret, read_user, set_session_cookie,
 };
 use crate::resources::audit::apply_user_action;
+use crate::resources::to_rest;
 use crate::server::endpoint::WithCookie;
 use crate::{Api, ApiError};
 
@@ -170,10 +171,10 @@ fn describe(api: &Api, principal: &Principal) -> rest::Session {
         .ok()
         .and_then(|user| read_user(api, user, |it| Some(it.oidc()?.name.clone())));
     rest::Session {
-        kind: author.kind.name().to_owned(),
+        kind: to_rest::author_kind(author.kind),
         name: author.name.to_string(),
         display_name: at_provider.as_ref().unwrap_or(&author.name).to_string(),
-        role: access.role.to_string(),
+        role: to_rest::role(access.role),
         permissions: permissions.map(|it| it.name().to_owned()).collect(),
         scope: access.scope.to_string(),
     }

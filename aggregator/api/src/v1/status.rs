@@ -6,14 +6,15 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use serde_json::json;
 use tiercel_alert::Text;
 use tiercel_rest::{
-    Component, Counters, History, JoiningMember, Member, Node, NotificationCounters, RejectedAlert,
-    Status,
+    Component, ComponentState, Counters, History, JoiningMember, Member, Node,
+    NotificationCounters, RejectedAlert, Status,
 };
 use tiercel_state::{UnixMillis, rfc3339};
 
 use crate::auth::Sender;
 use crate::resources::alerts::sender;
 use crate::resources::components::describe;
+use crate::resources::to_rest;
 use crate::server::consistency::Consistency;
 use crate::server::readiness;
 use crate::{Api, ApiError, Rejection, ReplicatedCounters, answer};
@@ -30,7 +31,7 @@ pub(crate) async fn status(
         name: api.node_name.to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
-    let role = status.role.name().to_owned();
+    let role = to_rest::raft_role(status.role);
     let ready = not_ready.is_none();
     let health = api.view.health();
     let components = health
@@ -44,7 +45,10 @@ pub(crate) async fn status(
             reason: "ask an administrator".to_owned(),
             ..it
         };
-        let components = components.filter(|it| it.state != "ok").map(hide).collect();
+        let components = components
+            .filter(|it| it.state != ComponentState::Ok)
+            .map(hide)
+            .collect();
         return Ok(web::Json(Status {
             node,
             role,
@@ -111,7 +115,7 @@ fn rejected((at, sender, rejection): (UnixMillis, Text, Rejection)) -> RejectedA
         sender: sender.to_string(),
         rule: rejection.rule,
         hostname: rejection.hostname,
-        reason: rejection.reason.name().to_owned(),
+        reason: to_rest::rejection_reason(rejection.reason),
         message: rejection.message,
         alerts: rejection.alerts,
     }

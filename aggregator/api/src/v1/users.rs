@@ -13,6 +13,7 @@ use tiercel_tls::ClientRole;
 use crate::auth::login::new_link;
 use crate::auth::{Sender, is_name, new_secret, parse_scope, read_user};
 use crate::resources::audit::apply_user_action;
+use crate::resources::to_rest;
 use crate::server::body::bounded_text;
 use crate::server::consistency::Consistency;
 use crate::server::query;
@@ -142,7 +143,7 @@ pub(crate) async fn tokens(
             known.tokens.iter().map(move |(name, token)| rest::Token {
                 user: user.to_string(),
                 name: name.to_string(),
-                role: known.access.and(&token.access).role.to_string(),
+                role: to_rest::role(known.access.and(&token.access).role),
                 scope: known.access.and(&token.access).scope.to_string(),
                 created_at: rfc3339(token.created_at),
                 expires_at: rfc3339(token.expires_at),
@@ -241,10 +242,10 @@ async fn first_login(
 fn describe(name: &str, user: &User, now: UnixMillis) -> rest::User {
     rest::User {
         name: name.to_owned(),
-        role: user.access.role.to_string(),
+        role: to_rest::role(user.access.role),
         scope: user.access.scope.to_string(),
         disabled: user.is_disabled,
-        login: user.login.name().to_owned(),
+        login: to_rest::login_method(&user.login),
         oidc: user.oidc().map(|it| rest::OidcIdentity {
             issuer: it.issuer.to_string(),
             subject: it.subject.to_string(),
@@ -300,8 +301,9 @@ fn unknown(name: &str) -> ApiError {
     }
 }
 
-fn parse_role(text: &str) -> Result<ClientRole, ApiError> {
-    text.parse()
+fn parse_role(role: &rest::Role) -> Result<ClientRole, ApiError> {
+    role.as_str()
+        .parse()
         .map_err(|error| ApiError::parameter("role", error, "viewer, analyst or admin"))
 }
 

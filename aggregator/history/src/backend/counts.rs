@@ -344,7 +344,7 @@ fn facet(field: &str, values: FxHashMap<String, Count>, top: usize) -> rest::Fac
             by,
         },
     ): (String, Count)| {
-        let priority = priority_name(priority.unwrap_or(u8::MAX));
+        let priority = rest::Priority::from(&*priority_name(priority.unwrap_or(u8::MAX)));
         rest::FacetValue {
             value,
             alerts,

@@ -288,7 +288,7 @@ fn process_tree(tree: &ProcessTree) -> Vec<String> {
 fn cells(alert: &Alert) -> [String; 6] {
     [
         seconds(&alert.time),
-        alert.priority.clone(),
+        alert.priority.to_string(),
         alert.hostname.clone(),
         format!("x{}", alert.duplicates + 1),
         alert.rule.clone(),
@@ -325,7 +325,7 @@ fn details(alert: &Alert) -> Vec<String> {
     let mut table = Table::new(&[]);
     table.row(&["id", &alert.id]);
     table.row(&["rule", &alert.rule]);
-    table.row(&["priority", &alert.priority]);
+    table.row(&["priority", alert.priority.as_str()]);
     table.row(&["hostname", &alert.hostname]);
     table.row(&[
         "sender",

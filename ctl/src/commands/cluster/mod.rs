@@ -12,8 +12,8 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tiercel_rest::{
-    Addresses, AuditEntry, AuditLog, Empty, Force, NewMember, Replacement, Response, Snapshot,
-    Status, TransferTarget,
+    Addresses, AuditEntry, AuditLog, AuthorKind, Empty, Force, NewMember, Replacement, Response,
+    Snapshot, Status, TransferTarget,
 };
 
 use crate::client::{Client, Connection, RequestError};
@@ -328,7 +328,7 @@ async fn audit(
 fn audit_table(entries: &[AuditEntry]) -> Table {
     let mut table = Table::new(&["TIME", "AUTHOR", "ACTION", "OBJECT", "BEFORE", "AFTER"]);
     for it in entries {
-        let kind = if it.author.kind == "certificate" {
+        let kind = if it.author.kind == AuthorKind::Certificate {
             String::new()
         } else {
             format!("{} ", it.author.kind)

@@ -31,7 +31,7 @@ fn node(status: &Status) -> Table {
     let mut table = Table::new(&["NODE", &format!("{} (node {})", node.name, node.id)]);
     table.row(&["VERSION", &node.version]);
     table.row(&["CLUSTER", &optional(status.cluster_id.as_ref())]);
-    table.row(&["ROLE", &status.role]);
+    table.row(&["ROLE", status.role.as_str()]);
     table.row(&["LEADER", &optional(status.leader)]);
     table.row(&["TERM", &status.term.to_string()]);
     table.row(&[

@@ -12,7 +12,8 @@ use clap::Args;
 use tiercel_proto::bundle::SigningKey;
 use tiercel_proto::v1::Bundle;
 use tiercel_rest::{
-    Empty, NewRuleBundle, Rollback, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
+    Empty, NewRuleBundle, Rollback, RolloutState, RuleBundle, RuleBundleAdded, RuleBundleDiff,
+    RuleBundles,
 };
 
 use super::sources;
@@ -160,7 +161,9 @@ pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Resu
     output.list(&bundles, table, "no rule bundles")?;
     for RuleBundle {
         version, failures, ..
-    } in bundles.iter().filter(|bundle| bundle.state != "withdrawn")
+    } in bundles
+        .iter()
+        .filter(|bundle| bundle.state != RolloutState::Withdrawn)
     {
         failures.iter().for_each(|(agent, reason)| {
             warn(&[format!("version {version} failed on {agent}: {reason}")])
@@ -257,11 +260,11 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
             ..
         } = &bundle;
         ensure!(
-            state != "withdrawn",
+            *state != RolloutState::Withdrawn,
             "version {version} was withdrawn: {remark}"
         );
         ensure!(
-            state != "replaced",
+            *state != RolloutState::Replaced,
             "version {version} was replaced by a later one"
         );
         let progress = format!("{state} (agents: {agents}) {remark}");
@@ -269,7 +272,7 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
             message(progress.trim_end());
             shown = progress;
         }
-        if state == "active" && (*agents > 0 || !bundle.failures.is_empty()) {
+        if *state == RolloutState::Active && (*agents > 0 || !bundle.failures.is_empty()) {
             ensure!(
                 bundle.failures.is_empty(),
                 "version {version} {remark}; `tiercelctl rules status` shows why"
@@ -315,7 +318,7 @@ fn table(bundles: &[RuleBundle]) -> Table {
         table.row(&[
             &version.to_string(),
             pool,
-            state,
+            state.as_str(),
             &agents.to_string(),
             at,
             author,

@@ -122,7 +122,7 @@ fn table(rules: &[Rule]) -> Table {
         let tags = rule.tags.join(", ");
         let remarks = remarks.join(", ");
         table.row(&[
-            &rule.priority,
+            rule.priority.as_str(),
             &agents,
             &alerts,
             &rule.name,
@@ -147,7 +147,7 @@ fn definition(definition: &RuleDefinition) -> Vec<String> {
     };
     table.row(&["agents", &agents]);
     table.row(&["file", &format!("{}:{}", definition.file, definition.line)]);
-    table.row(&["priority", &definition.priority]);
+    table.row(&["priority", definition.priority.as_str()]);
     table.row(&["source", &definition.source]);
     table.row(&["tags", &definition.tags.join(", ")]);
     table.row(&["enabled", &definition.enabled.to_string()]);

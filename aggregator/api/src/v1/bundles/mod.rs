@@ -267,11 +267,13 @@ fn describe(
         .current(selector)
         .is_some_and(|current| current.bundle.version == *version);
     let (state, remark) = match &rollout.stage {
-        Stage::Canary => ("canary", progress(&assigned)),
-        Stage::Released(_) if !is_current => ("replaced", String::new()),
-        Stage::Released(_) if rollout.is_on_trial(now) => ("trial", progress(&assigned)),
-        Stage::Released(_) => ("active", progress(&assigned)),
-        Stage::Withdrawn(reason) => ("withdrawn", reason.to_string()),
+        Stage::Canary => (rest::RolloutState::Canary, progress(&assigned)),
+        Stage::Released(_) if !is_current => (rest::RolloutState::Replaced, String::new()),
+        Stage::Released(_) if rollout.is_on_trial(now) => {
+            (rest::RolloutState::Trial, progress(&assigned))
+        }
+        Stage::Released(_) => (rest::RolloutState::Active, progress(&assigned)),
+        Stage::Withdrawn(reason) => (rest::RolloutState::Withdrawn, reason.to_string()),
     };
     let failures = assigned
         .iter()
@@ -283,7 +285,7 @@ fn describe(
         version: *version,
         selector: selector.to_string(),
         canary: canary.to_string(),
-        state: state.to_owned(),
+        state,
         remark,
         at: rfc3339(rollout.at),
         author: rollout.author.to_string(),

@@ -169,7 +169,11 @@ pub(super) async fn find(
                 0
             };
             Some(rest::Artifact {
-                kind: format!("{kind:?}").to_lowercase(),
+                kind: match kind {
+                    Kind::Program => rest::ArtifactKind::Program,
+                    Kind::File => rest::ArtifactKind::File,
+                    Kind::Address => rest::ArtifactKind::Address,
+                },
                 value,
                 written,
                 condition,

@@ -9,6 +9,7 @@ use tiercel_state::{Incident, Note, NoteSubject, State, rfc3339};
 
 use super::{find, not_found};
 use crate::auth::Sender;
+use crate::resources::to_rest;
 use crate::resources::{alerts, incidents, notes, process_tree, search};
 use crate::{Api, ApiError};
 
@@ -171,7 +172,7 @@ impl Report {
                 status: state
                     .tracked_finding(stored.fingerprint.0)
                     .and_then(|it| state.status_of(it, now))
-                    .map(|it| it.name().to_owned()),
+                    .map(to_rest::finding_status),
                 process: *process,
             };
             let is_about = |(_, note): &(u64, &Note)| {
