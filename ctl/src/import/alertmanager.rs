@@ -1,4 +1,5 @@
-//! Converts the configuration of Alertmanager. Its labels become those of the alerts that falcosidekick sends to it.
+//! Converts the configuration of Alertmanager. Labels in matchers and groups are taken to be those
+//! that falcosidekick sends, and become the fields of alerts.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -7,9 +8,12 @@ use std::time::Duration;
 use regex::Regex;
 use serde_json::{Value, json};
 
-use super::converter::{Converter, Section, discard, rules, set, text};
-use super::rule::Rule;
-use super::{expect_one_of, parse};
+use super::converter::{Converter, Reason};
+use super::input::{expect_one_of, parse};
+use super::labels::field_of_label;
+use super::options::{discard, merge};
+use super::rule::{Rule, rules};
+use super::section::{Section, text};
 
 /// Where the values of the charts of Prometheus contain the configuration.
 const CHARTS: [&str; 1] = ["alertmanager.config"];
@@ -17,7 +21,7 @@ const CHARTS: [&str; 1] = ["alertmanager.config"];
 /// The longest `group_interval` and `repeat_interval` of the aggregator.
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// The labels `priority` and `severity` that falcosidekick sends.
+/// Each priority, with the label `severity` that falcosidekick sends for it.
 const PRIORITIES: [(&str, &str); 8] = [
     ("Emergency", "critical"),
     ("Alert", "critical"),
@@ -32,243 +36,252 @@ const PRIORITIES: [(&str, &str); 8] = [
 /// A matcher that no alert matches.
 const NO_ALERT: &str = "priority < emergency";
 
-/// The names of the converted receivers of each receiver. Alertmanager's have any number of integrations, ours one.
-type Names = BTreeMap<String, Vec<String>>;
+/// For each receiver of Alertmanager, the names of the receivers that it has become. A receiver of
+/// Alertmanager has any number of integrations, but a receiver of Tiercel has exactly one.
+type ReceiverNames = BTreeMap<String, Vec<String>>;
 
 static TABLE: LazyLock<Value> =
     LazyLock::new(|| parse(include_str!("alertmanager.yaml")).expect("tests read it"));
 
+/// Converts alertmanager.yml, or the values of a Helm chart that contain it.
 pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<Value> {
     let source = parse(text)?;
-    expect_one_of(
-        &source,
-        ["route", "receivers", "global"].into_iter().chain(CHARTS),
-        "Alertmanager",
-    )?;
-    let root = converter.chart(Section::root(&source), &CHARTS);
+    let expected = ["route", "receivers", "global"].into_iter().chain(CHARTS);
+    expect_one_of(&source, expected, "Alertmanager")?;
+    let root = converter.unwrap_chart(Section::root(&source), &CHARTS);
+
     let mut receivers = Vec::new();
-    let mut names = Names::new();
+    let mut names = ReceiverNames::new();
     for receiver in root.items("receivers") {
-        let name = converter
-            .take(&receiver, "name")
-            .map(|name| name.text())
-            .unwrap_or_default();
-        let converted = integrations(&TABLE, &name, &receiver, converter);
-        names.insert(
-            name,
-            converted
-                .iter()
-                .map(|it| it["name"].as_str().unwrap_or_default().to_owned())
-                .collect(),
-        );
+        let name = converter.take_text(&receiver, "name").unwrap_or_default();
+        let converted = convert_receiver(&name, &receiver, converter);
+        names.insert(name, converted.iter().map(receiver_name).collect());
         receivers.extend(converted);
     }
+
     let mut target = json!({});
     if let Some(top) = root.get("route") {
-        let route = route(&top, None, &names, converter);
-        set(&mut target, "route", route);
+        target["route"] = convert_route(&top, None, &names, converter);
     }
-    // The older name of `time_intervals`.
-    let intervals =
-        ["time_intervals", "mute_time_intervals"].map(|name| converter.take(&root, name));
-    let intervals = intervals
-        .iter()
-        .flatten()
-        .filter_map(|found| found.value.as_array())
-        .flatten();
-    let intervals: Vec<Value> = intervals.cloned().collect();
+
+    let intervals = convert_time_intervals(&root, converter);
     if !intervals.is_empty() {
-        set(&mut target, "time_intervals", intervals.into());
+        target["time_intervals"] = intervals.into();
     }
-    let resolve_timeout = converter.take(&root, "global.resolve_timeout");
-    let inhibit_rules = root.items("inhibit_rules").into_iter().map(|rule| {
-        let mut converted = inhibit_rule(&rule, converter);
-        if let Some(timeout) = &resolve_timeout {
-            set(
-                &mut converted,
-                "resolve_timeout",
-                interval(timeout, converter),
-            );
-        }
-        converted
-    });
-    let inhibit_rules: Vec<Value> = inhibit_rules.collect();
+
+    let inhibit_rules = convert_inhibit_rules(&root, converter);
     if !inhibit_rules.is_empty() {
-        set(&mut target, "inhibit_rules", inhibit_rules.into());
+        target["inhibit_rules"] = inhibit_rules.into();
     }
-    set(&mut target, "receivers", receivers.into());
-    converter.leave_out_rest(&root, &TABLE["left_out"]);
+
+    target["receivers"] = receivers.into();
+    converter.leave_out_rest(&root, Reason::ByTopKey(&TABLE["left_out"]));
     Ok(target)
 }
 
-fn integrations(
-    table: &Value,
-    name: &str,
-    receiver: &Section<'_>,
-    converter: &mut Converter,
-) -> Vec<Value> {
-    let mut converted = Vec::new();
-    for (key, rules) in rules(&table["receivers"]) {
+fn receiver_name(receiver: &Value) -> String {
+    receiver["name"].as_str().unwrap_or_default().to_owned()
+}
+
+/// Returns one receiver for each supported integration of a receiver of Alertmanager.
+fn convert_receiver(name: &str, receiver: &Section<'_>, converter: &mut Converter) -> Vec<Value> {
+    let mut integrations = Vec::new();
+    for (key, table) in rules(&TABLE["receivers"]) {
         for integration in receiver.items(key) {
-            let Some(kind) = rules["kind"].as_str() else {
-                let reason = Rule::of(rules).and_then(Rule::reason).unwrap_or_default();
-                converter.mark(&integration);
-                converter.leave_out(&integration.path, reason);
-                continue;
-            };
-            let mut options = json!({});
-            converter.apply(rules, &integration, &mut options);
-            converter.apply_rest(&table["common"], rules, &integration, &mut options);
-            let global = Section::root(integration.root)
-                .get("global.http_config")
-                .filter(|_| kind != "smtp");
-            if let Some(http) = integration.get("http_config").or(global) {
-                converter.apply(&table["http_config"], &http, &mut options);
-            }
-            if let Some(hint) = rules["hint"].as_str() {
-                converter.leave_out(&integration.path, hint);
-            }
-            converted.push((kind, options));
+            integrations.extend(convert_integration(table, &integration, converter));
         }
     }
-    if converted.is_empty() {
+
+    if integrations.is_empty() {
         converter.leave_out(
             &receiver.path,
             "nothing to send to: it discards notifications",
         );
         return vec![discard(name)];
     }
-    let is_single = converted.len() == 1;
-    let converted = converted
-        .into_iter()
-        .enumerate()
-        .map(|(index, (kind, options))| {
-            let name = if is_single {
-                name.to_owned()
-            } else {
-                format!("{name}-{kind}-{}", index + 1)
-            };
-            json!({"name": name, kind: options})
-        });
-    converted.collect()
+    if let [(kind, options)] = &integrations[..] {
+        return vec![json!({"name": name, *kind: options})];
+    }
+
+    let mut receivers = Vec::new();
+    for (index, (kind, options)) in integrations.into_iter().enumerate() {
+        let name = format!("{name}-{kind}-{}", index + 1);
+        receivers.push(json!({"name": name, kind: options}));
+    }
+    receivers
 }
 
-fn route(
+/// Returns the kind and the options of the receiver for one integration, such as an item of
+/// `slack_configs`. Reports an integration that Tiercel does not have, and returns `None`.
+fn convert_integration<'t>(
+    table: &'t Value,
+    integration: &Section<'_>,
+    converter: &mut Converter,
+) -> Option<(&'t str, Value)> {
+    let Some(kind) = table["kind"].as_str() else {
+        let reason = Rule::of(table).and_then(Rule::reason).unwrap_or_default();
+        converter.mark(integration);
+        converter.leave_out(&integration.path, reason);
+        return None;
+    };
+
+    let mut options = json!({});
+    converter.apply(table, integration, &mut options);
+    converter.apply_rest(&TABLE["common"], table, integration, &mut options);
+
+    let global_http = Section::root(integration.root)
+        .get("global.http_config")
+        .filter(|_| kind != "smtp");
+    if let Some(http) = integration.get("http_config").or(global_http) {
+        converter.apply(&TABLE["http_config"], &http, &mut options);
+    }
+
+    if let Some(hint) = table["hint"].as_str() {
+        converter.leave_out(&integration.path, hint);
+    }
+    Some((kind, options))
+}
+
+/// Converts a route with its children. `parent_receiver` is `None` for the top route.
+fn convert_route(
     source: &Section<'_>,
-    inherited: Option<&str>,
-    names: &Names,
+    parent_receiver: Option<&str>,
+    names: &ReceiverNames,
     converter: &mut Converter,
 ) -> Value {
     let mut route = json!({});
-    let matchers = matchers(source, ["match", "match_re", "matchers"], converter);
+    let matchers = convert_matchers(source, "", converter);
     if !matchers.is_empty() {
-        set(&mut route, "matchers", matchers.into());
+        route["matchers"] = matchers.into();
     }
-    let receiver = converter
-        .take(source, "receiver")
-        .map(|receiver| receiver.text());
-    let receiver = receiver.as_deref().or(inherited).unwrap_or_default();
+
+    let receiver = converter.take_text(source, "receiver");
+    let receiver = receiver.as_deref().or(parent_receiver).unwrap_or_default();
     let receivers = names.get(receiver).cloned().unwrap_or_default();
-    set(
-        &mut route,
-        "receiver",
-        receivers.first().map_or(receiver, String::as_str).into(),
-    );
-    // The defaults of Alertmanager for the top route: one group for all alerts, sent after 30 seconds.
-    let is_top = inherited.is_none();
-    let labels = converter
-        .take(source, "group_by")
-        .map(|labels| labels.list());
-    if let Some(labels) =
-        labels.or_else(|| (is_top || source.value["group_by"].is_array()).then(Vec::new))
-    {
-        set(
-            &mut route,
-            "group_by",
-            labels.iter().map(|name| label(name)).collect(),
-        );
+    route["receiver"] = receivers.first().map_or(receiver, String::as_str).into();
+
+    convert_grouping(source, parent_receiver.is_none(), converter, &mut route);
+    if converter.take_flag(source, "continue") {
+        route["continue"] = true.into();
     }
-    for (key, default) in [
-        ("group_wait", is_top.then_some("30s")),
-        ("group_interval", None),
-        ("repeat_interval", None),
-    ] {
-        let setting = converter
-            .take(source, key)
-            .map(|setting| interval(&setting, converter));
-        if let Some(value) = setting.or(default.map(Value::from)) {
-            set(&mut route, key, value);
-        }
+    let time_intervals = take_time_intervals(source, converter);
+
+    let mut children = Vec::new();
+    for child in source.items("routes") {
+        children.push(convert_route(&child, Some(receiver), names, converter));
     }
-    if converter
-        .take(source, "continue")
-        .is_some_and(|value| value.text() == "true")
-    {
-        set(&mut route, "continue", true.into());
-    }
-    let intervals = ["active_time_intervals", "mute_time_intervals"];
-    let intervals =
-        intervals.map(|key| (key, converter.take(source, key).map(|names| names.list())));
-    let mute = |route: &mut Value| {
-        for (key, names) in &intervals {
-            names
-                .iter()
-                .for_each(|names| set(route, key, names.clone().into()));
-        }
-    };
-    let children = source.items("routes");
-    let mut routes: Vec<Value> = children
-        .iter()
-        .map(|child| self::route(child, Some(receiver), names, converter))
-        .collect();
+
     if receivers.len() > 1 {
-        if routes.iter().any(|child| child["continue"] == true) {
+        // Our routes have one receiver, so each receiver gets a child without matchers. These
+        // children come last and match what no other child matches, as the route itself did.
+        if children.iter().any(|child| child["continue"] == true) {
             let reason = "its receivers also get alerts that only children with `continue` match";
             converter.leave_out(&source.path, reason);
         }
-        // They match what no other child matches, as the route itself does.
-        routes.extend(receivers.iter().map(|name| {
-            let mut route = json!({"receiver": name, "continue": true});
-            mute(&mut route);
-            route
-        }));
+        for name in &receivers {
+            let mut child = json!({"receiver": name, "continue": true});
+            merge(&mut child, time_intervals.clone());
+            children.push(child);
+        }
     } else {
-        mute(&mut route);
+        merge(&mut route, time_intervals);
     }
-    if !routes.is_empty() {
-        set(&mut route, "routes", routes.into());
+
+    if !children.is_empty() {
+        route["routes"] = children.into();
     }
     route
 }
 
-fn inhibit_rule(source: &Section<'_>, converter: &mut Converter) -> Value {
-    let mut side = |keys| {
-        let matchers = matchers(source, keys, converter);
-        // `source="falco"` alone matches all alerts of Falco.
-        if matchers.is_empty() {
-            vec!["priority <= debug".to_owned()]
-        } else {
-            matchers
+/// Converts `group_by` and the intervals of a route. The top route gets the defaults of
+/// Alertmanager: one group for all alerts, which is sent after 30 seconds.
+fn convert_grouping(
+    source: &Section<'_>,
+    is_top: bool,
+    converter: &mut Converter,
+    route: &mut Value,
+) {
+    if let Some(labels) = converter.take_list(source, "group_by") {
+        route["group_by"] = labels.iter().map(|label| field_of_label(label)).collect();
+    } else if is_top || source.value["group_by"].is_array() {
+        route["group_by"] = json!([]);
+    }
+
+    if is_top {
+        route["group_wait"] = "30s".into();
+    }
+    for key in ["group_wait", "group_interval", "repeat_interval"] {
+        if let Some(setting) = converter.take(source, key) {
+            route[key] = convert_duration(&setting, converter);
         }
-    };
-    let source_matchers = side(["source_match", "source_match_re", "source_matchers"]);
-    let target_matchers = side(["target_match", "target_match_re", "target_matchers"]);
-    if let Some(name) = converter.take(source, "name") {
+    }
+}
+
+/// Returns the options of a route that name the time intervals in which it is active or muted.
+fn take_time_intervals(route: &Section<'_>, converter: &mut Converter) -> Value {
+    let mut options = json!({});
+    for key in ["active_time_intervals", "mute_time_intervals"] {
+        if let Some(names) = converter.take_list(route, key) {
+            options[key] = names.into();
+        }
+    }
+    options
+}
+
+/// Returns the definitions of time intervals, which have the same format in Tiercel.
+fn convert_time_intervals(root: &Section<'_>, converter: &mut Converter) -> Vec<Value> {
+    let mut intervals = Vec::new();
+    // `mute_time_intervals` is the older name of `time_intervals`.
+    for key in ["time_intervals", "mute_time_intervals"] {
+        if let Some(setting) = converter.take(root, key) {
+            intervals.extend(setting.value.as_array().cloned().unwrap_or_default());
+        }
+    }
+    intervals
+}
+
+fn convert_inhibit_rules(root: &Section<'_>, converter: &mut Converter) -> Vec<Value> {
+    let resolve_timeout = converter.take(root, "global.resolve_timeout");
+    let mut rules = Vec::new();
+    for source in root.items("inhibit_rules") {
+        let mut rule = convert_inhibit_rule(&source, converter);
+        if let Some(timeout) = &resolve_timeout {
+            rule["resolve_timeout"] = convert_duration(timeout, converter);
+        }
+        rules.push(rule);
+    }
+    rules
+}
+
+fn convert_inhibit_rule(rule: &Section<'_>, converter: &mut Converter) -> Value {
+    let source_matchers = or_all_alerts(convert_matchers(rule, "source_", converter));
+    let target_matchers = or_all_alerts(convert_matchers(rule, "target_", converter));
+    if let Some(name) = converter.take(rule, "name") {
         converter.leave_out(&name.path, "these rules have no names");
     }
-    let equal = converter
-        .take(source, "equal")
-        .map(|labels| labels.list())
-        .unwrap_or_default();
+
+    let equal = converter.take_list(rule, "equal").unwrap_or_default();
+    let equal: Vec<_> = equal.iter().map(|label| field_of_label(label)).collect();
     json!({
         "source_matchers": source_matchers,
         "target_matchers": target_matchers,
-        "equal": equal.iter().map(|name| label(name)).collect::<Vec<_>>(),
+        "equal": equal,
         "equal_if_missing": true,
     })
 }
 
-fn interval(setting: &Section<'_>, converter: &mut Converter) -> Value {
+/// Replaces an empty list with a matcher for all alerts. A list becomes empty if it only had
+/// matchers such as `source="falco"`, which every alert matches.
+fn or_all_alerts(matchers: Vec<String>) -> Vec<String> {
+    if matchers.is_empty() {
+        vec!["priority <= debug".to_owned()]
+    } else {
+        matchers
+    }
+}
+
+/// Returns the duration of a setting, limited to [`INTERVAL_MAX`].
+fn convert_duration(setting: &Section<'_>, converter: &mut Converter) -> Value {
     let text = setting.text();
     if humantime::parse_duration(&text).is_ok_and(|interval| interval > INTERVAL_MAX) {
         converter.leave_out(&setting.path, "the longest interval is 1d");
@@ -277,51 +290,37 @@ fn interval(setting: &Section<'_>, converter: &mut Converter) -> Value {
     text.into()
 }
 
-/// Reads matchers from two mappings, for `=` and `=~`, and from a list of texts.
-fn matchers(source: &Section<'_>, keys: [&str; 3], converter: &mut Converter) -> Vec<String> {
-    let [.., texts] = keys.map(|key| converter.take(source, key));
-    let mut all = Vec::new();
-    for (operator, key) in ["=", "=~"].into_iter().zip(keys) {
-        // Here an empty value says something: that the label is missing.
-        for (name, value) in source.value[key].as_object().into_iter().flatten() {
-            let value = text(value);
-            all.extend(matcher(
-                [name, operator, &Value::from(value).to_string()],
-                source,
-                converter,
-            ));
+/// Converts the settings `match`, `match_re` and `matchers`. In an inhibit rule, their names have
+/// the prefix `source_` or `target_`.
+fn convert_matchers(source: &Section<'_>, prefix: &str, converter: &mut Converter) -> Vec<String> {
+    let mut converted = Vec::new();
+    for (key, operator) in [("match", "="), ("match_re", "=~")] {
+        let key = format!("{prefix}{key}");
+        converter.take(source, &key);
+
+        // The mapping is read directly because `take` skips empty values. In a matcher, an empty
+        // value means that the label must be missing.
+        for (label, value) in source.value[&key].as_object().into_iter().flatten() {
+            let quoted = Value::from(text(value)).to_string();
+            let matcher = Matcher {
+                label,
+                operator,
+                value: &quoted,
+            };
+            converted.extend(matcher.convert(source, converter));
         }
     }
-    let texts = texts.map(|texts| {
-        texts
-            .value
-            .as_array()
-            .map_or_else(|| vec![texts.value], |items| items.iter().collect())
-    });
-    for text in texts
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str)
-        .flat_map(split)
-    {
-        let at = text.find(['=', '!']).unwrap_or(text.len());
-        let (name, rest) = text.split_at(at);
-        let length = if ["=~", "!=", "!~"]
-            .iter()
-            .any(|operator| rest.starts_with(operator))
-        {
-            2
-        } else {
-            1
+
+    if let Some(setting) = converter.take(source, &format!("{prefix}matchers")) {
+        let items = match setting.value.as_array() {
+            Some(items) => items.as_slice(),
+            None => std::slice::from_ref(setting.value),
         };
-        let (operator, value) = rest.split_at(length.min(rest.len()));
-        all.extend(matcher(
-            [name.trim().trim_matches('"'), operator, value.trim()],
-            source,
-            converter,
-        ));
+        for text in items.iter().filter_map(Value::as_str).flat_map(split) {
+            converted.extend(Matcher::parse(text).convert(source, converter));
+        }
     }
-    all
+    converted
 }
 
 /// Splits `{a="b", c=~"d,e"}` into its matchers.
@@ -331,6 +330,7 @@ fn split(text: &str) -> Vec<&str> {
         .strip_prefix('{')
         .and_then(|text| text.strip_suffix('}'))
         .unwrap_or(text);
+
     let mut is_quoted = false;
     let mut is_escaped = false;
     let parts = text.split(|next: char| {
@@ -344,58 +344,88 @@ fn split(text: &str) -> Vec<&str> {
         .collect()
 }
 
-/// Returns a matcher for alerts of Falco; `None` if all of them match. `value` can be quoted.
-fn matcher(
-    [name, operator, value]: [&str; 3],
-    source: &Section<'_>,
-    converter: &mut Converter,
-) -> Option<String> {
-    let mut note = |reason| converter.leave_out(&format!("{} ({name})", source.path), reason);
-    let plain = serde_json::from_str(value).unwrap_or_else(|_| value.trim_matches('"').to_owned());
-    let pattern = if operator.ends_with('~') {
-        plain
-    } else {
-        regex::escape(&plain)
-    };
-    // These have few values, which differ from ours. So the matcher is tried with each.
-    let values = match name {
-        "priority" => Some(PRIORITIES.map(|(priority, _)| priority)),
-        "severity" => Some(PRIORITIES.map(|(_, severity)| severity)),
-        "source" => Some(PRIORITIES.map(|_| "falco")),
-        _ => None,
-    };
-    let (Some(values), Ok(pattern)) = (values, Regex::new(&format!("^(?:{pattern})$"))) else {
-        if name == "tags" {
-            note("the matcher is now tested with each tag, not with their list");
-        }
-        return Some(format!("{} {operator} {value}", label(name)));
-    };
-    let matching = PRIORITIES
-        .iter()
-        .zip(values)
-        .filter(|(_, value)| pattern.is_match(value) != operator.starts_with('!'));
-    let priorities: Vec<_> = matching
-        .map(|((priority, _), _)| priority.to_ascii_lowercase())
-        .collect();
-    if priorities.is_empty() {
-        note("no alert of Falco matches it, so it has become `priority < emergency`");
-        return Some(NO_ALERT.to_owned());
-    }
-    (priorities.len() < PRIORITIES.len())
-        .then(|| format!("priority =~ \"{}\"", priorities.join("|")))
+/// A matcher of Alertmanager.
+#[derive(Debug)]
+struct Matcher<'a> {
+    label: &'a str,
+    operator: &'a str,
+    /// The value or regular expression, with or without quotes.
+    value: &'a str,
 }
 
-/// Returns the label of an alert that falcosidekick sends under this name.
-pub(super) fn label(name: &str) -> String {
-    /// Their fields have several levels. In other fields, only the first underline is a dot.
-    const NESTED: [&str; 3] = ["k8s_", "container_", "ka_"];
-    const CLASSES: [&str; 7] = ["proc_", "fd_", "user_", "group_", "evt_", "thread_", "ct_"];
-    match name {
-        "alertname" => "rule".to_owned(),
-        "severity" => "priority".to_owned(),
-        "eventsource" => "source".to_owned(),
-        _ if NESTED.iter().any(|class| name.starts_with(class)) => name.replace('_', "."),
-        _ if CLASSES.iter().any(|class| name.starts_with(class)) => name.replacen('_', ".", 1),
-        _ => name.to_owned(),
+impl<'a> Matcher<'a> {
+    /// Parses a text such as `severity =~ "critical|warning"`.
+    fn parse(text: &'a str) -> Self {
+        let operator_start = text.find(['=', '!']).unwrap_or(text.len());
+        let (label, rest) = text.split_at(operator_start);
+
+        let is_long = ["=~", "!=", "!~"]
+            .iter()
+            .any(|operator| rest.starts_with(operator));
+        let operator_length = if is_long { 2 } else { 1 };
+        let (operator, value) = rest.split_at(operator_length.min(rest.len()));
+        Self {
+            label: label.trim().trim_matches('"'),
+            operator,
+            value: value.trim(),
+        }
+    }
+
+    /// Returns the matcher in the syntax of Tiercel, or `None` if all alerts of Falco match it.
+    fn convert(&self, source: &Section<'_>, converter: &mut Converter) -> Option<String> {
+        let path = format!("{} ({})", source.path, self.label);
+        let Some(priorities) = self.matching_priorities() else {
+            if self.label == "tags" {
+                let reason = "the matcher is now tested with each tag, not with their list";
+                converter.leave_out(&path, reason);
+            }
+            let field = field_of_label(self.label);
+            return Some(format!("{field} {} {}", self.operator, self.value));
+        };
+
+        if priorities.is_empty() {
+            let reason = "no alert of Falco matches it, so it has become `priority < emergency`";
+            converter.leave_out(&path, reason);
+            Some(NO_ALERT.to_owned())
+        } else if priorities.len() < PRIORITIES.len() {
+            Some(format!("priority =~ \"{}\"", priorities.join("|")))
+        } else {
+            None
+        }
+    }
+
+    /// Returns the priorities of the alerts that match, if the priority alone decides that.
+    ///
+    /// The labels `priority`, `severity` and `source` have other values than our fields. Each has
+    /// only one value for a priority, so the matcher is simply tried with all of them.
+    fn matching_priorities(&self) -> Option<Vec<String>> {
+        let label_values = match self.label {
+            "priority" => PRIORITIES.map(|(priority, _)| priority),
+            "severity" => PRIORITIES.map(|(_, severity)| severity),
+            "source" => PRIORITIES.map(|_| "falco"),
+            _ => return None,
+        };
+        let regex = self.regex()?;
+        let is_negated = self.operator.starts_with('!');
+
+        let mut priorities = Vec::new();
+        for ((priority, _), label_value) in PRIORITIES.iter().zip(label_values) {
+            if regex.is_match(label_value) != is_negated {
+                priorities.push(priority.to_ascii_lowercase());
+            }
+        }
+        Some(priorities)
+    }
+
+    /// Returns the value as an anchored regular expression, or `None` if it is an invalid one.
+    fn regex(&self) -> Option<Regex> {
+        let unquoted = serde_json::from_str(self.value)
+            .unwrap_or_else(|_| self.value.trim_matches('"').to_owned());
+        let pattern = if self.operator.ends_with('~') {
+            unquoted
+        } else {
+            regex::escape(&unquoted)
+        };
+        Regex::new(&format!("^(?:{pattern})$")).ok()
     }
 }

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::converter::{Converter, Section, set, text};
+use super::converter::Converter;
+use super::options::{merge, set};
+use super::section::{Section, text};
 
 const DEFAULT_ARTIFACT: &str = "falco-rules:5";
 const DEFAULT_FILE: &str = "falco_rules.yaml";
@@ -12,166 +14,236 @@ const AUDIT_ARTIFACT: &str = "k8saudit-rules:0";
 const AUDIT_FILE: &str = "k8s_audit_rules.yaml";
 const DEFAULT_INDEX: &str = "https://falcosecurity.github.io/falcoctl/index.yaml";
 
-/// Where falcoctl installs files, and where both charts mount `customRules`.
-const INSTALLED: &str = "/etc/falco";
-const CUSTOM_OF_FALCO: &str = "/etc/falco/rules.d";
-const CUSTOM: &str = "/etc/tiercel/rules.d";
+/// Where falcoctl installs the files of artifacts.
+const INSTALL_DIR: &str = "/etc/falco";
 
+/// Where Falco's chart mounts `customRules`.
+const FALCO_CUSTOM_DIR: &str = "/etc/falco/rules.d";
+
+/// Where our chart mounts `customRules`.
+const CUSTOM_DIR: &str = "/etc/tiercel/rules.d";
+
+/// A rule file that Falco loads by default, if it exists.
+const LOCAL_FILE: &str = "/etc/falco/falco_rules.local.yaml";
+
+/// The rule files that Falco loads, by their origin.
+#[derive(Debug, Default)]
+struct RuleFiles {
+    /// Names of files that come from artifacts.
+    pulled: Vec<String>,
+    /// Paths of files and directories that are mounted into the pod.
+    local: Vec<String>,
+}
+
+/// What falcoctl is set to do when the pod starts (`install`) or at intervals (`follow`).
+#[derive(Debug, Default)]
+struct Action {
+    is_enabled: bool,
+    /// The artifacts. `None` stands for the defaults of the chart.
+    references: Option<Vec<String>>,
+    plain_http: bool,
+}
+
+/// Sets `rules` and `agent.config.rules`.
 pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    let additions = converter
-        .take(values, "falco.append_output")
-        .map(|list| list.children())
-        .unwrap_or_default();
-    let additions: Vec<_> = additions.iter().filter_map(addition).collect();
-    if !additions.is_empty() {
-        set(target, "agent.config.rules.append_output", additions.into());
+    convert_append_output(values, converter, target);
+
+    // `rules_file` is the older name of `rules_files`.
+    let listed = converter.take_list(values, "falco.rules_files");
+    let listed = listed.or(converter.take_list(values, "falco.rules_file"));
+    report_falcoctl_variables(&target["agent"], converter);
+    let mounts = mount_paths(&target["agent"], converter);
+    let files = classify_files(values, listed.as_deref(), &mounts, converter);
+
+    let mut pull = convert_falcoctl(values, &files.pulled, &mounts, converter);
+    select_files(&mut pull, files.pulled, listed.is_some(), converter);
+
+    // Only the files of `customRules` are known to exist.
+    if files.local.iter().any(|path| !path.starts_with(CUSTOM_DIR)) {
+        set(target, "agent.config.rules.skip_missing", true.into());
     }
-    let listed = ["falco.rules_files", "falco.rules_file"].map(|path| converter.take(values, path));
-    let listed = listed
-        .into_iter()
-        .flatten()
-        .next()
-        .map(|files| files.list());
-    let mounts = mount_paths(converter, target);
-    let (mut pulled, local) = files(values, listed.as_deref(), &mounts, converter);
-    let mut pull = pull(values, &pulled, &mounts, converter);
-    let artifacts = pull["artifacts"].as_array().map_or(0, Vec::len);
-    if pulled.is_empty() {
-        pull = json!({"artifacts": []});
-    } else if listed.is_none() && name(&text(&pull["artifacts"][0])) != name(DEFAULT_ARTIFACT) {
-        pulled.clear();
-    } else if pulled.len() < artifacts {
+    set(target, "agent.config.rules.files", files.local.into());
+
+    if values.value["rules"] == "builtin" {
+        for path in ["falcoctl", "falco.rules_files"] {
+            if let Some(unused) = values.get(path) {
+                converter.leave_out(&unused.path, "`rules` is builtin");
+            }
+        }
+    } else {
+        set(target, "rules", "falco".into());
+        set(target, "agent.config.rules.pull", pull);
+    }
+}
+
+/// Sets which files of the artifacts are loaded. `is_listed` tells whether the values have
+/// `falco.rules_files`, so that `files` are not just Falco's default.
+fn select_files(
+    pull: &mut Value,
+    mut files: Vec<String>,
+    is_listed: bool,
+    converter: &mut Converter,
+) {
+    let artifact_count = pull["artifacts"].as_array().map_or(0, Vec::len);
+    let has_default_artifact = is_default_artifact(&text(&pull["artifacts"][0]));
+
+    if files.is_empty() {
+        *pull = json!({"artifacts": []});
+    } else if !is_listed && !has_default_artifact {
+        // Other artifacts may lack the default file. An empty list loads all of their files.
+        files.clear();
+    } else if files.len() < artifact_count {
         converter.leave_out(
             "falcoctl.config.artifact.install.refs",
             "as in Falco, only the files in `falco.rules_files` are loaded",
         );
     }
-    pull["files"] = pulled.into();
-    if local.iter().any(|path| !path.starts_with(CUSTOM)) {
-        set(target, "agent.config.rules.skip_missing", true.into());
-    }
-    set(target, "agent.config.rules.files", local.into());
-    if values.value["rules"] == "builtin" {
-        return ["falcoctl", "falco.rules_files"]
-            .into_iter()
-            .filter_map(|path| values.get(path))
-            .for_each(|it| converter.leave_out(&it.path, "`rules` is builtin"));
-    }
-    set(target, "rules", "falco".into());
-    set(target, "agent.config.rules.pull", pull);
+    pull["files"] = files.into();
 }
 
-/// Returns `rules.pull` without its files.
-fn pull(
+/// Converts the values of falcoctl to `rules.pull`, except for its option `files`.
+fn convert_falcoctl(
     values: &Section<'_>,
     files: &[String],
     mounts: &[String],
     converter: &mut Converter,
 ) -> Value {
+    let install = take_action(values, "install", converter);
+    let follow = take_action(values, "follow", converter);
+    let every = converter.take_text(values, "falcoctl.config.artifact.follow.every");
+    let interval = if follow.is_enabled {
+        every.as_deref().unwrap_or("168h")
+    } else {
+        "0s"
+    };
+
+    let mut pull = json!({"at_start": install.is_enabled, "interval": interval});
+    if install.plain_http || follow.plain_http {
+        pull["plain_http"] = true.into();
+    }
     let plugins = values
         .get("falco.load_plugins")
         .map(|plugins| plugins.list())
         .unwrap_or_default();
-    let mut take = |path: &str| converter.take(values, &format!("falcoctl.{path}"));
-    let mut pull = json!({"at_start": true, "interval": take("config.artifact.follow.every").map_or("168h".to_owned(), |it| it.text())});
-    let mut references = Vec::new();
-    let mut has_default = false;
-    let mut with_arguments = Vec::new();
-    for (action, option, off) in [
-        ("install", "at_start", json!(false)),
-        ("follow", "interval", json!("0s")),
-    ] {
-        let given = take(&format!("config.artifact.{action}.refs")).map(|it| it.list());
-        if take(&format!("artifact.{action}.enabled")).is_some_and(|it| it.text() == "false") {
-            pull[option] = off;
-            continue;
-        }
-        has_default |= given.is_none();
-        references.extend(
-            given
-                .into_iter()
-                .flatten()
-                .filter(|reference| has_rules(reference, &plugins)),
-        );
-        let arguments = take(&format!("artifact.{action}.args"))
-            .map(|it| it.list())
-            .unwrap_or_default();
-        for argument in arguments {
-            match argument.split('=').next() {
-                Some("--plain-http") if !argument.ends_with("=false") => {
-                    pull["plain_http"] = true.into()
-                }
-                Some("--plain-http" | "--verbose" | "--log-format" | "--log-level") => {}
-                Some(_) | None => with_arguments.push(format!("falcoctl.artifact.{action}.args")),
-            }
+    pull["artifacts"] = artifacts([&install, &follow], files, &plugins).into();
+
+    report_custom_indexes(values, converter);
+    if !install.is_enabled && interval == "0s" && !files.is_empty() {
+        let reason =
+            "the image has no rules of Falco, so each node pulls them once; see docs/air-gapped.md";
+        converter.leave_out("falcoctl.artifact.install.enabled", reason);
+    }
+
+    add_credentials(values, mounts, converter, &mut pull);
+    pull
+}
+
+/// Reads the values of the action `install` or `follow`, and reports unsupported arguments.
+fn take_action(values: &Section<'_>, name: &str, converter: &mut Converter) -> Action {
+    let references = converter.take_list(values, &format!("falcoctl.config.artifact.{name}.refs"));
+    let enabled = converter.take_text(values, &format!("falcoctl.artifact.{name}.enabled"));
+    if enabled.as_deref() == Some("false") {
+        return Action::default();
+    }
+
+    let mut plain_http = false;
+    let path = format!("falcoctl.artifact.{name}.args");
+    for argument in converter.take_list(values, &path).unwrap_or_default() {
+        match argument.split('=').next() {
+            Some("--plain-http") => plain_http |= !argument.ends_with("=false"),
+            Some("--verbose" | "--log-format" | "--log-level") => {}
+            _ => converter.leave_out(&path, "set `falcoctl.config.artifact`"),
         }
     }
-    let is_offline = pull["at_start"] == false && pull["interval"] == "0s";
-    // Falco's image has these files. An artifact of the user can have them too.
-    let is_official = references.iter().all(|reference| !reference.contains('/'));
+
+    Action {
+        is_enabled: true,
+        references,
+        plain_http,
+    }
+}
+
+/// Returns the artifacts to pull, in the order of loading. `files` are the names of the rule files
+/// that must be in them.
+fn artifacts(actions: [&Action; 2], files: &[String], plugins: &[String]) -> Vec<String> {
+    let mut references = Vec::new();
+    let mut uses_defaults = false;
+    for action in actions.into_iter().filter(|action| action.is_enabled) {
+        match &action.references {
+            Some(named) => references.extend(named.iter().cloned()),
+            None => uses_defaults = true,
+        }
+    }
+    references.retain(|reference| has_rules(reference, plugins));
+
+    // Falco's image contains these two files, so the values need not name their artifacts. They
+    // are not added next to an artifact of the user, which may have files of the same names.
+    let are_all_official = references.iter().all(|reference| !reference.contains('/'));
     let needs = |file: &str| files.iter().any(|listed| listed == file);
-    references.extend(
-        (needs(DEFAULT_FILE) && (has_default || is_official)).then(|| DEFAULT_ARTIFACT.to_owned()),
-    );
-    references.extend((needs(AUDIT_FILE) && is_official).then(|| AUDIT_ARTIFACT.to_owned()));
+    if needs(DEFAULT_FILE) && (uses_defaults || are_all_official) {
+        references.push(DEFAULT_ARTIFACT.to_owned());
+    }
+    if needs(AUDIT_FILE) && are_all_official {
+        references.push(AUDIT_ARTIFACT.to_owned());
+    }
+
     let mut artifacts: Vec<String> = Vec::new();
     for reference in references {
         if !artifacts.iter().any(|known| is_same(known, &reference)) {
             artifacts.push(reference);
         }
     }
-    // The others need the macros of this one.
-    artifacts.sort_by_key(|reference| name(reference) != name(DEFAULT_ARTIFACT));
-    pull["artifacts"] = if artifacts.is_empty() {
-        json!([DEFAULT_ARTIFACT])
-    } else {
-        artifacts.into()
+    if artifacts.is_empty() {
+        artifacts.push(DEFAULT_ARTIFACT.to_owned());
+    }
+
+    // The default artifact comes first, because other artifacts use its macros.
+    artifacts.sort_by_key(|reference| !is_default_artifact(reference));
+    artifacts
+}
+
+fn report_custom_indexes(values: &Section<'_>, converter: &mut Converter) {
+    let Some(indexes) = converter.take(values, "falcoctl.config.indexes") else {
+        return;
     };
-    let login = |it: &Section<'_>| {
-        let [registry, user, password] =
-            ["registry", "user", "password"].map(|key| text(&it.value[key]));
-        (registry, json!({"username": user, "password": password}))
-    };
-    let logins = take("config.registry.auth.basic")
-        .map(|all| all.children().iter().map(login).collect::<Value>());
-    let has_own_index = take("config.indexes").is_some_and(|all| {
-        all.children()
-            .iter()
-            .any(|it| it.value["url"] != DEFAULT_INDEX)
-    });
-    with_arguments
+    if indexes
+        .children()
         .iter()
-        .for_each(|path| converter.leave_out(path, "set `falcoctl.config.artifact`"));
-    if has_own_index {
+        .any(|index| index.value["url"] != DEFAULT_INDEX)
+    {
         converter.leave_out(
             "falcoctl.config.indexes",
             "write the registry into `refs`, or set `agent.config.rules.pull.mirror`",
         );
     }
-    if is_offline && !files.is_empty() {
-        let reason =
-            "the image has no rules of Falco, so each node pulls them once; see docs/air-gapped.md";
-        converter.leave_out("falcoctl.artifact.install.enabled", reason);
-    }
-    if let Some(logins) = logins {
-        let text = json!({"auths": logins}).to_string();
-        converter.add_secret(
-            "credentials_file",
-            "falcoctl.config.registry.auth.basic",
-            &text,
-            &mut pull,
-        );
-    } else if let Some(path) = mounts.iter().find(|path| path.contains("/.docker")) {
-        pull["credentials_file"] = format!(
-            "{}/config.json",
-            path.trim_end_matches("config.json").trim_end_matches('/')
-        )
-        .into();
-    }
-    pull
 }
 
-/// Returns the last part of the repository.
+/// Sets `credentials_file`, which has the format of Docker's config.json: to a new file with the
+/// logins of falcoctl, or else to a config.json that is mounted into the pod.
+fn add_credentials(
+    values: &Section<'_>,
+    mounts: &[String],
+    converter: &mut Converter,
+    pull: &mut Value,
+) {
+    const LOGINS: &str = "falcoctl.config.registry.auth.basic";
+
+    if let Some(logins) = converter.take(values, LOGINS) {
+        let mut auths = json!({});
+        for login in logins.children() {
+            let field = |key: &str| text(&login.value[key]);
+            auths[field("registry")] =
+                json!({"username": field("user"), "password": field("password")});
+        }
+        let content = json!({"auths": auths}).to_string();
+        converter.add_secret("credentials_file", LOGINS, &content, pull);
+    } else if let Some(path) = mounts.iter().find(|path| path.contains("/.docker")) {
+        let directory = path.trim_end_matches("config.json").trim_end_matches('/');
+        pull["credentials_file"] = format!("{directory}/config.json").into();
+    }
+}
+
+/// Returns the name of an artifact: `ghcr.io/org/my-rules:1` has the name `my-rules`.
 fn name(reference: &str) -> &str {
     reference
         .rsplit('/')
@@ -180,39 +252,53 @@ fn name(reference: &str) -> &str {
         .unwrap_or_default()
 }
 
-/// Compares without versions. A short name stands for that name in any registry.
+fn is_default_artifact(reference: &str) -> bool {
+    name(reference) == name(DEFAULT_ARTIFACT)
+}
+
+/// Returns whether two references name the same artifact, in any version. A short name such as
+/// `falco-rules` stands for that name in any registry.
 fn is_same(first: &str, second: &str) -> bool {
     let places = first.rsplit_once('/').zip(second.rsplit_once('/'));
     name(first) == name(second) && places.is_none_or(|((first, _), (second, _))| first == second)
 }
 
-/// The others are plugins, which are built in.
+/// Guesses from its reference whether an artifact contains rules. Other artifacts are plugins,
+/// which Tiercel does not pull.
 fn has_rules(reference: &str, plugins: &[String]) -> bool {
     let name = name(reference);
-    let is_plugin = ["container", "json", "k8saudit", "k8smeta"].contains(&name)
-        || plugins.iter().any(|it| it == name);
-    name.ends_with("-rules")
-        || reference.contains("/ruleset/")
-        || reference.contains('/') && !reference.contains("/plugin/") && !is_plugin
+    if name.ends_with("-rules") || reference.contains("/ruleset/") {
+        return true;
+    }
+
+    let is_plugin = reference.contains("/plugin/")
+        || ["container", "json", "k8saudit", "k8smeta"].contains(&name)
+        || plugins.iter().any(|plugin| plugin == name);
+    reference.contains('/') && !is_plugin
 }
 
-/// Returns the paths of the mounts that the chart keeps, and reports what falcoctl or Falco would have read from the pod.
-fn mount_paths(converter: &mut Converter, target: &Value) -> Vec<String> {
-    let all = |key: &str| target["agent"][key].as_array().into_iter().flatten();
-    for name in all("env")
-        .map(|it| text(&it["name"]))
-        .filter(|name| name.starts_with("FALCOCTL_ARTIFACT_"))
-    {
-        converter.leave_out(&name, "set `falcoctl.config.artifact`");
+/// Reports the environment variables of the pod that would have configured falcoctl.
+fn report_falcoctl_variables(agent: &Value, converter: &mut Converter) {
+    for variable in agent["env"].as_array().into_iter().flatten() {
+        let name = text(&variable["name"]);
+        if name.starts_with("FALCOCTL_ARTIFACT_") {
+            converter.leave_out(&name, "set `falcoctl.config.artifact`");
+        }
     }
+}
+
+/// Returns the paths of the volume mounts of the agent. Mounts that have no volume, or that contain
+/// the configuration of Falco, are reported instead.
+fn mount_paths(agent: &Value, converter: &mut Converter) -> Vec<String> {
+    let items = |key: &str| agent[key].as_array().into_iter().flatten();
     let mut paths = Vec::new();
-    for mount in all("volumeMounts") {
+    for mount in items("volumeMounts") {
         let path = text(&mount["mountPath"]);
-        let name = format!("volumeMounts[{path}]");
-        if !all("volumes").any(|volume| volume["name"] == mount["name"]) {
-            converter.leave_out(&name, "`mounts.volumes` lacks its volume");
+        let setting = format!("volumeMounts[{path}]");
+        if !items("volumes").any(|volume| volume["name"] == mount["name"]) {
+            converter.leave_out(&setting, "`mounts.volumes` lacks its volume");
         } else if path.starts_with("/etc/falco/config.d") || path == "/etc/falco/falco.yaml" {
-            converter.leave_out(&name, "set `agent.config`");
+            converter.leave_out(&setting, "set `agent.config`");
         } else {
             paths.push(path);
         }
@@ -220,88 +306,115 @@ fn mount_paths(converter: &mut Converter, target: &Value) -> Vec<String> {
     paths
 }
 
-/// Returns the names of the files of artifacts, and the paths of all others.
-fn files(
+/// Finds out where each entry of `falco.rules_files` comes from. `listed` is `None` if the values
+/// do not have that setting.
+fn classify_files(
     values: &Section<'_>,
     listed: Option<&[String]>,
     mounts: &[String],
     converter: &mut Converter,
-) -> (Vec<String>, Vec<String>) {
+) -> RuleFiles {
     let default = [
-        format!("{INSTALLED}/{DEFAULT_FILE}"),
-        format!("{INSTALLED}/falco_rules.local.yaml"),
-        CUSTOM_OF_FALCO.to_owned(),
+        format!("{INSTALL_DIR}/{DEFAULT_FILE}"),
+        LOCAL_FILE.to_owned(),
+        FALCO_CUSTOM_DIR.to_owned(),
     ];
-    let custom: Vec<_> = values
+    let custom_rules = values
         .get("customRules")
-        .iter()
-        .flat_map(Section::entries)
-        .map(|(name, _)| name)
-        .collect();
-    let (mut pulled, mut local) = (Vec::new(), Vec::new());
+        .map(|rules| rules.entries())
+        .unwrap_or_default();
+
+    let mut files = RuleFiles::default();
     for entry in listed.unwrap_or(&default) {
+        files.add(entry, &custom_rules, mounts, converter);
+    }
+
+    if !custom_rules.is_empty() && !files.local.iter().any(|path| path.starts_with(CUSTOM_DIR)) {
+        let reason = format!("`falco.rules_files` lacks {FALCO_CUSTOM_DIR}");
+        converter.leave_out("customRules", &reason);
+    }
+    if files.pulled.is_empty() && files.local.is_empty() {
+        let reason = "none of them exists, so the built-in rules are used";
+        converter.leave_out("falco.rules_files", reason);
+    }
+    files
+}
+
+impl RuleFiles {
+    /// Adds an entry of `falco.rules_files`. `custom_rules` are the names and texts of the files in
+    /// `customRules`, and `mounts` are the paths of the volume mounts.
+    fn add(
+        &mut self,
+        entry: &str,
+        custom_rules: &[(String, String)],
+        mounts: &[String],
+        converter: &mut Converter,
+    ) {
         let path = Path::new(entry);
-        let file = path
-            .file_name()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned();
+        let file_name = path.file_name().unwrap_or_default().to_string_lossy();
+
+        // Our chart mounts `customRules` in another directory.
+        let is_custom_dir = path == Path::new(FALCO_CUSTOM_DIR);
+        let is_custom_file = path.parent() == Some(Path::new(FALCO_CUSTOM_DIR))
+            && custom_rules.iter().any(|(name, _)| *name == file_name);
+        if is_custom_file || (is_custom_dir && !custom_rules.is_empty()) {
+            self.local
+                .push(entry.replacen(FALCO_CUSTOM_DIR, CUSTOM_DIR, 1));
+        }
+
         let is_mounted = mounts
             .iter()
             .any(|mount| path.starts_with(mount) || Path::new(mount).parent() == Some(path));
-        let is_custom = path.parent() == Some(Path::new(CUSTOM_OF_FALCO)) && custom.contains(&file);
-        if is_custom || path == Path::new(CUSTOM_OF_FALCO) && !custom.is_empty() {
-            local.push(entry.replacen(CUSTOM_OF_FALCO, CUSTOM, 1));
-        }
         if is_mounted {
-            local.push(entry.clone());
-        } else if is_custom || default[1..].iter().any(|known| path == Path::new(known)) {
-        } else if path.parent() == Some(Path::new(INSTALLED)) {
-            pulled.push(file);
+            self.local.push(entry.to_owned());
+        } else if is_custom_file || is_custom_dir || path == Path::new(LOCAL_FILE) {
+            // The entry was added above, or it is a default of Falco that need not exist.
+        } else if path.parent() == Some(Path::new(INSTALL_DIR)) {
+            self.pulled.push(file_name.into_owned());
         } else {
-            converter.leave_out(
-                &format!("falco.rules_files[{entry}]"),
-                "no volume has this path",
-            );
+            let setting = format!("falco.rules_files[{entry}]");
+            converter.leave_out(&setting, "no volume has this path");
         }
     }
-    if !custom.is_empty() && !local.iter().any(|path| path.starts_with(CUSTOM)) {
-        converter.leave_out(
-            "customRules",
-            &format!("`falco.rules_files` lacks {CUSTOM_OF_FALCO}"),
-        );
-    }
-    if pulled.is_empty() && local.is_empty() {
-        converter.leave_out(
-            "falco.rules_files",
-            "none of them exists, so the built-in rules are used",
-        );
-    }
-    (pulled, local)
 }
 
-fn addition(entry: &Section<'_>) -> Option<Value> {
+fn convert_append_output(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
+    let Some(list) = converter.take(values, "falco.append_output") else {
+        return;
+    };
+    let additions: Vec<_> = list.children().iter().filter_map(output_addition).collect();
+    if !additions.is_empty() {
+        set(target, "agent.config.rules.append_output", additions.into());
+    }
+}
+
+/// Converts an item of `append_output`. Returns `None` if the item adds neither text nor fields.
+fn output_addition(item: &Section<'_>) -> Option<Value> {
+    let fields = item.get("extra_fields");
+    if fields.is_none() && item.get("extra_output").is_none() {
+        return None;
+    }
+
     let mut addition = json!({});
-    let fields = entry
-        .get("extra_fields")
-        .and_then(|fields| fields.value.as_array().cloned())
-        .unwrap_or_default();
-    let (formatted, plain): (Vec<_>, Vec<_>) = fields.into_iter().partition(Value::is_object);
-    entry.get("extra_output").or(entry.get("extra_fields"))?;
-    for (from, to) in [
+    for (setting, option) in [
         ("match.rule", "rule"),
         ("match.source", "source"),
         ("match.tags", "tags"),
         ("extra_output", "text"),
     ] {
-        entry
-            .get(from)
-            .into_iter()
-            .for_each(|value| addition[to] = value.value.clone());
+        if let Some(found) = item.get(setting) {
+            addition[option] = found.value.clone();
+        }
     }
+
+    // An extra field is the name of a field, or a mapping from a new name to a format.
+    let fields = fields
+        .and_then(|fields| fields.value.as_array().cloned())
+        .unwrap_or_default();
+    let (formatted, plain): (Vec<_>, Vec<_>) = fields.into_iter().partition(Value::is_object);
     addition["fields"] = plain.into();
-    formatted
-        .into_iter()
-        .for_each(|field| super::merge(&mut addition["formatted_fields"], field));
+    for field in formatted {
+        merge(&mut addition["formatted_fields"], field);
+    }
     Some(addition)
 }

@@ -1,21 +1,25 @@
-//! Converts the values of Falco's Helm chart to those of our chart. The pods of the chart do so at their start.
+//! Converts the values of Falco's Helm chart to the values of our chart. The pods of our chart also
+//! run this conversion when they start.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{anyhow, ensure};
 use serde_json::{Value, json};
 
-use super::converter::{Converter, Section, rules, set, text};
-use super::rule::Rule;
-use super::{falco_rules, falcosidekick, merge, parse};
+use super::converter::{Converter, Reason};
+use super::input::{Variables, parse};
+use super::options::{merge, pointer, set};
+use super::rule::{Rule, rules};
+use super::section::{Section, text};
+use super::{falco_notifications, falco_rules};
 
-/// The Secret with the files that the receivers need.
-const SECRET: &str = "tiercel-receivers";
+/// The default values of our chart.
+const OWN_VALUES: &str = include_str!("../../../deploy/helm/tiercel/values.yaml");
 
-/// The variable of falcosidekick-ui with `NAME:PASSWORD`.
-const USER_VARIABLE: &str = "FALCOSIDEKICK_UI_USER";
+/// Maps the values of Falco that shape Kubernetes objects to ours. Our chart uses the same file.
+const OBJECT_VALUES: &str = include_str!("../../../deploy/helm/tiercel/falco-values.yaml");
 
-/// Values with sockets of CRI, each with one of Falco's defaults. These stay in use beside another socket.
+/// The values that name CRI sockets, each with one of Falco's default sockets.
 const CRI_SOCKETS: [(&str, &str); 7] = [
     (
         "collectors.containerEngine.engines.cri.sockets",
@@ -38,238 +42,304 @@ const CRI_SOCKETS: [(&str, &str); 7] = [
     ),
 ];
 
-/// `variables` are those in the Secrets of falcosidekick, if the chart runs the conversion.
+/// Converts values.yaml. `variables` is only set if a pod of our chart runs the conversion: it then
+/// has the content of the Secrets of falcosidekick.
 pub(super) fn convert(
     text: &str,
-    variables: Option<Vec<(String, String)>>,
+    variables: Option<Variables>,
     converter: &mut Converter,
 ) -> anyhow::Result<Value> {
     let table = parse(include_str!("falco_values.yaml"))?;
-    // Unlike `parse`, it keeps "true" a text, as Helm does. Its message would quote the file, which has secrets.
-    let source = serde_saphyr::from_str::<Value>(text)
-        .map_err(|error| anyhow!("{}", error.without_snippet()))?;
-    let mut source = Some(source)
-        .filter(Value::is_object)
-        .context("expected YAML with keys and values")?;
-    for path in ["falcosidekick", "falcosidekick.webui"] {
-        let section = source.pointer_mut(&format!("/{}", path.replace('.', "/")));
-        let Some(mut rest) = section.filter(|it| it["enabled"] == false).map(Value::take) else {
-            continue;
-        };
-        // The rest of `webui` can be defaults.
-        if path == "falcosidekick" {
-            rest["enabled"].take();
-            rest["fullfqdn"].take();
-            let rest = Section {
-                path: path.to_owned(),
-                ..Section::root(&rest)
-            };
-            converter.leave_out_rest(&rest, &json!({"else": "`falcosidekick.enabled` is false"}));
-        } else if rest["user"]
-            .as_str()
-            .is_some_and(|user| user != "admin:admin")
-            || [
-                &rest["ingress"]["enabled"],
-                &rest["existingSecret"],
-                &rest["redis"]["storageClass"],
-            ]
-            .iter()
-            .any(|it| !is_unset(it))
-        {
-            converter.leave_out(path, "`falcosidekick.webui.enabled` is false");
-        }
-    }
+    let mut source = parse_values(text)?;
+    remove_disabled_sidekick(&mut source, converter);
+    remove_disabled_web_ui(&mut source, converter);
     let values = Section::root(&source);
+
     let mut target = json!({});
-    objects(&values, converter, &mut target)?;
+    copy_object_values(&values, converter, &mut target)?;
+    convert_web_ui(&values, converter, &mut target);
     converter.apply(&table, &values, &mut target);
     falco_rules::convert(&values, converter, &mut target);
-    outputs(&values, converter, &mut target);
-    grpc(&values, variables.is_some(), converter, &mut target);
-    plugins(&values, converter, &mut target);
-    sockets(&values, converter, &mut target);
-    notifications(&values, variables, converter, &mut target);
-    for name in parse(include_str!("../../../deploy/helm/tiercel/values.yaml"))?
-        .as_object()
-        .into_iter()
-        .flatten()
-        .map(|(name, _)| name)
-    {
-        converter
-            .take(&values, name)
-            .into_iter()
-            .for_each(|own| merge(&mut target, json!({name: own.value})));
-    }
-    for (name, rule) in rules(&table) {
-        let Some(section) = name.strip_suffix(".else").and_then(|path| values.get(path)) else {
-            continue;
-        };
-        if let Some(reason) = Rule::of(rule).and_then(Rule::reason) {
-            converter.leave_out_rest(&section, &json!({"else": reason}));
-        }
-        converter.mark(&section);
-    }
-    converter.leave_out_rest(&values, &json!({"else": "unknown value", "suggests": true}));
+    convert_outputs(&values, converter, &mut target);
+    convert_grpc(&values, variables.is_some(), converter, &mut target);
+    convert_plugins(&values, converter, &mut target);
+    convert_sockets(&values, converter, &mut target);
+    falco_notifications::convert(&values, variables, converter, &mut target);
+    copy_own_values(&values, converter, &mut target)?;
+
+    report_unread(&table, &values, converter);
     Ok(target)
 }
 
-/// Does what the templates of the chart do.
-fn objects(
+/// Parses values as Helm does: unlike with [`parse`], a quoted `"true"` remains a text.
+fn parse_values(text: &str) -> anyhow::Result<Value> {
+    // The error must not quote the file, which contains secrets.
+    let values = serde_saphyr::from_str::<Value>(text)
+        .map_err(|error| anyhow!("{}", error.without_snippet()))?;
+    ensure!(values.is_object(), "expected YAML with keys and values");
+    Ok(values)
+}
+
+/// Removes and returns a section if it has `enabled: false`.
+fn take_if_disabled(source: &mut Value, path: &str) -> Option<Value> {
+    let section = source.pointer_mut(&pointer(path))?;
+    (section["enabled"] == false).then(|| section.take())
+}
+
+/// Removes the values of falcosidekick if it is disabled, and reports them.
+fn remove_disabled_sidekick(source: &mut Value, converter: &mut Converter) {
+    let Some(mut sidekick) = take_if_disabled(source, "falcosidekick") else {
+        return;
+    };
+
+    // These two values are not worth a report.
+    sidekick["enabled"].take();
+    sidekick["fullfqdn"].take();
+    let section = Section {
+        path: "falcosidekick".to_owned(),
+        ..Section::root(&sidekick)
+    };
+    converter.leave_out_rest(&section, Reason::Text("`falcosidekick.enabled` is false"));
+}
+
+/// Removes the values of the web UI of falcosidekick if it is disabled. Reports them only if the
+/// user has configured the web UI, because they are often just the defaults.
+fn remove_disabled_web_ui(source: &mut Value, converter: &mut Converter) {
+    let Some(web_ui) = take_if_disabled(source, "falcosidekick.webui") else {
+        return;
+    };
+
+    let is_configured = web_ui["user"]
+        .as_str()
+        .is_some_and(|user| user != "admin:admin")
+        || is_set(&web_ui["ingress"]["enabled"])
+        || is_set(&web_ui["existingSecret"])
+        || is_set(&web_ui["redis"]["storageClass"]);
+    if is_configured {
+        converter.leave_out(
+            "falcosidekick.webui",
+            "`falcosidekick.webui.enabled` is false",
+        );
+    }
+}
+
+fn is_set(value: &Value) -> bool {
+    ![json!(null), json!(false), json!(""), json!([]), json!({})].contains(value)
+}
+
+/// Copies the values that shape Kubernetes objects, as the templates of our chart do.
+fn copy_object_values(
     values: &Section<'_>,
     converter: &mut Converter,
     target: &mut Value,
 ) -> anyhow::Result<()> {
-    for (from, to) in rules(&parse(include_str!(
-        "../../../deploy/helm/tiercel/falco-values.yaml"
-    ))?) {
-        converter.take(values, from.split(".0.").next().unwrap_or(from));
-        let find = |tree: &Value, path: &str| {
-            tree.pointer(&format!("/{}", path.replace('.', "/")))
-                .cloned()
-        };
-        let Some(mut value) = find(values.value, from).filter(|value| !is_unset(value)) else {
+    for (setting, option) in rules(&parse(OBJECT_VALUES)?) {
+        // A path into a list, such as `hosts.0.host`, marks the whole list as read.
+        converter.take(values, setting.split(".0.").next().unwrap_or(setting));
+        let value = values.value.pointer(&pointer(setting));
+        let Some(mut value) = value.filter(|value| is_set(value)).cloned() else {
             continue;
         };
-        if let (Some(Value::Array(before)), Value::Array(items)) =
-            (find(target, &text(to)), &mut value)
+
+        // If several lists go to the same option, their items are joined without duplicates.
+        let option = text(option);
+        if let Some(Value::Array(earlier)) = target.pointer(&pointer(&option))
+            && let Value::Array(items) = &mut value
         {
-            items.retain(|item| !before.contains(item));
-            items.splice(..0, before);
+            items.retain(|item| !earlier.contains(item));
+            items.splice(..0, earlier.clone());
         }
-        set(target, &text(to), value);
-    }
-    let webui = &values.value["falcosidekick"]["webui"];
-    let hosts = &webui["ingress"]["hosts"];
-    if hosts.get(1).is_some()
-        || hosts[0]["paths"][0]["path"]
-            .as_str()
-            .is_some_and(|path| path != "/")
-    {
-        converter.leave_out(
-            "falcosidekick.webui.ingress.hosts",
-            "the web UI is at / of the first host",
-        );
-    }
-    if webui["redis"]["storageEnabled"] == false {
-        merge(
-            target,
-            json!({"aggregator": {"replicas": 1, "persistence": {"enabled": false}}}),
-        );
+        set(target, &option, value);
     }
     Ok(())
 }
 
-fn is_unset(value: &Value) -> bool {
-    [json!(null), json!(false), json!(""), json!([]), json!({})].contains(value)
+/// Converts the ingress and the storage of the web UI of falcosidekick.
+fn convert_web_ui(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
+    let web_ui = &values.value["falcosidekick"]["webui"];
+
+    let hosts = &web_ui["ingress"]["hosts"];
+    let first_path = hosts[0]["paths"][0]["path"].as_str();
+    if hosts.get(1).is_some() || first_path.is_some_and(|path| path != "/") {
+        let reason = "the web UI is at / of the first host";
+        converter.leave_out("falcosidekick.webui.ingress.hosts", reason);
+    }
+
+    if web_ui["redis"]["storageEnabled"] == false {
+        let aggregator = json!({"replicas": 1, "persistence": {"enabled": false}});
+        merge(target, json!({"aggregator": aggregator}));
+    }
 }
 
-fn outputs(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    let mut take = |path: &str| {
-        converter
-            .take(values, &format!("falco.{path}"))
-            .map(|value| value.text())
+/// Copies values of our own chart that the file contains. They override the converted values.
+fn copy_own_values(
+    values: &Section<'_>,
+    converter: &mut Converter,
+    target: &mut Value,
+) -> anyhow::Result<()> {
+    for (name, _) in parse(OWN_VALUES)?.as_object().into_iter().flatten() {
+        if let Some(own) = converter.take(values, name) {
+            merge(target, json!({name: own.value}));
+        }
+    }
+    Ok(())
+}
+
+/// Reports the values that no conversion has read. The table can have a rule such as `image.else`
+/// for the unread values of a section; all other values are unknown.
+fn report_unread(table: &Value, values: &Section<'_>, converter: &mut Converter) {
+    for (name, entry) in rules(table) {
+        let Some(section) = name.strip_suffix(".else").and_then(|path| values.get(path)) else {
+            continue;
+        };
+        if let Some(reason) = Rule::of(entry).and_then(Rule::reason) {
+            converter.leave_out_rest(&section, Reason::Text(reason));
+        }
+        converter.mark(&section);
+    }
+
+    converter.leave_out_rest(values, Reason::Unknown);
+}
+
+/// Converts the outputs of Falco itself, except for standard output and gRPC.
+fn convert_outputs(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
+    let stdout = &target["agent"]["config"]["outputs"]["stdout"];
+    let format = if stdout["format"] == "json" {
+        "json"
+    } else {
+        "text"
     };
-    let is_json = target["agent"]["config"]["outputs"]["stdout"]["format"] == "json";
-    let format = if is_json { "json" } else { "text" };
-    let [file, program, http] = ["file", "program", "http"]
-        .map(|it| take(&format!("{it}_output.enabled")).is_some_and(|it| it == "true"));
-    let name = take("file_output.filename").unwrap_or_else(|| "events.txt".to_owned());
-    let is_only_syslog = take("syslog_output.enabled").is_some_and(|it| it == "true")
-        && target["agent"]["config"]["outputs"]["stdout"]["enabled"] == false;
-    let (command, url) = (take("program_output.program"), take("http_output.url"));
-    let mut options = json!({"enabled": true, "format": format, "url": url});
-    take("http_output.ca_bundle")
-        .into_iter()
-        .chain(take("http_output.ca_cert"))
-        .for_each(|ca| options["ca_file"] = ca.into());
-    let is_mutual = take("http_output.mtls").is_some_and(|it| it == "true");
-    for (name, option, default) in [
-        ("client_cert", "cert_file", "client.crt"),
-        ("client_key", "key_file", "client.key"),
-    ] {
-        let file = take(&format!("http_output.{name}"))
-            .unwrap_or_else(|| format!("/etc/falco/certs/client/{default}"));
-        if is_mutual {
-            options[option] = file.into();
-        }
+
+    // Syslog is only missed if the alerts do not also go to standard output.
+    if converter.take_flag(values, "falco.syslog_output.enabled") && stdout["enabled"] == false {
+        let reason = "add a receiver of the kind `syslog`";
+        converter.leave_out("falco.syslog_output.enabled", reason);
     }
+
     let mut outputs = json!({});
-    if is_only_syslog {
-        converter.leave_out(
-            "falco.syslog_output.enabled",
-            "add a receiver of the kind `syslog`",
-        );
-    }
-    if file {
-        // The root directory is read-only.
-        let (data, mut path) = (Path::new("/var/lib/tiercel"), PathBuf::from(name));
-        let mut mounts = target["agent"]["volumeMounts"]
-            .as_array()
-            .into_iter()
-            .flatten();
-        if !path.starts_with("/dev")
-            && !mounts.any(|mount| path.starts_with(text(&mount["mountPath"])))
-        {
-            if path.is_absolute() {
-                converter.leave_out(
-                    "falco.file_output.filename",
-                    "no volume has this path; it is in /var/lib/tiercel",
-                );
-            }
-            path = data.join(path.file_name().unwrap_or_default());
-        }
+    if let Some(path) = file_output(values, &target["agent"]["volumeMounts"], converter) {
         outputs["file"] = json!({"enabled": true, "format": format, "path": path});
     }
-    if let Some(command) = command.filter(|_| program) {
+    if let Some(command) = program_output(values, converter) {
         outputs["program"] = json!({"enabled": true, "format": format, "command": command});
-        converter.leave_out(
-            "falco.program_output.program",
-            "it finds only BusyBox in the image, without jq and curl",
-        );
     }
-    // With falcosidekick, Falco's chart enables this output, and gives it a URL unless it has one.
-    let own_host = format!(
-        "//{}-falcosidekick",
-        values.value["release"].as_str().unwrap_or("falco")
-    );
-    let has_sidekick = values.value["falcosidekick"]["enabled"] == true;
-    let is_ours = |url: &str| {
-        url.contains(if has_sidekick {
-            "falcosidekick"
-        } else {
-            &own_host
-        })
-    };
-    match url.filter(|_| http || has_sidekick) {
-        Some(url) if !is_ours(&url) => outputs["http"] = options,
-        Some(_) => converter.leave_out(
-            "falco.http_output.url",
-            "the agents send their alerts to the aggregators",
-        ),
-        None if http && !has_sidekick => {
-            converter.leave_out("falco.http_output.enabled", "there is no URL")
-        }
-        None => {}
+    let certificates = http_certificates(values, converter);
+    if let Some(url) = http_output(values, converter) {
+        outputs["http"] = json!({"enabled": true, "format": format, "url": url});
+        merge(&mut outputs["http"], certificates);
     }
+
     if outputs != json!({}) {
         merge(target, json!({"agent": {"config": {"outputs": outputs}}}));
     }
 }
 
-/// The chart has certificates, a Service and a NetworkPolicy only for this port.
-fn grpc(values: &Section<'_>, is_chart: bool, converter: &mut Converter, target: &mut Value) {
+/// Returns the path for the file output, if that output is enabled.
+fn file_output(values: &Section<'_>, mounts: &Value, converter: &mut Converter) -> Option<PathBuf> {
+    let name = converter.take_text(values, "falco.file_output.filename");
+    if !converter.take_flag(values, "falco.file_output.enabled") {
+        return None;
+    }
+
+    let path = Path::new(name.as_deref().unwrap_or("events.txt"));
+    let mut mounts = mounts.as_array().into_iter().flatten();
+    if path.starts_with("/dev") || mounts.any(|mount| path.starts_with(text(&mount["mountPath"]))) {
+        return Some(path.to_owned());
+    }
+
+    // The root file system of the agent is read-only, so the file goes to the data directory.
+    if path.is_absolute() {
+        let reason = "no volume has this path; it is in /var/lib/tiercel";
+        converter.leave_out("falco.file_output.filename", reason);
+    }
+    Some(Path::new("/var/lib/tiercel").join(path.file_name().unwrap_or_default()))
+}
+
+/// Returns the command for the program output, if that output is enabled.
+fn program_output(values: &Section<'_>, converter: &mut Converter) -> Option<String> {
+    let is_enabled = converter.take_flag(values, "falco.program_output.enabled");
+    let command = converter.take_text(values, "falco.program_output.program")?;
+    if !is_enabled {
+        return None;
+    }
+
+    let reason = "it finds only BusyBox in the image, without jq and curl";
+    converter.leave_out("falco.program_output.program", reason);
+    Some(command)
+}
+
+/// Returns the URL for the HTTP output, if that output is enabled and does not go to falcosidekick.
+fn http_output(values: &Section<'_>, converter: &mut Converter) -> Option<String> {
+    let is_enabled = converter.take_flag(values, "falco.http_output.enabled");
+    let url = converter.take_text(values, "falco.http_output.url");
+
+    // With falcosidekick, Falco's chart enables the output, and gives it a URL unless it has one.
+    let has_sidekick = values.value["falcosidekick"]["enabled"] == true;
+    if !is_enabled && !has_sidekick {
+        return None;
+    }
+    let Some(url) = url else {
+        if !has_sidekick {
+            converter.leave_out("falco.http_output.enabled", "there is no URL");
+        }
+        return None;
+    };
+
+    // The aggregators replace the falcosidekick of this release.
+    let goes_to_sidekick = if has_sidekick {
+        url.contains("falcosidekick")
+    } else {
+        let release = values.value["release"].as_str().unwrap_or("falco");
+        url.contains(&format!("//{release}-falcosidekick"))
+    };
+    if goes_to_sidekick {
+        let reason = "the agents send their alerts to the aggregators";
+        converter.leave_out("falco.http_output.url", reason);
+        return None;
+    }
+    Some(url)
+}
+
+/// Returns the options of the HTTP output that name its certificates and its key.
+fn http_certificates(values: &Section<'_>, converter: &mut Converter) -> Value {
+    let mut options = json!({});
+    let bundle = converter.take_text(values, "falco.http_output.ca_bundle");
+    let ca = converter.take_text(values, "falco.http_output.ca_cert");
+    if let Some(ca) = ca.or(bundle) {
+        options["ca_file"] = ca.into();
+    }
+
+    let certificate = converter.take_text(values, "falco.http_output.client_cert");
+    let key = converter.take_text(values, "falco.http_output.client_key");
+    if converter.take_flag(values, "falco.http_output.mtls") {
+        let default = |name| format!("/etc/falco/certs/client/{name}");
+        options["cert_file"] = certificate.unwrap_or_else(|| default("client.crt")).into();
+        options["key_file"] = key.unwrap_or_else(|| default("client.key")).into();
+    }
+    options
+}
+
+/// Makes the gRPC output listen on the network if it did so in Falco. The port is always 5060,
+/// because our chart has certificates, a Service and a NetworkPolicy only for that port.
+fn convert_grpc(
+    values: &Section<'_>,
+    is_in_pod: bool,
+    converter: &mut Converter,
+    target: &mut Value,
+) {
     let address = values
-        .get("falco.grpc.bind_address")
-        .map(|it| it.text())
-        .filter(|it| !it.starts_with("unix:"));
-    if address
-        .as_ref()
-        .is_some_and(|address| !address.ends_with(":5060"))
+        .get_text("falco.grpc.bind_address")
+        .filter(|address| !address.starts_with("unix:"));
+    if let Some(address) = &address
+        && !address.ends_with(":5060")
     {
         converter.leave_out("falco.grpc.bind_address", "the port is 5060");
     }
-    // The converter skips empty values, but this one selects the port. The chart does so itself, if it has certificates.
-    if address.is_some() || values.value["falco"]["grpc"]["unixSocketPath"] == "" && !is_chart {
+
+    // An empty socket path selects the network too. In a pod that is left to our chart, which
+    // opens the port only if it has certificates.
+    let has_empty_socket_path = values.value["falco"]["grpc"]["unixSocketPath"] == "";
+    if address.is_some() || (has_empty_socket_path && !is_in_pod) {
         set(
             target,
             "agent.config.outputs.grpc.listen",
@@ -278,38 +348,24 @@ fn grpc(values: &Section<'_>, is_chart: bool, converter: &mut Converter, target:
     }
 }
 
-fn plugins(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    let entries = converter
+/// Converts the plugin `k8saudit`, and reports other loaded plugins that need attention.
+fn convert_plugins(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
+    let plugins = converter
         .take(values, "falco.plugins")
-        .map(|plugins| plugins.children())
+        .map(|list| list.children())
         .unwrap_or_default();
-    for name in converter
-        .take(values, "falco.load_plugins")
-        .iter()
-        .flat_map(Section::list)
-    {
-        let entry = entries.iter().find(|entry| entry.value["name"] == *name);
-        let get = |path: &str| Some(entry?.get(path)?.text());
+    let loaded = converter.take_list(values, "falco.load_plugins");
+
+    for name in loaded.unwrap_or_default() {
         let path = format!("falco.plugins[{name}]");
-        match &*name {
+        match name.as_str() {
             "json" => {}
             "k8saudit" => {
-                let source =
-                    get("open_params").unwrap_or_else(|| "http://:9765/k8s-audit".to_owned());
-                let config = entry.and_then(|entry| entry.get("init_config"));
-                let config = config.map(|it| {
-                    it.value
-                        .as_str()
-                        .and_then(|text| parse(text).ok())
-                        .unwrap_or(it.value.clone())
-                });
-                let certificate = config
-                    .as_ref()
-                    .and_then(|config| config["sslCertificate"].as_str());
+                let plugin = plugins.iter().find(|plugin| plugin.value["name"] == name);
                 set(
                     target,
                     "agent.config.kubernetes_audit",
-                    audit(&source, certificate.unwrap_or("/etc/falco/falco.pem")),
+                    audit_options(plugin),
                 );
             }
             "container" | "k8smeta" => converter.leave_out(&path, "set `collectors`"),
@@ -318,10 +374,18 @@ fn plugins(values: &Section<'_>, converter: &mut Converter, target: &mut Value) 
     }
 }
 
-fn audit(source: &str, certificate: &str) -> Value {
-    let Some((scheme @ ("http" | "https"), address)) = source.trim().split_once("://") else {
-        return json!({"file": source.trim().trim_start_matches("tail://").trim_start_matches("file://")});
+/// Returns `kubernetes_audit` for the settings of the plugin `k8saudit`, or for its defaults. The
+/// plugin either reads a file or listens for webhooks.
+fn audit_options(plugin: Option<&Section<'_>>) -> Value {
+    let source = plugin.and_then(|plugin| plugin.get_text("open_params"));
+    let source = source.as_deref().unwrap_or("http://:9765/k8s-audit").trim();
+    let Some((scheme @ ("http" | "https"), address)) = source.split_once("://") else {
+        let file = source
+            .trim_start_matches("tail://")
+            .trim_start_matches("file://");
+        return json!({"file": file});
     };
+
     let (host, path) = address.split_once('/').unwrap_or((address, ""));
     let listen = if host.starts_with(':') {
         format!("[::]{host}")
@@ -329,161 +393,46 @@ fn audit(source: &str, certificate: &str) -> Value {
         host.to_owned()
     };
     let mut webhook = json!({"listen": listen, "path": format!("/{path}")});
+
     if scheme == "https" {
-        webhook["tls"] = json!({"cert_file": certificate, "key_file": certificate});
+        let file = plugin.and_then(audit_certificate);
+        let file = file.as_deref().unwrap_or("/etc/falco/falco.pem");
+        webhook["tls"] = json!({"cert_file": file, "key_file": file});
     }
     json!({"webhook": webhook})
 }
 
-fn sockets(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    let given: Vec<String> = CRI_SOCKETS
-        .iter()
-        .filter_map(|(path, _)| converter.take(values, path))
-        .flat_map(|it| it.list())
-        .collect();
-    let mut all: Vec<&str> = Vec::new();
-    for socket in given
-        .iter()
-        .map(String::as_str)
-        .chain(CRI_SOCKETS.map(|(_, default)| default))
-    {
-        if !all.contains(&socket) {
-            all.push(socket);
-        }
-    }
-    if given
-        .iter()
-        .any(|socket| CRI_SOCKETS.iter().all(|(_, default)| default != socket))
-    {
-        set(target, "agent.config.containers.sockets.cri", all.into());
-    }
+/// Returns the file with the certificate and the key of the plugin `k8saudit`.
+fn audit_certificate(plugin: &Section<'_>) -> Option<String> {
+    // `init_config` is a mapping, or a text with YAML or JSON.
+    let config = plugin.get("init_config")?.value;
+    let parsed = config.as_str().and_then(|text| parse(text).ok());
+    let config = parsed.as_ref().unwrap_or(config);
+    config["sslCertificate"].as_str().map(str::to_owned)
 }
 
-/// As in the chart of falcosidekick, `extraEnv` comes before the Secret, and that before `config`.
-fn notifications(
-    values: &Section<'_>,
-    variables: Option<Vec<(String, String)>>,
-    converter: &mut Converter,
-    target: &mut Value,
-) {
-    let is_chart = variables.is_some();
-    let (users, variables): (Vec<_>, Vec<_>) = variables
-        .into_iter()
-        .flatten()
-        .partition(|(name, _)| name.starts_with("FALCOSIDEKICK_UI_"));
-    let user = converter
-        .take(values, "falcosidekick.webui.user")
-        .map(|user| user.text());
-    let user = users
-        .into_iter()
-        .find(|(name, _)| name == USER_VARIABLE)
-        .map(|(_, user)| user)
-        .or(user);
-    let has_secret = converter
-        .take(values, "falcosidekick.webui.existingSecret")
-        .is_some();
-    match user
-        .as_ref()
-        .and_then(|user| user.trim_end().split_once(':'))
-        .filter(|(_, password)| !password.is_empty())
-    {
-        Some((name, password)) => {
-            set(target, "aggregator.config.api.admin_name", name.into());
-            converter.add_secret(
-                "aggregator.config.api.admin_password_file",
-                "falcosidekick.webui.user",
-                password,
-                target,
-            );
-        }
-        None if user.is_some() || has_secret => {
-            converter.leave_out("falcosidekick.webui.user", "expected NAME:PASSWORD")
-        }
-        None => {}
+/// Sets the CRI sockets if the values name one that is not a default of Falco. The default sockets
+/// then stay in use after the named ones.
+fn convert_sockets(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
+    let mut named = Vec::new();
+    for (path, _) in CRI_SOCKETS {
+        named.extend(converter.take_list(values, path).unwrap_or_default());
     }
 
-    let mut config = converter
-        .take(values, "falcosidekick.config")
-        .map_or_else(|| json!({}), |it| it.value.clone());
-    // Kubernetes has read the Secrets and expanded `$(NAME)`.
-    let of_pod = |it: &Value| std::env::var(text(&it["name"])).ok().filter(|_| is_chart);
-    let value = |it: &Value| of_pod(it).or_else(|| it["value"].as_str().map(str::to_owned));
-    let extra = config["extraEnv"].take();
-    let extra = extra
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|it| Some((text(&it["name"]), value(it)?)));
-    let mut first = falcosidekick::environment(variables, converter);
-    let (of_outputs, others) = extra.partition(|(name, _)| falcosidekick::is_of_output(name));
-    merge(
-        &mut first,
-        falcosidekick::environment(of_outputs, converter),
-    );
-    // Unknown ones, such as those for a proxy, are passed to the aggregators.
-    merge(
-        &mut first,
-        falcosidekick::environment(others, &mut Converter::new(Path::new(""))),
-    );
-    if is_chart {
-        config["existingSecret"].take();
+    let defaults = CRI_SOCKETS.map(|(_, socket)| socket.to_owned());
+    if named.iter().all(|socket| defaults.contains(socket)) {
+        return;
     }
-    for name in ["listenaddress", "listenport", "tlsserver"] {
-        let server = config[name].take();
-        if server["deploy"] == true {
-            converter.leave_out(
-                "falcosidekick.config.tlsserver",
-                "agents always use TLS; set `aggregator.config.http_input.tls`",
-            );
+
+    let mut sockets = Vec::new();
+    for socket in named.into_iter().chain(defaults) {
+        if !sockets.contains(&socket) {
+            sockets.push(socket);
         }
     }
-    if config["aws"]["rolearn"]
-        .as_str()
-        .is_some_and(|role| !role.is_empty())
-        && config["aws"]["useirsa"] != false
-    {
-        config["aws"]["useirsa"] = true.into();
-        set(
-            target,
-            "aggregator.serviceAccountAnnotations",
-            json!({"eks.amazonaws.com/role-arn": config["aws"]["rolearn"]}),
-        );
-        converter.leave_out(
-            "aws.rolearn",
-            "the role must now trust the service account NAME-aggregator",
-        );
-    }
-    // Names differ in case, and the first one counts.
-    let mut merged = first.clone();
-    [config, first]
-        .into_iter()
-        .for_each(|part| merge(&mut merged, part));
-    let converted = falcosidekick::convert_section(&Section::root(&merged), converter);
-    let has_receivers = converted["receivers"]
-        .as_array()
-        .is_some_and(|all| all.iter().any(|it| it["name"] != "discard"));
-    let has_own = values.get("aggregator.config.receivers").is_some();
-    if has_receivers && has_own {
-        converter.leave_out(
-            "falcosidekick.config",
-            "`aggregator.config.receivers` replaces its outputs",
-        );
-    } else if has_receivers && values.get("falcosidekick.enabled").is_none() {
-        converter.leave_out(
-            "falcosidekick.enabled",
-            "its outputs get alerts, unlike with Falco; set it to true or false",
-        );
-    }
-    for section in Section::root(&converted).children() {
-        if has_receivers && !has_own || !["route", "receivers"].contains(&&*section.path) {
-            set(
-                target,
-                &format!("aggregator.config.{}", section.path),
-                section.value.clone(),
-            );
-        }
-    }
-    if converter.has_secrets() && !is_chart {
-        set(target, "aggregator.secretName", SECRET.into());
-    }
+    set(
+        target,
+        "agent.config.containers.sockets.cri",
+        sockets.into(),
+    );
 }

@@ -6,14 +6,17 @@ use std::sync::LazyLock;
 use anyhow::Context as _;
 use serde_json::{Value, json};
 
-use super::converter::{Converter, Section, add_label, discard, rules, set};
-use super::rule::{Rule, Verb};
-use super::{Input, expect_one_of, parse};
+use super::converter::{Converter, Reason};
+use super::input::{Input, Variables, expect_one_of, parse};
+use super::labels::add_label;
+use super::options::{discard, remove, set};
+use super::rule::{Rule, Verb, rules};
+use super::section::Section;
 
 /// Where the values of the charts of Falco and of falcosidekick contain the configuration.
 const CHARTS: [&str; 2] = ["falcosidekick.config", "config"];
 
-/// falcosidekick ignores other names, and sends all alerts.
+/// The values of `minimumpriority`. With any other value, falcosidekick sends all alerts.
 const PRIORITIES: [&str; 8] = [
     "emergency",
     "alert",
@@ -28,14 +31,33 @@ const PRIORITIES: [&str; 8] = [
 /// Directory of client certificates, if the configuration has none.
 const CERTIFICATES: &str = "/etc/certs";
 
-/// The settings of client certificates, with their options and their default names.
-const CLIENT_FILES: [(&str, &str, &str); 3] = [
-    ("mutualtlsclient.certfile", "cert_file", "client.crt"),
-    ("mutualtlsclient.keyfile", "key_file", "client.key"),
-    ("mutualtlsclient.cacertfile", "ca_file", "ca.crt"),
+/// A file for mutual TLS.
+struct ClientFile {
+    setting: &'static str,
+    option: &'static str,
+    /// Name of the file in the directory of certificates, if the setting is missing.
+    default_name: &'static str,
+}
+
+const CLIENT_FILES: [ClientFile; 3] = [
+    ClientFile {
+        setting: "mutualtlsclient.certfile",
+        option: "cert_file",
+        default_name: "client.crt",
+    },
+    ClientFile {
+        setting: "mutualtlsclient.keyfile",
+        option: "key_file",
+        default_name: "client.key",
+    },
+    ClientFile {
+        setting: "mutualtlsclient.cacertfile",
+        option: "ca_file",
+        default_name: "ca.crt",
+    },
 ];
 
-/// Custom fields do not replace these.
+/// Labels that a custom field with the same name does not replace.
 const FIXED_LABELS: [&str; 8] = [
     "alertname",
     "eventsource",
@@ -50,29 +72,30 @@ const FIXED_LABELS: [&str; 8] = [
 const DISABLED: &str = "disabled in falcosidekick";
 const NO_MUTUAL_TLS: &str = "no output uses it";
 
-/// More disabled outputs are a copy of the defaults of the chart, as with `--reuse-values`. Nobody has chosen them.
+/// A file with more disabled outputs than this is a copy of the defaults of the chart, as after
+/// `--reuse-values`. Nobody has chosen these outputs, so they are not reported.
 const DISABLED_OUTPUTS_MAX: usize = 20;
 
 static TABLE: LazyLock<Value> =
     LazyLock::new(|| parse(include_str!("falcosidekick.yaml")).expect("tests read it"));
 
+/// Converts the configuration of falcosidekick in any of its forms.
 pub(super) fn convert(input: Input, converter: &mut Converter) -> anyhow::Result<Value> {
     let source = match input {
-        Input::Variables(variables) => only_environment(variables, converter)?,
+        Input::Variables(variables) => require_settings(variables, converter)?,
         Input::Text(text) if is_environment(&text) => {
-            only_environment(variables(&text)?, converter)?
+            require_settings(parse_variables(&text)?, converter)?
         }
         Input::Text(text) => parse(&text)?,
     };
-    let names = ["general", "outputs", "providers"]
+
+    let settings = ["general", "outputs", "providers"]
         .into_iter()
-        .flat_map(|part| rules(&TABLE[part]));
-    expect_one_of(
-        &source,
-        names.map(|(name, _)| name).chain(CHARTS),
-        "falcosidekick",
-    )?;
-    let config = converter.chart(Section::root(&source), &CHARTS);
+        .flat_map(|part| rules(&TABLE[part]))
+        .map(|(name, _)| name);
+    expect_one_of(&source, settings.chain(CHARTS), "falcosidekick")?;
+
+    let config = converter.unwrap_chart(Section::root(&source), &CHARTS);
     Ok(convert_section(&config, converter))
 }
 
@@ -80,230 +103,332 @@ pub(super) fn convert(input: Input, converter: &mut Converter) -> anyhow::Result
 pub(super) fn convert_section(config: &Section<'_>, converter: &mut Converter) -> Value {
     let mut target = json!({});
     converter.apply(&TABLE["general"], config, &mut target);
-    finish_input(config, converter, &mut target);
-    outputs(&TABLE, config, converter, &mut target);
-    converter.leave_out_rest(
-        config,
-        &json!({"mutualtlsclient": NO_MUTUAL_TLS, "mutualtlsfilespath": NO_MUTUAL_TLS}),
-    );
+    join_listen_address(config, &mut target);
+    remove_unused_tls(config, converter, &mut target);
+    convert_outputs(config, converter, &mut target);
+
+    let reasons = json!({"mutualtlsclient": NO_MUTUAL_TLS, "mutualtlsfilespath": NO_MUTUAL_TLS});
+    converter.leave_out_rest(config, Reason::ByTopKey(&reasons));
     target
 }
 
+/// Returns whether a text begins like a file of environment variables, and not like YAML.
 fn is_environment(text: &str) -> bool {
-    let first = text
-        .lines()
-        .map(str::trim)
-        .find(|line| !line.is_empty() && !line.starts_with('#'));
-    let name = first
-        .and_then(|line| line.trim_start_matches("export ").split_once('='))
-        .map(|(name, _)| name);
-    name.is_some_and(|name| {
-        name.chars()
-            .all(|next| next.is_ascii_alphanumeric() || next == '_')
-    })
+    let first_line = text.lines().map(str::trim).find(|line| has_content(line));
+    let Some((name, _)) = first_line.and_then(split_variable) else {
+        return false;
+    };
+    name.chars()
+        .all(|next| next.is_ascii_alphanumeric() || next == '_')
 }
 
-/// Reads lines such as `SLACK_WEBHOOKURL=...`.
-fn variables(text: &str) -> anyhow::Result<Vec<(String, String)>> {
-    let lines = text
-        .lines()
-        .map(str::trim)
-        .enumerate()
-        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    let pairs = lines.map(|(index, line)| {
-        let pair = line.trim_start_matches("export ").split_once('=');
-        let (name, value) =
-            pair.with_context(|| format!("line {}: expected NAME=value", index + 1))?;
-        let quoted = ['"', '\'']
+fn has_content(line: &str) -> bool {
+    !line.is_empty() && !line.starts_with('#')
+}
+
+fn split_variable(line: &str) -> Option<(&str, &str)> {
+    line.trim_start_matches("export ").split_once('=')
+}
+
+/// Parses lines such as `SLACK_WEBHOOKURL=...`.
+fn parse_variables(text: &str) -> anyhow::Result<Variables> {
+    let mut variables = Vec::new();
+    for (index, line) in text.lines().map(str::trim).enumerate() {
+        if !has_content(line) {
+            continue;
+        }
+
+        let (name, value) = split_variable(line)
+            .with_context(|| format!("line {}: expected NAME=value", index + 1))?;
+        let unquoted = ['"', '\'']
             .iter()
             .find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
-        Ok((name.to_owned(), quoted.unwrap_or(value).to_owned()))
-    });
-    pairs.collect()
-}
-
-fn only_environment(
-    variables: Vec<(String, String)>,
-    converter: &mut Converter,
-) -> anyhow::Result<Value> {
-    let source = Some(environment(variables, converter)).filter(|source| *source != json!({}));
-    source.context("found no setting of falcosidekick; expected variables such as SLACK_WEBHOOKURL")
-}
-
-/// Returns whether the name of a variable begins like those of an output, so that it is not meant for anything else.
-pub(super) fn is_of_output(variable: &str) -> bool {
-    rules(&TABLE["outputs"]).any(|(output, _)| {
-        variable
-            .to_ascii_lowercase()
-            .starts_with(&output.replace('.', "_"))
-    })
-}
-
-/// Puts variables into the structure of the YAML file.
-pub(super) fn environment(variables: Vec<(String, String)>, converter: &mut Converter) -> Value {
-    let mut paths: Vec<String> = rules(&TABLE["general"])
-        .map(|(name, _)| name.to_owned())
-        .collect();
-    paths.extend(CLIENT_FILES.map(|(setting, ..)| setting.to_owned()));
-    paths.push("mutualtlsfilespath".to_owned());
-    for (section, own) in rules(&TABLE["outputs"]).chain(rules(&TABLE["providers"])) {
-        let names = rules(own)
-            .chain(rules(&TABLE["common"]))
-            .map(|(name, _)| name);
-        paths.extend(names.map(|name| format!("{section}.{name}")));
+        variables.push((name.to_owned(), unquoted.unwrap_or(value).to_owned()));
     }
-    let mut source = json!({});
+    Ok(variables)
+}
+
+/// Returns the settings in environment variables, and fails if there are none.
+fn require_settings(variables: Variables, converter: &mut Converter) -> anyhow::Result<Value> {
+    let settings = settings_from_variables(variables, converter);
+    anyhow::ensure!(
+        settings != json!({}),
+        "found no setting of falcosidekick; expected variables such as SLACK_WEBHOOKURL"
+    );
+    Ok(settings)
+}
+
+/// Returns whether the name of a variable begins with the name of an output, as `SLACK_CHANNEL`
+/// does. Such a variable is meant for falcosidekick even if the setting is unknown.
+pub(super) fn is_of_output(variable: &str) -> bool {
+    let variable = variable.to_ascii_lowercase();
+    rules(&TABLE["outputs"]).any(|(output, _)| variable.starts_with(&output.replace('.', "_")))
+}
+
+/// Puts environment variables into the structure of the YAML file: `SLACK_CHANNEL` becomes
+/// `slack.channel`. Reports unknown variables.
+pub(super) fn settings_from_variables(variables: Variables, converter: &mut Converter) -> Value {
+    let paths = setting_paths();
+    let mut settings = json!({});
     for (name, value) in variables {
-        match paths
+        let path = paths
             .iter()
-            .find(|path| path.replace('.', "_").eq_ignore_ascii_case(&name))
-        {
-            Some(path) => set(&mut source, path, value.trim_end().into()),
+            .find(|path| path.replace('.', "_").eq_ignore_ascii_case(&name));
+        match path {
+            Some(path) => set(&mut settings, path, value.trim_end().into()),
             None => converter.leave_out(&name, "unknown variable"),
         }
     }
-    source
+    settings
 }
 
-/// Joins address and port, and removes certificates that falcosidekick does not use.
-fn finish_input(config: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    if let Some(listen) = target.get_mut("listen") {
-        let text = |name: &str, default: &str| {
-            config
-                .get(name)
-                .map_or_else(|| default.to_owned(), |it| it.text())
-        };
-        let address = text("listenaddress", "0.0.0.0");
-        let address = if address.contains(':') {
-            format!("[{address}]")
-        } else {
-            address
-        };
-        *listen = json!({"http_input": format!("{address}:{}", text("listenport", "2801"))});
+/// Returns the paths of all known settings.
+fn setting_paths() -> Vec<String> {
+    let mut paths: Vec<String> = rules(&TABLE["general"])
+        .map(|(name, _)| name.to_owned())
+        .collect();
+    paths.extend(CLIENT_FILES.map(|file| file.setting.to_owned()));
+    paths.push("mutualtlsfilespath".to_owned());
+
+    for (section, table) in rules(&TABLE["outputs"]).chain(rules(&TABLE["providers"])) {
+        for (name, _) in rules(table).chain(rules(&TABLE["common"])) {
+            paths.push(format!("{section}.{name}"));
+        }
     }
+    paths
+}
+
+/// Replaces the separate address and port, which the table has set, with `listen.http_input`.
+fn join_listen_address(config: &Section<'_>, target: &mut Value) {
+    let Some(listen) = target.get_mut("listen") else {
+        return;
+    };
+
+    let host = config
+        .get_text("listenaddress")
+        .unwrap_or_else(|| "0.0.0.0".to_owned());
+    let port = config
+        .get_text("listenport")
+        .unwrap_or_else(|| "2801".to_owned());
+    let is_ipv6 = host.contains(':');
+    let address = if is_ipv6 {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    };
+    *listen = json!({"http_input": address});
+}
+
+/// Removes the certificates of the HTTP input that falcosidekick has, but does not use.
+fn remove_unused_tls(config: &Section<'_>, converter: &mut Converter, target: &mut Value) {
     let Some(input) = target.get_mut("http_input").and_then(Value::as_object_mut) else {
         return;
     };
+
     if !is_on(config, "tlsserver.deploy") {
-        input
-            .shift_remove("tls")
-            .inspect(|_| converter.leave_out("tlsserver", DISABLED));
-    } else if let Some(tls) = input.get_mut("tls").and_then(Value::as_object_mut)
-        && !is_on(config, "tlsserver.mutualtls")
+        if input.shift_remove("tls").is_some() {
+            converter.leave_out("tlsserver", DISABLED);
+        }
+    } else if !is_on(config, "tlsserver.mutualtls")
+        && let Some(Value::Object(tls)) = input.get_mut("tls")
+        && tls.shift_remove("client_ca_file").is_some()
     {
-        tls.shift_remove("client_ca_file")
-            .inspect(|_| converter.leave_out("tlsserver.cacertfile", DISABLED));
+        converter.leave_out("tlsserver.cacertfile", DISABLED);
     }
+
     if input.is_empty() {
-        target
-            .as_object_mut()
-            .map(|target| target.shift_remove("http_input"));
+        remove(target, "http_input");
     }
 }
 
 fn is_on(section: &Section<'_>, name: &str) -> bool {
-    section
-        .get(name)
-        .is_some_and(|value| value.text() == "true")
+    section.get_text(name).is_some_and(|text| text == "true")
 }
 
-/// Each enabled output becomes a receiver, and its minimum priority a route.
-fn outputs(table: &Value, config: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    let mut receivers = Vec::new();
-    let mut routes = Vec::new();
+/// Converts each enabled output to a receiver, and its minimum priority to a route.
+fn convert_outputs(config: &Section<'_>, converter: &mut Converter, target: &mut Value) {
+    let mut routing = Routing::default();
     let mut disabled = Vec::new();
-    for (name, rules) in rules(&table["outputs"]) {
-        let Some(output) = config.get(name) else {
+    for (name, table) in rules(&TABLE["outputs"]) {
+        let Some(settings) = config.get(name) else {
             continue;
         };
-        let Some(addresses) = addresses(&output, rules) else {
-            converter.mark(&output);
+        let Some(addresses) = addresses(&settings, table) else {
+            converter.mark(&settings);
             disabled.push(name);
             continue;
         };
-        let Some(kind) = rules["kind"].as_str() else {
-            let reason = self::rules(rules).find_map(|(_, rule)| Rule::of(rule)?.reason());
-            converter.mark(&output);
+
+        // An output without a kind is not supported, and its table says why.
+        let Some(kind) = table["kind"].as_str() else {
+            let reason = rules(table).find_map(|(_, entry)| Rule::of(entry)?.reason());
+            converter.mark(&settings);
             converter.leave_out(name, reason.unwrap_or_default());
             continue;
         };
-        let mut options = json!({});
-        converter.apply(rules, &output, &mut options);
-        converter.apply_rest(&table["common"], rules, &output, &mut options);
-        if ["alertmanager", "loki"].contains(&kind) {
-            let custom = ["custom_fields", "templated_fields"]
-                .map(|key| target["http_input"][key].as_object());
-            let fields = custom
-                .into_iter()
-                .flatten()
-                .flatten()
-                .map(|(field, _)| field.as_str());
-            fields
-                .filter(|field| !FIXED_LABELS.contains(field))
-                .for_each(|field| add_label(&mut options, field));
-        }
-        // Webhooks have credentials of their own.
-        if let Some((provider, _)) = name.split_once('.').filter(|_| kind != "webhook")
-            && let Some(settings) = config.get(provider)
-        {
-            add_credentials(
-                &table["providers"][provider],
-                &settings,
-                converter,
-                &mut options,
-            );
-        }
-        client_certificate(config, &output, converter, &mut options);
-        if let Some(hint) = rules["hint"].as_str() {
-            converter.leave_out(name, hint);
-        }
-        let is_archive = !rules["archive"].is_null();
-        let matchers = minimum_priority(&output, converter);
-        let mut previous = String::new();
-        for (index, address) in addresses.iter().enumerate() {
-            let mut name = name.replace('.', "-");
-            if index > 0 {
-                let Some(url) = options["url"].as_str() else {
-                    converter.leave_out(&output.path, "add a receiver for each address");
-                    break;
-                };
-                name = format!("{name}-{}", index + 1);
-                let url = url.replacen(&previous, address, 1);
-                set(&mut options, "url", url.into());
-            }
-            previous.clone_from(address);
-            let mut receiver = json!({"name": name, kind: options});
-            if is_archive && ["cloudevents", "webhook"].contains(&kind) {
-                set(&mut receiver, "mode", "archive".into());
-            }
-            if is_archive {
-                matchers
-                    .iter()
-                    .for_each(|matcher| set(&mut receiver, "matchers", json!([matcher])));
-            } else {
-                let mut route = json!({"receiver": name});
-                matchers
-                    .iter()
-                    .for_each(|matcher| set(&mut route, "matchers", json!([matcher])));
-                set(&mut route, "continue", true.into());
-                routes.push(route);
-            }
-            receivers.push(receiver);
-        }
+
+        let output = Output {
+            name,
+            kind,
+            table,
+            settings,
+            addresses,
+        };
+        let options = output.convert_options(config, &target["http_input"], converter);
+        output.add_receivers(options, converter, &mut routing);
     }
-    if disabled.len() > DISABLED_OUTPUTS_MAX {
-        _ = ["mutualtlsfilespath", "aws.checkidentity", "aws.useirsa"]
-            .map(|default| converter.take(config, default));
-    } else {
-        disabled
-            .iter()
-            .for_each(|name| converter.leave_out(name, DISABLED));
-    }
-    set(target, "route", route(routes, &mut receivers));
-    set(target, "receivers", receivers.into());
+
+    report_disabled(&disabled, config, converter);
+    routing.write(target);
 }
 
-/// Adds the settings of a provider, except for those that the output has itself.
+fn report_disabled(outputs: &[&str], config: &Section<'_>, converter: &mut Converter) {
+    if outputs.len() > DISABLED_OUTPUTS_MAX {
+        // The file is a copy of the defaults of the chart, which also include these settings.
+        for setting in ["mutualtlsfilespath", "aws.checkidentity", "aws.useirsa"] {
+            converter.take(config, setting);
+        }
+    } else {
+        for output in outputs {
+            converter.leave_out(output, DISABLED);
+        }
+    }
+}
+
+/// An output of falcosidekick that is enabled and supported.
+#[derive(Debug)]
+struct Output<'a> {
+    /// Path of its settings, such as `slack` or `aws.sqs`.
+    name: &'a str,
+    /// Kind of the receiver that it becomes.
+    kind: &'a str,
+    table: &'a Value,
+    settings: Section<'a>,
+    addresses: Vec<String>,
+}
+
+impl Output<'_> {
+    /// Returns the options of the receiver. `http_input` is the converted section of that name.
+    fn convert_options(
+        &self,
+        config: &Section<'_>,
+        http_input: &Value,
+        converter: &mut Converter,
+    ) -> Value {
+        let mut options = json!({});
+        converter.apply(self.table, &self.settings, &mut options);
+        converter.apply_rest(&TABLE["common"], self.table, &self.settings, &mut options);
+        if ["alertmanager", "loki"].contains(&self.kind) {
+            add_custom_labels(http_input, &mut options);
+        }
+
+        // An output such as `aws.sqs` uses the credentials in `aws`. Webhooks have their own.
+        if self.kind != "webhook"
+            && let Some((provider, _)) = self.name.split_once('.')
+            && let Some(settings) = config.get(provider)
+        {
+            let table = &TABLE["providers"][provider];
+            add_credentials(table, &settings, converter, &mut options);
+        }
+        if is_on(&self.settings, "mutualtls") {
+            add_client_certificate(config, converter, &mut options);
+        }
+
+        if let Some(hint) = self.table["hint"].as_str() {
+            converter.leave_out(self.name, hint);
+        }
+        options
+    }
+
+    /// Adds a receiver for each address of the output. `options` are those of the first address.
+    fn add_receivers(&self, mut options: Value, converter: &mut Converter, routing: &mut Routing) {
+        let matcher = priority_matcher(&self.settings, converter);
+        for (index, address) in self.addresses.iter().enumerate() {
+            let mut name = self.name.replace('.', "-");
+            if index > 0 {
+                let Some(url) = options["url"].as_str() else {
+                    converter.leave_out(&self.settings.path, "add a receiver for each address");
+                    break;
+                };
+                let previous_address = &self.addresses[index - 1];
+                options["url"] = url.replacen(previous_address, address, 1).into();
+                name = format!("{name}-{}", index + 1);
+            }
+
+            let receiver = json!({"name": name, self.kind: options});
+            if self.table["archive"].is_null() {
+                routing.add_with_route(receiver, matcher.as_deref());
+            } else {
+                routing.add_archive(receiver, self.kind, matcher.as_deref());
+            }
+        }
+    }
+}
+
+/// The converted receivers, and the children of the top route.
+#[derive(Debug, Default)]
+struct Routing {
+    receivers: Vec<Value>,
+    routes: Vec<Value>,
+}
+
+impl Routing {
+    /// Adds a receiver with a route that continues, because each output gets all of its alerts.
+    fn add_with_route(&mut self, receiver: Value, matcher: Option<&str>) {
+        let mut route = json!({"receiver": receiver["name"]});
+        if let Some(matcher) = matcher {
+            route["matchers"] = json!([matcher]);
+        }
+        route["continue"] = true.into();
+
+        self.routes.push(route);
+        self.receivers.push(receiver);
+    }
+
+    /// Adds an archive, which has matchers of its own instead of a route.
+    fn add_archive(&mut self, mut receiver: Value, kind: &str, matcher: Option<&str>) {
+        // Receivers of these kinds are archives only if their mode says so.
+        if ["cloudevents", "webhook"].contains(&kind) {
+            receiver["mode"] = "archive".into();
+        }
+        if let Some(matcher) = matcher {
+            receiver["matchers"] = json!([matcher]);
+        }
+        self.receivers.push(receiver);
+    }
+
+    /// Sets `route` and `receivers`. The top route needs a receiver for the alerts that no child
+    /// matches: a receiver that gets all alerts anyway, or else a receiver that discards them.
+    fn write(self, target: &mut Value) {
+        let Self {
+            mut receivers,
+            routes,
+        } = self;
+        let for_all_alerts = routes.iter().find(|route| route["matchers"].is_null());
+        target["route"] = match for_all_alerts {
+            Some(route) if routes.len() == 1 => json!({"receiver": route["receiver"]}),
+            Some(route) => json!({"receiver": route["receiver"], "routes": routes}),
+            None => {
+                receivers.push(discard("discard"));
+                json!({"receiver": "discard", "routes": routes})
+            }
+        };
+        target["receivers"] = receivers.into();
+    }
+}
+
+/// Adds a label for each custom field of the HTTP input, as falcosidekick does.
+fn add_custom_labels(http_input: &Value, options: &mut Value) {
+    for key in ["custom_fields", "templated_fields"] {
+        for (field, _) in http_input[key].as_object().into_iter().flatten() {
+            if !FIXED_LABELS.contains(&field.as_str()) {
+                add_label(options, field);
+            }
+        }
+    }
+}
+
+/// Adds the settings of a cloud provider to a receiver, without replacing its own options.
 fn add_credentials(
     table: &Value,
     provider: &Section<'_>,
@@ -312,106 +437,81 @@ fn add_credentials(
 ) {
     let mut shared = json!({});
     converter.apply(table, provider, &mut shared);
-    // With IRSA, the service account has this role already.
-    let has_role = shared["role_arn"].is_string() && !is_on(provider, "useirsa");
-    if let Some(id) = provider.get("externalid").filter(|_| !has_role) {
-        converter.leave_out(&id.path, "no role is assumed");
+
+    // With IAM roles for service accounts (IRSA), the pod already has the role.
+    let assumes_role = shared["role_arn"].is_string() && !is_on(provider, "useirsa");
+    if !assumes_role {
+        remove(&mut shared, "role_arn");
+        remove(&mut shared, "external_id");
+        if let Some(id) = provider.get("externalid") {
+            converter.leave_out(&id.path, "no role is assumed");
+        }
     }
+
     for (option, value) in shared.as_object().into_iter().flatten() {
-        if options[option].is_null()
-            && (has_role || !["role_arn", "external_id"].contains(&option.as_str()))
-        {
+        if options[option].is_null() {
             set(options, option, value.clone());
         }
     }
 }
 
-/// Returns the values of the setting that enables an output; `None` if it is disabled. Only Alertmanager can have several.
+/// Returns the addresses of an output, or `None` if the output is disabled. The first setting in
+/// the table of an output is its address. Only the output for Alertmanager can have several.
 fn addresses(output: &Section<'_>, table: &Value) -> Option<Vec<String>> {
-    let (name, rule) = rules(table).next()?;
-    let address = output.get(name).filter(|value| value.text() != "false")?;
-    if table["kind"] == "security_lake" {
-        ["region", "prefix", "accountid"]
-            .into_iter()
-            .try_for_each(|name| output.get(name).map(drop))?;
+    let (name, entry) = rules(table).next()?;
+    let setting = output.get(name).filter(|value| value.text() != "false")?;
+
+    // Security Lake is only enabled with these further settings.
+    let further = ["region", "prefix", "accountid"];
+    if table["kind"] == "security_lake" && further.iter().any(|name| output.get(name).is_none()) {
+        return None;
     }
+
     let is_list = matches!(
-        Rule::of(rule),
+        Rule::of(entry),
         Some(Rule::Set {
             verb: Verb::Each,
             ..
         })
     );
     let addresses = if is_list {
-        address.list()
+        setting.list()
     } else {
-        vec![address.text()]
+        vec![setting.text()]
     };
-    Some(
-        addresses
-            .iter()
-            .map(|address| address.trim_end_matches('/').to_owned())
-            .collect(),
-    )
-}
-
-fn client_certificate(
-    config: &Section<'_>,
-    output: &Section<'_>,
-    converter: &mut Converter,
-    options: &mut Value,
-) {
-    if !is_on(output, "mutualtls") {
-        return;
-    }
-    for (setting, option, name) in CLIENT_FILES {
-        let file = converter
-            .take(config, setting)
-            .map(|file| file.text())
-            .unwrap_or_else(|| {
-                let directory = converter
-                    .take(config, "mutualtlsfilespath")
-                    .map(|path| path.text());
-                Path::new(directory.as_deref().unwrap_or(CERTIFICATES))
-                    .join(name)
-                    .display()
-                    .to_string()
-            });
-        set(options, option, file.into());
-    }
-}
-
-fn minimum_priority(output: &Section<'_>, converter: &mut Converter) -> Option<String> {
-    let setting = output.get("minimumpriority")?;
-    let priority = setting.text().to_ascii_lowercase();
-    let priority = if priority == "info" {
-        "informational".to_owned()
-    } else {
-        priority
-    };
-    if !PRIORITIES.contains(&priority.as_str()) {
-        converter.leave_out(
-            &setting.path,
-            "unknown priority, which falcosidekick ignores",
-        );
-    } else if priority != "debug" {
-        return Some(format!("priority <= {priority}"));
-    }
-    None
-}
-
-/// Every receiver gets every alert that its route matches. The receiver of the top route gets the others.
-fn route(routes: Vec<Value>, receivers: &mut Vec<Value>) -> Value {
-    let for_all = routes
+    let trimmed = addresses
         .iter()
-        .find(|route| route["matchers"].is_null())
-        .map(|route| route["receiver"].clone());
-    match for_all {
-        Some(receiver) if routes.len() == 1 => json!({"receiver": receiver}),
-        Some(receiver) => json!({"receiver": receiver, "routes": routes}),
-        None => {
-            receivers.push(discard("discard"));
-            json!({"receiver": "discard", "routes": routes})
+        .map(|address| address.trim_end_matches('/').to_owned());
+    Some(trimmed.collect())
+}
+
+/// Adds the files for mutual TLS, which all outputs share, to the options of a receiver.
+fn add_client_certificate(config: &Section<'_>, converter: &mut Converter, options: &mut Value) {
+    for file in CLIENT_FILES {
+        let path = converter
+            .take_text(config, file.setting)
+            .unwrap_or_else(|| {
+                let directory = converter.take_text(config, "mutualtlsfilespath");
+                let directory = Path::new(directory.as_deref().unwrap_or(CERTIFICATES));
+                directory.join(file.default_name).display().to_string()
+            });
+        set(options, file.option, path.into());
+    }
+}
+
+/// Returns the matcher for the minimum priority of an output, or `None` if it gets all alerts.
+fn priority_matcher(output: &Section<'_>, converter: &mut Converter) -> Option<String> {
+    let setting = output.get("minimumpriority")?;
+    match setting.text().to_ascii_lowercase().as_str() {
+        "debug" => None,
+        "info" => Some("priority <= informational".to_owned()),
+        priority if PRIORITIES.contains(&priority) => Some(format!("priority <= {priority}")),
+        _ => {
+            converter.leave_out(
+                &setting.path,
+                "unknown priority, which falcosidekick ignores",
+            );
+            None
         }
     }
 }

@@ -1,185 +1,219 @@
 //! Converts templates of Go (https://pkg.go.dev/text/template) to those of Jinja: fields, `if`, `range` and common functions.
 
-use super::alertmanager::label;
+use super::labels::field_of_label;
 
-/// What `.` is.
+/// What the dot stands for in a Go template, as in `{{ .Rule }}`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dot {
     /// The output fields, in `templatedfields` of falcosidekick.
     Fields,
-    /// An alert, in its `messageformat`.
+    /// An alert, in `messageformat` of falcosidekick.
     Event,
     /// A notification of Alertmanager.
     Notification,
-    /// One of its alerts, in a loop.
+    /// An alert of Alertmanager, within `range .Alerts`.
     Alert,
-    /// A text in a loop.
+    /// A tag, within `range .Tags`.
     Item,
 }
 
-/// The part of a template that has no equivalent.
+/// An `if` or a `range` whose `end` has not been read yet.
+#[derive(Debug, Clone, Copy)]
+struct Block {
+    /// The Jinja tag that closes the block.
+    end_tag: &'static str,
+    /// What the dot stands for within the block.
+    dot: Dot,
+}
+
+/// The error is the part of the template that cannot be converted.
 type Result<T> = std::result::Result<T, String>;
 
-/// Returns the template of Jinja, or the first name that cannot be converted.
+/// Converts a Go template to Jinja. The error is the first part that cannot be converted.
 pub(super) fn jinja(template: &str, dot: Dot) -> Result<String> {
     let mut converted = String::new();
-    // The tag that ends each open block, and what `.` is in it.
-    let mut blocks = vec![("", dot)];
+    let mut open_blocks = Vec::new();
     let mut rest = template;
-    while let Some((before, after)) = rest.split_once("{{") {
-        let (action, after) = after.split_once("}}").ok_or("{{")?;
-        let before = if action.starts_with("- ") {
-            before.trim_end()
-        } else {
-            before
-        };
+    while let Some((mut before, from_action)) = rest.split_once("{{") {
+        let (action, after) = from_action.split_once("}}").ok_or("{{")?;
+
+        // `{{- ` and ` -}}` remove the white space next to the action.
+        if action.starts_with("- ") {
+            before = before.trim_end();
+        }
         rest = if action.ends_with(" -") {
             after.trim_start()
         } else {
             after
         };
         let action = action.strip_prefix("- ").unwrap_or(action);
+        let action = action.strip_suffix(" -").unwrap_or(action).trim();
+
         converted.push_str(&literal(before));
-        converted.push_str(&tag(
-            action.strip_suffix(" -").unwrap_or(action).trim(),
-            &mut blocks,
-        )?);
+        converted.push_str(&convert_action(action, dot, &mut open_blocks)?);
     }
-    if blocks.len() > 1 {
-        Err("a block without `end`".to_owned())
-    } else {
-        Ok(converted + &literal(rest))
+
+    if !open_blocks.is_empty() {
+        return Err("a block without `end`".to_owned());
     }
+    Ok(converted + &literal(rest))
 }
 
-/// Returns a template that prints this text.
+/// Returns a Jinja template that prints this text.
 pub(super) fn literal(text: &str) -> String {
     text.replace("{{", "{{ '{{' }}")
         .replace("{%", "{{ '{%' }}")
         .replace("{#", "{{ '{#' }}")
 }
 
-fn tag(action: &str, blocks: &mut Vec<(&str, Dot)>) -> Result<String> {
-    let (_, dot) = *blocks.last().ok_or("end")?;
+/// Converts the text between `{{` and `}}` to a Jinja tag, and opens or closes a block. `outer_dot`
+/// is what the dot stands for outside of all blocks.
+fn convert_action(action: &str, outer_dot: Dot, open_blocks: &mut Vec<Block>) -> Result<String> {
+    let is_comment = action.starts_with("/*");
+    if is_comment {
+        return Ok(String::new());
+    }
+
+    let dot = open_blocks.last().map_or(outer_dot, |block| block.dot);
     let (keyword, rest) = action
         .split_once(char::is_whitespace)
         .unwrap_or((action, ""));
-    Ok(match (keyword, rest.trim().strip_prefix("if ")) {
-        _ if action.starts_with("/*") => String::new(),
-        ("if", _) => {
-            blocks.push(("endif", dot));
-            format!("{{% if {} %}}", expression(rest, dot)?)
+    if keyword == "else"
+        && let Some(condition) = rest.trim().strip_prefix("if ")
+    {
+        return Ok(format!("{{% elif {} %}}", expression(condition, dot)?));
+    }
+    if keyword == "end"
+        && let Some(block) = open_blocks.pop()
+    {
+        return Ok(format!("{{% {} %}}", block.end_tag));
+    }
+
+    match keyword {
+        "if" => {
+            open_blocks.push(Block {
+                end_tag: "endif",
+                dot,
+            });
+            Ok(format!("{{% if {} %}}", expression(rest, dot)?))
         }
-        ("else", Some(condition)) => format!("{{% elif {} %}}", expression(condition, dot)?),
-        ("else", None) if rest.is_empty() => "{% else %}".to_owned(),
-        ("range", _) => {
-            let (name, inner) = if rest.contains(".Alerts") {
-                ("alert", Dot::Alert)
-            } else {
-                ("item", Dot::Item)
-            };
+        "else" if rest.is_empty() => Ok("{% else %}".to_owned()),
+        "range" => {
             let list = expression(rest, dot)?;
-            // Go ranges over the values of a mapping, Jinja over its keys.
-            if inner == Dot::Item && list != "tags" {
+            let (variable, dot) = if rest.contains(".Alerts") {
+                ("alert", Dot::Alert)
+            } else if list == "tags" {
+                ("item", Dot::Item)
+            } else {
+                // This may be a mapping. Go would range over its values, but Jinja over its keys.
                 return Err(action.to_owned());
-            }
-            blocks.push(("endfor", inner));
-            format!("{{% for {name} in {list} %}}")
+            };
+            open_blocks.push(Block {
+                end_tag: "endfor",
+                dot,
+            });
+            Ok(format!("{{% for {variable} in {list} %}}"))
         }
-        ("end", _) if blocks.len() > 1 => {
-            format!("{{% {} %}}", blocks.pop().unwrap_or(("", dot)).0)
-        }
-        _ => format!("{{{{ {} }}}}", expression(action, dot)?),
-    })
+        _ => Ok(format!("{{{{ {} }}}}", expression(action, dot)?)),
+    }
 }
 
 /// Converts a pipeline: the result of each command is the last argument of the next.
 fn expression(pipeline: &str, dot: Dot) -> Result<String> {
     let mut result = None;
     for command in words(pipeline)?.split(|word| *word == "|") {
-        result = Some(match command {
+        let converted = match command {
             [value] if result.is_none() => operand(value, dot)?,
             ["index", mapping, key] if result.is_none() => {
-                field(&format!("{mapping}\0{}", text(key)?), dot)?
+                field(mapping, Some(&unquote(key)?), dot)?
             }
             ["template", ..] => return Err("template".to_owned()),
-            [function, arguments @ ..] => {
-                let arguments = arguments
-                    .iter()
-                    .map(|argument| operand(argument, dot))
-                    .chain(result.map(Ok));
-                call(function, &arguments.collect::<Result<Vec<_>>>()?)?
+            [function, operands @ ..] => {
+                let mut arguments = Vec::new();
+                for word in operands {
+                    arguments.push(operand(word, dot)?);
+                }
+                arguments.extend(result);
+                call(function, &arguments)?
             }
             [] => return Err(pipeline.to_owned()),
-        });
+        };
+        result = Some(converted);
     }
     result.ok_or_else(|| pipeline.to_owned())
 }
 
-/// Splits at `|` and white space outside of quotes and parentheses.
+/// Splits at `|` and white space outside of quotes and parentheses. Each `|` is a word of its own.
 fn words(text: &str) -> Result<Vec<&str>> {
-    let (mut words, mut start, mut depth, mut quote, mut is_escaped) =
-        (Vec::new(), 0, 0, None, false);
+    let mut words = Vec::new();
+    let mut word_start = 0;
+    let mut open_parentheses = 0;
+    let mut open_quote = None;
+    let mut is_escaped = false;
+
     for (at, next) in text.char_indices() {
         match next {
             _ if is_escaped => {}
-            _ if quote == Some(next) => quote = None,
-            _ if quote.is_some() => {}
-            '"' | '`' => quote = Some(next),
-            '(' => depth += 1,
-            ')' => depth -= 1,
-            _ if depth == 0 && (next == '|' || next.is_whitespace()) => {
-                words.extend([&text[start..at], if next == '|' { "|" } else { "" }]);
-                start = at + next.len_utf8();
+            _ if open_quote == Some(next) => open_quote = None,
+            _ if open_quote.is_some() => {}
+            '"' | '`' => open_quote = Some(next),
+            '(' => open_parentheses += 1,
+            ')' => open_parentheses -= 1,
+            _ if open_parentheses == 0 && (next == '|' || next.is_whitespace()) => {
+                words.push(&text[word_start..at]);
+                if next == '|' {
+                    words.push("|");
+                }
+                word_start = at + next.len_utf8();
             }
             _ => {}
         }
-        is_escaped = next == '\\' && quote == Some('"') && !is_escaped;
+        is_escaped = next == '\\' && open_quote == Some('"') && !is_escaped;
     }
-    words.push(&text[start..]);
+    if open_parentheses != 0 || open_quote.is_some() {
+        return Err(text.to_owned());
+    }
+
+    words.push(&text[word_start..]);
     words.retain(|word| !word.is_empty());
-    if depth == 0 && quote.is_none() {
-        Ok(words)
-    } else {
-        Err(text.to_owned())
-    }
+    Ok(words)
 }
 
+/// Converts the call of a function. The arguments are already converted.
 fn call(function: &str, arguments: &[String]) -> Result<String> {
-    let compare = |operator: &str| {
-        Some(arguments.join(&format!(" {operator} "))).filter(|_| arguments.len() == 2)
-    };
+    // The priority is a number in falcosidekick, but a name in Tiercel.
+    let has_priority = arguments.iter().any(|argument| argument == "priority");
+    let has_number = arguments
+        .iter()
+        .any(|argument| argument.parse::<u64>().is_ok());
+    if has_priority && has_number {
+        return Err(format!("{function} .Priority"));
+    }
+
     let converted = match (function, arguments) {
-        // In falcosidekick it is a number.
-        _ if arguments.iter().any(|it| it == "priority")
-            && arguments.iter().any(|it| it.parse::<u64>().is_ok()) =>
-        {
-            return Err(format!("{function} .Priority"));
-        }
-        ("toUpper", [text]) => Some(format!("{text} | upper")),
-        ("toLower", [text]) => Some(format!("{text} | lower")),
-        ("title", [text]) => Some(format!("{text} | title")),
-        ("trimSpace", [text]) => Some(format!("{text} | trim")),
-        ("len", [list]) => Some(format!("{list} | length")),
-        ("join", [separator, list]) => Some(format!("{list} | join({separator})")),
-        ("not", [value]) => Some(format!("not {value}")),
-        ("and" | "or", _) => Some(arguments.join(&format!(" {function} "))),
+        ("toUpper", [text]) => format!("{text} | upper"),
+        ("toLower", [text]) => format!("{text} | lower"),
+        ("title", [text]) => format!("{text} | title"),
+        ("trimSpace", [text]) => format!("{text} | trim"),
+        ("len", [list]) => format!("{list} | length"),
+        ("join", [separator, list]) => format!("{list} | join({separator})"),
+        ("not", [value]) => format!("not {value}"),
+        ("and" | "or", _) => arguments.join(&format!(" {function} ")),
         ("eq", [value, others @ ..]) if others.len() > 1 => {
-            Some(format!("{value} in [{}]", others.join(", ")))
+            format!("{value} in [{}]", others.join(", "))
         }
-        ("eq", _) => compare("=="),
-        ("ne", _) => compare("!="),
-        ("gt", _) => compare(">"),
-        ("ge", _) => compare(">="),
-        ("lt", _) => compare("<"),
-        ("le", _) => compare("<="),
-        _ => None,
+        ("eq", [left, right]) => format!("{left} == {right}"),
+        ("ne", [left, right]) => format!("{left} != {right}"),
+        ("gt", [left, right]) => format!("{left} > {right}"),
+        ("ge", [left, right]) => format!("{left} >= {right}"),
+        ("lt", [left, right]) => format!("{left} < {right}"),
+        ("le", [left, right]) => format!("{left} <= {right}"),
+        _ => return Err(function.to_owned()),
     };
-    converted
-        .map(|converted| format!("({converted})"))
-        .ok_or_else(|| function.to_owned())
+    Ok(format!("({converted})"))
 }
 
+/// Converts a pipeline in parentheses, a literal or a field.
 fn operand(word: &str, dot: Dot) -> Result<String> {
     if let Some(inner) = word
         .strip_prefix('(')
@@ -187,15 +221,16 @@ fn operand(word: &str, dot: Dot) -> Result<String> {
     {
         expression(inner, dot)
     } else if word.starts_with(['"', '`']) {
-        Ok(quoted(&text(word)?))
+        Ok(quoted(&unquote(word)?))
     } else if word.parse::<u64>().is_ok() || word == "true" || word == "false" {
         Ok(word.to_owned())
     } else {
-        field(word, dot)
+        field(word, None, dot)
     }
 }
 
-fn text(word: &str) -> Result<String> {
+/// Returns the text of a Go string in double quotes or backticks.
+fn unquote(word: &str) -> Result<String> {
     let raw = word
         .strip_prefix('`')
         .and_then(|word| word.strip_suffix('`'))
@@ -208,20 +243,22 @@ fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// Converts `.Name` or `.Mapping.key`. The key of `index` follows a null character, because it can have dots.
-fn field(path: &str, dot: Dot) -> Result<String> {
-    let unknown = || path.replace('\0', ".");
-    let (names, key) = path
-        .split_once('\0')
-        .map_or((path, None), |(names, key)| (names, Some(key)));
-    let names = names
-        .strip_prefix('.')
-        .ok_or_else(unknown)?
-        .split('.')
-        .filter(|name| !name.is_empty());
-    let names: Vec<&str> = names.chain(key).collect();
-    let of = if dot == Dot::Alert { "alert" } else { "alerts" };
-    Ok(match (dot, &names[..]) {
+/// Converts `.Name` or `.Mapping.key`. `key` is the argument of `index`, which can contain dots.
+fn field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
+    let converted = path.strip_prefix('.').and_then(|path| {
+        let names = path.split('.').filter(|name| !name.is_empty());
+        let names: Vec<&str> = names.chain(key).collect();
+        variable(dot, &names)
+    });
+    converted.ok_or_else(|| match key {
+        Some(key) => format!("{path}.{key}"),
+        None => path.to_owned(),
+    })
+}
+
+/// Returns the Jinja expression for the names after the dot, if there is one.
+fn variable(dot: Dot, names: &[&str]) -> Option<String> {
+    Some(match (dot, names) {
         (Dot::Item, []) => "item".to_owned(),
         (Dot::Fields, [name]) | (Dot::Event, ["OutputFields", name]) => {
             format!("output_fields[{}]", quoted(name))
@@ -230,10 +267,11 @@ fn field(path: &str, dot: Dot) -> Result<String> {
             Dot::Event,
             [name @ ("Rule" | "Priority" | "Output" | "Time" | "Hostname" | "Source" | "Tags")],
         ) => name.to_ascii_lowercase(),
+        (Dot::Event, ["Priority", "String"]) => "priority".to_owned(),
+
         (Dot::Notification | Dot::Alert, ["Status"]) => {
             r#"("resolved" if event == "resolved" else "firing")"#.to_owned()
         }
-        (Dot::Event, ["Priority", "String"]) => "priority".to_owned(),
         (Dot::Notification, ["Alerts"]) => "alerts".to_owned(),
         (Dot::Notification, ["Alerts", "Firing"]) => {
             r#"([] if event == "resolved" else alerts)"#.to_owned()
@@ -243,25 +281,38 @@ fn field(path: &str, dot: Dot) -> Result<String> {
         }
         (Dot::Notification, ["Receiver"]) => "tiercel.receiver".to_owned(),
         (Dot::Notification, ["ExternalURL"]) => "(external_url | safe)".to_owned(),
+        (Dot::Notification, ["CommonLabels" | "GroupLabels", name]) => label("alerts", name)?,
+        (Dot::Notification, ["CommonAnnotations", name]) => annotation("alerts", name)?,
+
         (Dot::Alert, ["GeneratorURL"]) => "(link | safe)".to_owned(),
         (Dot::Alert, ["StartsAt"]) => "alert.tiercel.first_seen".to_owned(),
-        (Dot::Notification, ["CommonLabels" | "GroupLabels", name])
-        | (Dot::Alert, ["Labels", name]) => match *name {
-            "SortedPairs" | "Names" | "Values" | "Remove" => return Err(unknown()),
-            "source" => quoted("falco"),
-            "severity" => format!("({of} | label(\"severity\"))"),
-            _ => format!("({of} | label({}))", quoted(&label(name))),
-        },
-        // falcosidekick sends these.
-        (Dot::Notification, ["CommonAnnotations", name]) | (Dot::Alert, ["Annotations", name]) => {
-            match *name {
-                "summary" => format!("({of} | label(\"rule\"))"),
-                "description" | "info" => format!("({of} | label(\"output\"))"),
-                _ => return Err(unknown()),
-            }
-        }
-        _ => return Err(unknown()),
+        (Dot::Alert, ["Labels", name]) => label("alert", name)?,
+        (Dot::Alert, ["Annotations", name]) => annotation("alert", name)?,
+        _ => return None,
     })
+}
+
+/// Returns the Jinja expression for a label of `subject`, which is `alert` or `alerts`.
+fn label(subject: &str, name: &str) -> Option<String> {
+    match name {
+        // These are methods of the set of labels.
+        "SortedPairs" | "Names" | "Values" | "Remove" => None,
+        "source" => Some(quoted("falco")),
+        "severity" => Some(format!("({subject} | label(\"severity\"))")),
+        _ => Some(format!(
+            "({subject} | label({}))",
+            quoted(&field_of_label(name))
+        )),
+    }
+}
+
+/// Returns the Jinja expression for an annotation that falcosidekick sends to Alertmanager.
+fn annotation(subject: &str, name: &str) -> Option<String> {
+    match name {
+        "summary" => Some(format!("({subject} | label(\"rule\"))")),
+        "description" | "info" => Some(format!("({subject} | label(\"output\"))")),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

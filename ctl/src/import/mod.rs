@@ -1,21 +1,32 @@
-//! `config import`: converts the configuration of other programs to a part of `aggregator.yaml`.
+//! `config import`: converts the configuration of other programs to that of Tiercel.
 //!
-//! Nothing is dropped silently: each setting is converted, or listed with the reason. The tables beside this file describe
-//! both, one line for each setting.
+//! Nothing is dropped silently: each setting is converted, or listed with the reason why it is not.
+//! Each program has a module, and a YAML table with one line for each simple setting.
+//!
+//! Start with [`rule`], which describes the tables. [`converter`] applies a table to a [`section`]
+//! of the imported file, and writes the result with the functions in [`options`]. Throughout, a
+//! "setting" belongs to the other program, an "option" belongs to Tiercel, and `target` is the
+//! configuration that is being built.
 
 mod alertmanager;
 mod check;
 mod converter;
+mod falco_notifications;
 mod falco_rules;
 mod falco_values;
 mod falcosidekick;
 mod go_template;
+mod input;
+mod labels;
+mod options;
 mod rule;
+mod secrets;
+mod section;
 #[cfg(test)]
 mod tests;
 mod wrappers;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
@@ -24,6 +35,10 @@ use serde_json::{Value, json};
 use crate::output::{Output, message, yaml};
 use check::Check;
 use converter::Converter;
+use input::{Input, Variables, parse, read_variables};
+use options::merge;
+
+pub(crate) use input::read;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ImportArguments {
@@ -71,106 +86,103 @@ enum ImportSource {
     Alertmanager,
 }
 
-#[derive(Debug)]
-enum Input {
-    Text(String),
-    /// Names and values of environment variables.
-    Variables(Vec<(String, String)>),
-}
-
-/// Prints the converted configuration to standard output, and what is left to do to standard error.
+/// Prints the converted configuration to standard output, or writes it to `--output-dir`. Prints
+/// what the user still has to do to standard error.
 pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::Result<()> {
-    let ImportArguments {
-        source,
-        file,
-        secrets_dir,
-        base,
-        output_dir,
-        program,
-        variables,
-        check_with,
-    } = arguments;
-    let name = file.display().to_string();
-    let mut converter = Converter::new(output_dir.as_ref().unwrap_or(secrets_dir));
-    let input = if file.is_dir() {
-        Input::Variables(read_variables(file)?)
-    } else {
-        Input::Text(read(file)?)
+    let output_dir = arguments.output_dir.as_ref();
+    let program = arguments.program.as_deref();
+
+    let input = Input::read(&arguments.file)?;
+    let mut config = match &arguments.base {
+        Some(base) => parse(&read(base)?)?,
+        None => json!({}),
     };
-    let mut config = base
-        .as_ref()
-        .map_or_else(|| Ok(json!({})), |base| parse(&read(base)?))?;
-    let variables = variables.as_deref().map(read_variables).transpose()?;
-    let mut converted = convert(*source, input, variables, &mut converter)
-        .with_context(|| format!("failed to import {name}"))?;
+    let variables = arguments
+        .variables
+        .as_deref()
+        .map(read_variables)
+        .transpose()?;
+
+    let mut converter = Converter::new(output_dir.unwrap_or(&arguments.secrets_dir));
+    let mut converted = convert(arguments.source, input, variables, &mut converter)
+        .with_context(|| format!("failed to import {}", arguments.file.display()))?;
     if let Some(program) = program {
-        converted = Some(converted[program]["config"].take())
-            .filter(Value::is_object)
-            .unwrap_or_else(|| json!({}));
+        converted = config_of_program(converted, program);
     }
+
     if let Some(directory) = output_dir {
+        // The check of the aggregator reads the files with secrets, so they are written first.
         converter.write_secrets()?;
-        if let Some(program) = check_with {
+        if let Some(program) = &arguments.check_with {
             let check = Check {
                 program,
                 file: &directory.join("aggregator.yaml"),
                 base: &config,
             };
-            check.remove_refused(&mut converted, &mut converter)?;
+            check.remove_rejected(&mut converted, &mut converter)?;
         }
     }
-    if program.as_deref() == Some("aggregator") {
-        let own = config["notes"].as_array().into_iter().flatten().cloned();
-        converted["notes"] = own
-            .chain(
-                converter
-                    .notes()
-                    .map(|note| format!("Helm values of Falco: {note}").into()),
-            )
-            .collect();
+
+    if program == Some("aggregator") {
+        converted["notes"] = notes(&config, &converter);
     }
     merge(&mut config, converted);
+
     if let Some(directory) = output_dir {
-        let path = directory.join(format!(
-            "{}.yaml",
-            program.as_deref().unwrap_or("aggregator")
-        ));
+        let path = directory.join(format!("{}.yaml", program.unwrap_or("aggregator")));
         std::fs::write(&path, yaml(&config)?)
             .with_context(|| format!("failed to write {}", path.display()))?;
-    } else if output.is_data() {
-        output.data(&config)?;
     } else {
-        let next = match source {
-            ImportSource::FalcoValues => "Use it with `helm install --values`.",
-            ImportSource::Falcosidekick | ImportSource::Alertmanager => {
-                "Merge it into aggregator.yaml, then run `tiercel-aggregator check`."
-            }
-        };
-        output.line(&format!("# Imported from {name}. {next}"))?;
-        yaml(&config)?
-            .lines()
-            .try_for_each(|line| output.line(line))?;
+        print(&config, arguments, output)?;
     }
     message(&converter.report());
     Ok(())
 }
 
-/// Replaces values, except that mappings get the keys of both.
-fn merge(target: &mut Value, other: Value) {
-    match (target, other) {
-        (Value::Object(target), Value::Object(other)) => {
-            other
-                .into_iter()
-                .for_each(|(key, value)| merge(target.entry(key).or_insert(Value::Null), value));
-        }
-        (target, other) => *target = other,
+/// Returns the configuration file of `agent` or `aggregator` from the values of our Helm chart.
+fn config_of_program(mut values: Value, program: &str) -> Value {
+    let config = values[program]["config"].take();
+    if config.is_object() {
+        config
+    } else {
+        json!({})
     }
+}
+
+/// Returns the `notes` of the base configuration, followed by what was not imported.
+fn notes(base: &Value, converter: &Converter) -> Value {
+    let mut notes = base["notes"].as_array().cloned().unwrap_or_default();
+    for note in converter.notes() {
+        notes.push(format!("Helm values of Falco: {note}").into());
+    }
+    notes.into()
+}
+
+fn print(config: &Value, arguments: &ImportArguments, output: &mut Output) -> anyhow::Result<()> {
+    if output.is_data() {
+        return Ok(output.data(config)?);
+    }
+
+    let next_step = match arguments.source {
+        ImportSource::FalcoValues => "Use it with `helm install --values`.",
+        ImportSource::Falcosidekick | ImportSource::Alertmanager => {
+            "Merge it into aggregator.yaml, then run `tiercel-aggregator check`."
+        }
+    };
+    output.line(&format!(
+        "# Imported from {}. {next_step}",
+        arguments.file.display()
+    ))?;
+    for line in yaml(config)?.lines() {
+        output.line(line)?;
+    }
+    Ok(())
 }
 
 fn convert(
     source: ImportSource,
     input: Input,
-    variables: Option<Vec<(String, String)>>,
+    variables: Option<Variables>,
     converter: &mut Converter,
 ) -> anyhow::Result<Value> {
     match (source, wrappers::unwrap(input, converter)?) {
@@ -181,63 +193,4 @@ fn convert(
         (ImportSource::Alertmanager, Input::Text(text)) => alertmanager::convert(&text, converter),
         (_, Input::Variables(_)) => bail!("expected a YAML file, found environment variables"),
     }
-}
-
-/// Fails if the file has keys, but none that begins one of these paths: the result would discard all notifications.
-fn expect_one_of<'a>(
-    file: &Value,
-    paths: impl IntoIterator<Item = &'a str>,
-    program: &str,
-) -> anyhow::Result<()> {
-    let keys: Vec<_> = file
-        .as_object()
-        .into_iter()
-        .flatten()
-        .map(|(key, _)| key)
-        .collect();
-    let mut known = paths.into_iter().filter_map(|path| path.split('.').next());
-    anyhow::ensure!(
-        keys.is_empty()
-            || known.any(|known| keys.iter().any(|key| key.eq_ignore_ascii_case(known))),
-        "found no setting of {program}; expected its configuration file or the values of its Helm chart, also within a \
-         Secret, a ConfigMap or a HelmRelease"
-    );
-    Ok(())
-}
-
-/// Reads a directory with a file for each variable, as a mounted Secret.
-fn read_variables(directory: &Path) -> anyhow::Result<Vec<(String, String)>> {
-    let failed = || format!("failed to read {}", directory.display());
-    let mut variables = Vec::new();
-    for entry in std::fs::read_dir(directory).with_context(failed)? {
-        let (path, name) = entry
-            .map(|entry| (entry.path(), entry.file_name()))
-            .with_context(failed)?;
-        // The others belong to the kubelet.
-        if let Some(name) = name.to_str().filter(|name| !name.starts_with('.')) {
-            variables.push((name.to_owned(), read(&path)?));
-        }
-    }
-    Ok(variables)
-}
-
-/// Reads a file, or standard input if it is `-`.
-pub(crate) fn read(file: &Path) -> anyhow::Result<String> {
-    if file.as_os_str() == "-" {
-        return std::io::read_to_string(std::io::stdin().lock())
-            .context("failed to read standard input");
-    }
-    std::fs::read_to_string(file).with_context(|| format!("failed to read {}", file.display()))
-}
-
-/// Reads a YAML file with one document.
-fn parse(text: &str) -> anyhow::Result<Value> {
-    let documents =
-        tiercel_config::yaml::parse(text).map_err(|error| anyhow::anyhow!(error.message))?;
-    let [document] = &documents[..] else {
-        bail!("expected one YAML document, found {}", documents.len())
-    };
-    Some(document.to_json())
-        .filter(Value::is_object)
-        .context("expected YAML with keys and values")
 }

@@ -14,6 +14,10 @@
 
 use serde_json::Value;
 
+/// Keys of a table that are not settings: the kind of the receiver, whether the receiver is an
+/// archive, options that it always has, and a hint for the user.
+const RESERVED: [&str; 4] = ["kind", "archive", "options", "hint"];
+
 /// What to do with one setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rule<'a> {
@@ -163,11 +167,18 @@ impl Verb<'_> {
     }
 }
 
+/// Returns the settings of a table, each with its entry: a rule, or a rule for each value.
+pub(super) fn rules(table: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    let entries = table.as_object().into_iter().flatten();
+    entries
+        .map(|(name, entry)| (name.as_str(), entry))
+        .filter(|(name, _)| !RESERVED.contains(name))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::import::converter::rules;
-    use crate::import::parse;
+    use crate::import::input::parse;
 
     /// Returns a message for each invalid rule in a table, at any depth.
     fn mistakes(entry: &Value, path: &str) -> Vec<String> {

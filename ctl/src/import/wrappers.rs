@@ -1,13 +1,14 @@
 //! Files that contain a configuration: Secrets, ConfigMaps, HelmReleases and Compose files.
 
-use anyhow::{Context as _, bail};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use anyhow::{Context as _, bail, ensure};
 
-use super::converter::{Converter, Section};
-use super::{Input, parse};
+use super::converter::Converter;
+use super::input::{Input, Variables, parse};
+use super::secrets::decode_base64;
+use super::section::Section;
 
-/// Returns the YAML or the variables within a file, or the input itself if it is no such file.
+/// Returns the configuration inside a Kubernetes object or a Compose file. Any other input is
+/// returned as it is.
 pub(super) fn unwrap(input: Input, converter: &mut Converter) -> anyhow::Result<Input> {
     let Input::Text(text) = &input else {
         return Ok(input);
@@ -15,42 +16,32 @@ pub(super) fn unwrap(input: Input, converter: &mut Converter) -> anyhow::Result<
     let Ok(file) = parse(text) else {
         return Ok(input);
     };
+
     let root = Section::root(&file);
-    Ok(match file["kind"].as_str() {
-        Some("Secret" | "ConfigMap") => data(&root)?,
-        Some("HelmRelease") => {
-            if let Some(others) = root.get("spec.valuesFrom") {
-                converter.leave_out(&others.path, "import these objects too");
-            }
-            Input::Text(
-                root.get("spec.values")
-                    .context("the HelmRelease has no `spec.values`")?
-                    .value
-                    .to_string(),
-            )
-        }
-        _ if file["services"].is_object() => service(&root, converter)?,
-        _ => input,
-    })
+    match file["kind"].as_str() {
+        Some("Secret" | "ConfigMap") => from_data(&root),
+        Some("HelmRelease") => from_helm_release(&root, converter),
+        _ if file["services"].is_object() => from_compose(&root, converter),
+        _ => Ok(input),
+    }
 }
 
-/// Returns the one YAML file in an object, or else its keys as variables.
-fn data(object: &Section<'_>) -> anyhow::Result<Input> {
+/// Returns the YAML file in a Secret or ConfigMap. Without such a file, the keys are variables.
+fn from_data(object: &Section<'_>) -> anyhow::Result<Input> {
     let mut entries = object
         .get("data")
         .map(|data| data.entries())
         .unwrap_or_default();
-    for (key, value) in entries
-        .iter_mut()
-        .filter(|_| object.value["kind"] == "Secret")
-    {
-        let decoded = STANDARD
-            .decode(&value)
-            .ok()
-            .and_then(|bytes| String::from_utf8(bytes).ok());
-        *value = decoded.with_context(|| format!("data.{key} is not text in Base64"))?;
+    if object.value["kind"] == "Secret" {
+        for (key, value) in &mut entries {
+            *value = decode_base64(value)
+                .with_context(|| format!("data.{key} is not text in Base64"))?;
+        }
     }
-    entries.extend(object.get("stringData").iter().flat_map(Section::entries));
+    if let Some(plain) = object.get("stringData") {
+        entries.extend(plain.entries());
+    }
+
     let files: Vec<_> = entries
         .iter()
         .filter(|(key, _)| key.ends_with(".yaml") || key.ends_with(".yml"))
@@ -65,56 +56,68 @@ fn data(object: &Section<'_>) -> anyhow::Result<Input> {
     }
 }
 
+/// Returns the values in a HelmRelease of Flux.
+fn from_helm_release(release: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Input> {
+    if let Some(others) = release.get("spec.valuesFrom") {
+        converter.leave_out(&others.path, "import these objects too");
+    }
+    let values = release
+        .get("spec.values")
+        .context("the HelmRelease has no `spec.values`")?;
+    Ok(Input::Text(values.value.to_string()))
+}
+
 /// Returns the variables of falcosidekick in a Compose file.
-fn service(file: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Input> {
-    let is_falcosidekick = |service: &Section<'_>| {
-        let name = service.value["image"]
-            .as_str()
-            .and_then(|image| image.rsplit('/').next()?.split([':', '@']).next());
-        name == Some("falcosidekick")
-    };
-    const INCOMPLETE: &str =
-        "the file refers to variables; import the output of `docker compose config`";
-    let services: Vec<_> = file
-        .items("services")
-        .into_iter()
-        .filter(is_falcosidekick)
-        .collect();
+fn from_compose(file: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Input> {
+    let mut services = file.items("services");
+    services.retain(|service| image_name(service) == Some("falcosidekick"));
     let [service] = &services[..] else {
         bail!(
             "expected one service with the image falcosidekick, found {}",
             services.len()
         )
     };
-    for other in ["env_file", "volumes", "configs"]
-        .into_iter()
-        .filter_map(|key| service.get(key))
-    {
-        converter.leave_out(
-            &other.path,
-            "if one of these files has settings, import it too",
-        );
+
+    for key in ["env_file", "volumes", "configs"] {
+        if let Some(files) = service.get(key) {
+            converter.leave_out(
+                &files.path,
+                "if one of these files has settings, import it too",
+            );
+        }
     }
+
     let environment = service
         .get("environment")
         .context("the service has no `environment`; import its configuration file")?;
-    let mut variables = environment.entries();
+    Ok(Input::Variables(compose_variables(&environment)?))
+}
+
+/// Returns the name of the image of a Compose service, without registry, tag and digest.
+fn image_name<'a>(service: &Section<'a>) -> Option<&'a str> {
+    let image = service.value["image"].as_str()?;
+    image.rsplit('/').next()?.split([':', '@']).next()
+}
+
+/// Reads the `environment` of a Compose service, which is a mapping or a list of `NAME=value`.
+fn compose_variables(environment: &Section<'_>) -> anyhow::Result<Variables> {
+    const INCOMPLETE: &str =
+        "the file refers to variables; import the output of `docker compose config`";
+
+    let mut variables = Vec::new();
     if environment.value.is_array() {
-        // The value of a name without `=` is in the environment of Compose.
-        let pair = |item: &String| {
-            item.split_once('=')
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        };
-        variables = environment
-            .list()
-            .iter()
-            .map(pair)
-            .collect::<Option<_>>()
-            .context(INCOMPLETE)?;
+        for item in environment.list() {
+            // For a name without `=`, Compose takes the value from its own environment.
+            let (name, value) = item.split_once('=').context(INCOMPLETE)?;
+            variables.push((name.to_owned(), value.to_owned()));
+        }
+    } else {
+        variables = environment.entries();
     }
-    anyhow::ensure!(
+
+    ensure!(
         variables.iter().all(|(_, value)| !value.contains("${")),
         INCOMPLETE
     );
-    Ok(Input::Variables(variables))
+    Ok(variables)
 }
