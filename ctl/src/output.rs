@@ -33,12 +33,12 @@ impl Output {
         Self { format }
     }
 
-    /// Whether programs read the output.
+    /// Returns whether the output is JSON or YAML, and not text for people.
     pub(crate) fn is_data(&self) -> bool {
         matches!(self.format, Format::Json | Format::Yaml)
     }
 
-    /// Whether tables have all columns.
+    /// Returns whether tables show all columns.
     pub(crate) fn is_wide(&self) -> bool {
         self.format == Format::Wide
     }
@@ -50,6 +50,11 @@ impl Output {
         stdout.flush()
     }
 
+    /// Prints several lines with control characters escaped.
+    pub(crate) fn lines(&mut self, lines: &[String]) -> io::Result<()> {
+        lines.iter().try_for_each(|line| self.line(line))
+    }
+
     /// Prints a JSON document on one line, or a YAML document.
     pub(crate) fn data(&mut self, document: &impl Serialize) -> io::Result<()> {
         if self.format == Format::Yaml {
@@ -59,7 +64,7 @@ impl Output {
         self.line(&serde_json::to_string(document)?)
     }
 
-    /// Prints a document as data or as text.
+    /// Prints a document as JSON or YAML, or else the lines that `text` makes of it.
     pub(crate) fn document<T: Serialize>(
         &mut self,
         document: &T,
@@ -68,10 +73,11 @@ impl Output {
         if self.is_data() {
             return Ok(self.data(document)?);
         }
-        Ok(text(document).iter().try_for_each(|line| self.line(line))?)
+        Ok(self.lines(&text(document))?)
     }
 
-    /// Prints each item as data, or all in a table; `empty` is printed if there are none.
+    /// Prints each item as JSON or YAML, or else all items in a table. The text `empty` takes the
+    /// place of a table without rows.
     pub(crate) fn list<T: Serialize>(
         &mut self,
         items: &[T],
@@ -84,17 +90,19 @@ impl Output {
         if items.is_empty() {
             return Ok(self.line(empty)?);
         }
+
         let table = table(items);
         let lines = if self.is_wide() {
             table.lines()
         } else {
             table.without_wide().lines()
         };
-        Ok(lines.iter().try_for_each(|line| self.line(line))?)
+        Ok(self.lines(&lines)?)
     }
 }
 
-/// Formats a YAML document. Texts stay on one line, with escapes: in a block, [`Output::line`] would change their tabs.
+/// Formats a YAML document. Each string stays on one line, with escapes, because [`Output::line`]
+/// would change the tabs in a block of several lines.
 pub(crate) fn yaml(document: &impl Serialize) -> io::Result<String> {
     let options =
         serde_saphyr::ser_options! { compact_list_indent: false, prefer_block_scalars: false };
@@ -121,19 +129,19 @@ pub(crate) fn is_closed_pipe(error: &anyhow::Error) -> bool {
     })
 }
 
-/// Prints warnings of the server.
+/// Prints warnings to standard error.
 pub(crate) fn warn(warnings: &[String]) {
-    warnings
-        .iter()
-        .for_each(|warning| message(&format!("warning: {warning}")));
+    for warning in warnings {
+        message(&format!("warning: {warning}"));
+    }
 }
 
-/// Splits a text for [`Output::document`].
+/// Splits a text into lines, for [`Output::document`].
 pub(crate) fn lines(text: &str) -> Vec<String> {
     text.lines().map(str::to_owned).collect()
 }
 
-/// Formats a value that can be missing.
+/// Formats a value, or `-` if it is missing.
 pub(crate) fn optional(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

@@ -23,11 +23,11 @@ impl Table {
         self
     }
 
-    /// Removes these columns.
+    /// Removes the columns that [`Self::with_wide`] has added.
     pub(crate) fn without_wide(mut self) -> Self {
-        self.rows
-            .iter_mut()
-            .for_each(|row| row.truncate(self.narrow));
+        for row in &mut self.rows {
+            row.truncate(self.narrow);
+        }
         self
     }
 
@@ -36,19 +36,22 @@ impl Table {
             .push(cells.iter().map(|cell| (*cell).to_owned()).collect());
     }
 
-    /// Returns the lines without trailing spaces.
+    /// Returns the heading and the rows, aligned and without trailing spaces.
     pub(crate) fn lines(&self) -> Vec<String> {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let width = |column: usize| {
-            self.rows
-                .iter()
-                .filter_map(|row| row.get(column))
-                .map(|cell| cell.chars().count())
-                .max()
-                .unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..columns).map(width).collect();
+        let widths: Vec<usize> = (0..columns).map(|column| self.width(column)).collect();
         self.rows.iter().map(|row| line(row, &widths)).collect()
+    }
+
+    /// Returns the aligned rows without the heading.
+    pub(crate) fn body_lines(&self) -> Vec<String> {
+        self.lines().split_off(1)
+    }
+
+    /// Returns the number of characters in the longest cell of a column.
+    fn width(&self, column: usize) -> usize {
+        let cells = self.rows.iter().filter_map(|row| row.get(column));
+        cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
     }
 }
 

@@ -66,6 +66,7 @@ pub(crate) struct Connection {
     pub(crate) token_file: Option<PathBuf>,
 }
 
+/// Sends requests to one member of the cluster, and turns failures into messages with a next step.
 #[derive(Debug)]
 pub(crate) struct Client {
     http: reqwest::Client,
@@ -93,7 +94,7 @@ impl Client {
         let has_credentials = connection.cert.is_some()
             || connection.key.is_some()
             || connection.token_file.is_some();
-        if let Some(ca) = connection.ca.as_deref().filter(|_| !has_credentials) {
+        if !has_credentials && let Some(ca) = &connection.ca {
             let session = session_file(ca).filter(|path| path.exists());
             connection.token_file = Some(session.context(
                 "no credentials: run `tiercelctl login`, or set --cert and --key (TIERCEL_CERT, TIERCEL_KEY), or --token-file",
@@ -116,9 +117,11 @@ impl Client {
                 connection.server
             );
         }
+
         // A proxy can serve the API below a path.
         server.set_path(&format!("{}/", server.path().trim_end_matches('/')));
-        let (tls, credentials) = tls(connection)?;
+
+        let (tls, credentials) = load_tls(connection)?;
         let builder = reqwest::Client::builder()
             .tls_backend_preconfigured(tls.web_config())
             .timeout(TIMEOUT)
@@ -126,6 +129,7 @@ impl Client {
             .user_agent(concat!("tiercelctl/", env!("CARGO_PKG_VERSION")));
         let (builder, proxies) = Proxies::configure(builder, &server, None);
         let http = builder.build().context("failed to create HTTPS client")?;
+
         let token = connection
             .token_file
             .as_deref()
@@ -155,13 +159,8 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, RequestError> {
-        self.json(
-            self.http
-                .post(self.url(path, &[])?)
-                .json(body)
-                .timeout(CHANGE_TIMEOUT),
-        )
-        .await
+        let request = self.http.post(self.url(path, &[])?).json(body);
+        self.json(request.timeout(CHANGE_TIMEOUT)).await
     }
 
     /// Sends PATCH with a JSON body and returns the JSON response.
@@ -170,13 +169,8 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, RequestError> {
-        self.json(
-            self.http
-                .patch(self.url(path, &[])?)
-                .json(body)
-                .timeout(CHANGE_TIMEOUT),
-        )
-        .await
+        let request = self.http.patch(self.url(path, &[])?).json(body);
+        self.json(request.timeout(CHANGE_TIMEOUT)).await
     }
 
     /// Starts a session and returns its secret, which can be used like a token.
@@ -186,13 +180,7 @@ impl Client {
             .post(self.url("/api/v1/session", &[])?)
             .json(login);
         let response = self.send(request.timeout(CHANGE_TIMEOUT)).await?;
-        let cookie = response
-            .headers()
-            .get(SET_COOKIE)
-            .and_then(|cookie| cookie.to_str().ok());
-        let secret = cookie.and_then(|cookie| cookie.split(';').next()?.split_once('='));
-        let secret = secret.map(|(_, secret)| Secret(secret.to_owned()));
-        secret.ok_or_else(|| {
+        session_cookie(&response).ok_or_else(|| {
             RequestError::Rejected(anyhow!("the response of {} has no session", self.server))
         })
     }
@@ -213,12 +201,8 @@ impl Client {
         path: &str,
         parameters: &[(&str, String)],
     ) -> Result<T, RequestError> {
-        self.json(
-            self.http
-                .delete(self.url(path, parameters)?)
-                .timeout(CHANGE_TIMEOUT),
-        )
-        .await
+        let request = self.http.delete(self.url(path, parameters)?);
+        self.json(request.timeout(CHANGE_TIMEOUT)).await
     }
 
     /// Sends GET and returns the response as a stream.
@@ -227,12 +211,8 @@ impl Client {
         path: &str,
         parameters: &[(&str, String)],
     ) -> Result<Response, RequestError> {
-        self.send(
-            self.http
-                .get(self.url(path, parameters)?)
-                .timeout(DOWNLOAD_TIMEOUT),
-        )
-        .await
+        let request = self.http.get(self.url(path, parameters)?);
+        self.send(request.timeout(DOWNLOAD_TIMEOUT)).await
     }
 
     fn url(&self, path: &str, parameters: &[(&str, String)]) -> Result<Url, RequestError> {
@@ -266,64 +246,80 @@ impl Client {
         Ok(response)
     }
 
-    /// Describes a failed request and the next step. Certificate errors are permanent, so they count as rejected.
+    /// Describes a request that got no response, with the next step.
     fn explain(&self, error: &reqwest::Error) -> RequestError {
         let server = self.proxies.route(&self.server);
         if error.is_timeout() {
             return RequestError::Unreachable(anyhow!("no response from {server} in time"));
         }
         let Some(cause) = io_cause(error) else {
-            return RequestError::Unreachable(anyhow!(
-                "request to {server} failed: {}",
-                last_cause(error)
-            ));
+            let cause = last_cause(error);
+            return RequestError::Unreachable(anyhow!("request to {server} failed: {cause}"));
         };
-        if cause.kind() == io::ErrorKind::ConnectionRefused && self.proxies.intercept(&self.server)
+        if cause.kind() != io::ErrorKind::ConnectionRefused {
+            return self.explain_handshake(&HandshakeError::of(cause));
+        }
+
+        let next_step = if self.proxies.intercept(&self.server) {
+            "check the proxy, or add the host to NO_PROXY"
+        } else {
+            "check that the aggregator is running and listen.api is this address"
+        };
+        RequestError::Unreachable(anyhow!(
+            "failed to connect to {server}: connection refused; {next_step}"
+        ))
+    }
+
+    /// Describes a failed TLS handshake, with the next step. Errors about certificates count as
+    /// rejected, because a retry would not help.
+    fn explain_handshake(&self, error: &HandshakeError) -> RequestError {
+        let failed = format!("failed to connect to {}", self.proxies.route(&self.server));
+        let is_rejected_by_server = matches!(error, HandshakeError::ByPeer(_));
+
+        // Our own check of the client certificate gives a more precise reason than the server.
+        if is_rejected_by_server
+            && let Some(credentials) = &self.credentials
+            && let Err(reason) = credentials.verify(None)
         {
-            return RequestError::Unreachable(anyhow!(
-                "failed to connect to {server}: connection refused; check the proxy, or add the host to NO_PROXY"
-            ));
+            return RequestError::Rejected(anyhow!("{failed}: {reason}"));
         }
-        if cause.kind() == io::ErrorKind::ConnectionRefused {
-            return RequestError::Unreachable(anyhow!(
-                "failed to connect to {server}: connection refused; check that the aggregator is running and listen.api is this address"
-            ));
-        }
-        let error = HandshakeError::of(cause);
-        if let (HandshakeError::ByPeer(_), Some(Err(reason))) =
-            (&error, self.credentials.as_ref().map(|it| it.verify(None)))
-        {
-            return RequestError::Rejected(anyhow!("failed to connect to {server}: {reason}"));
-        }
-        let next_step = if matches!(
+        if matches!(
             error,
             HandshakeError::OtherProtocol | HandshakeError::Closed
         ) {
-            let reason = anyhow!(
-                "failed to connect to {server}: {error}; check that listen.api is this address"
-            );
-            return RequestError::Unreachable(reason);
-        } else if error == HandshakeError::UnknownAuthority {
+            let next_step = "check that listen.api is this address";
+            return RequestError::Unreachable(anyhow!("{failed}: {error}; {next_step}"));
+        }
+
+        let next_step = if *error == HandshakeError::UnknownAuthority {
             "set --ca to the ca.pem of this cluster"
         } else if matches!(error, HandshakeError::WrongName(_)) {
             "use a host name for which the certificate of the server was issued"
-        } else if matches!(error, HandshakeError::ByPeer(_)) {
+        } else if is_rejected_by_server {
             "--cert needs a valid certificate with role client, issued by the CA of this cluster"
         } else {
-            return RequestError::Unreachable(anyhow!("failed to connect to {server}: {error}"));
+            return RequestError::Unreachable(anyhow!("{failed}: {error}"));
         };
-        RequestError::Rejected(anyhow!(
-            "failed to connect to {server}: {error}; {next_step}"
-        ))
+        RequestError::Rejected(anyhow!("{failed}: {error}; {next_step}"))
     }
 }
 
-/// Encodes a name as a part of a path. Those of rules and receivers can contain `/`, `?`, `#` and `%`.
+/// Returns the query parameters that have a value.
+pub(crate) fn query<'a>(parameters: &[(&'a str, Option<&str>)]) -> Vec<(&'a str, String)> {
+    parameters
+        .iter()
+        .filter_map(|&(name, value)| Some((name, value?.to_owned())))
+        .collect()
+}
+
+/// Encodes a name as one segment of a path. The names of rules and receivers can contain `/`, `?`,
+/// `#` and `%`.
 pub(crate) fn segment(name: &str) -> PercentEncode<'_> {
     utf8_percent_encode(name, NON_ALPHANUMERIC)
 }
 
-fn tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Credentials>)> {
+/// Reads the CA certificate and, if the connection names them, the client certificate and its key.
+fn load_tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Credentials>)> {
     let ca = connection
         .ca
         .clone()
@@ -357,7 +353,15 @@ fn read_token(path: &Path) -> anyhow::Result<String> {
     Ok(token.to_owned())
 }
 
-/// Converts an error response.
+/// Returns the value of the cookie that a login has set.
+fn session_cookie(response: &Response) -> Option<Secret> {
+    let header = response.headers().get(SET_COOKIE)?.to_str().ok()?;
+    let (_, secret) = header.split(';').next()?.split_once('=')?;
+    Some(Secret(secret.to_owned()))
+}
+
+/// Converts a response with an error status. An error of the server counts as unreachable, because
+/// a retry may succeed.
 async fn rejection(response: Response) -> RequestError {
     let status = response.status();
     let document: Value = response.json().await.unwrap_or_default();
@@ -367,6 +371,7 @@ async fn rejection(response: Response) -> RequestError {
         (Err(_), Some(text)) => anyhow!("{text}"),
         (Err(_), None) => anyhow!("request failed with HTTP status {status}"),
     };
+
     if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED {
         RequestError::Unreachable(error)
     } else {

@@ -9,7 +9,7 @@ use tiercel_rest::{
 };
 
 use super::revocations::{RevokeArguments, revoke_agent};
-use crate::client::{Client, segment};
+use crate::client::{Client, query, segment};
 use crate::output::{Output, message, optional};
 use crate::table::Table;
 
@@ -82,11 +82,7 @@ pub(crate) async fn run(
 
 /// Lists agents.
 async fn list(client: &Client, state: Option<&str>, output: &mut Output) -> anyhow::Result<()> {
-    let query: Vec<_> = state
-        .map(|state| ("state", state.to_owned()))
-        .into_iter()
-        .collect();
-    let found: Agents = client.get(AGENTS, &query).await?;
+    let found: Agents = client.get(AGENTS, &query(&[("state", state)])).await?;
     output.list(&found.agents, table, "no agents")
 }
 
@@ -127,22 +123,7 @@ async fn run_token(
             if output.is_data() {
                 return Ok(output.data(&added)?);
             }
-            let host = client.server().host_str().unwrap_or_default();
-            let server = format!(
-                "{host}:{}",
-                client.server().port_or_known_default().unwrap_or_default()
-            );
-            message(&format!(
-                "run this as root on the new host (uses: {uses}, expires at {}):",
-                added.expires_at
-            ));
-            if host == "localhost" || host.starts_with("127.") {
-                message(&format!("replace {host} by the name of this aggregator"));
-            }
-            Ok(output.line(&format!(
-                "tiercel-agent join --server {server} --token {}",
-                added.token.0
-            ))?)
+            print_join_command(client, &added, *uses, output)
         }
         AgentTokenCommand::List => {
             let AgentTokens { tokens } = client.get(TOKENS, &[]).await?;
@@ -156,6 +137,29 @@ async fn run_token(
             Ok(())
         }
     }
+}
+
+/// Prints the command for the new host to standard output, and instructions to standard error.
+fn print_join_command(
+    client: &Client,
+    added: &TokenAdded,
+    uses: NonZeroU32,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let host = client.server().host_str().unwrap_or_default();
+    let port = client.server().port_or_known_default().unwrap_or_default();
+    message(&format!(
+        "run this as root on the new host (uses: {uses}, expires at {}):",
+        added.expires_at
+    ));
+    if host == "localhost" || host.starts_with("127.") {
+        message(&format!("replace {host} by the name of this aggregator"));
+    }
+
+    let token = &added.token.0;
+    Ok(output.line(&format!(
+        "tiercel-agent join --server {host}:{port} --token {token}"
+    ))?)
 }
 
 fn token_table(tokens: &[AgentToken]) -> Table {
@@ -177,6 +181,7 @@ fn table(agents: &[Agent]) -> Table {
         "REMARKS",
     ])
     .with_wide(&["KERNEL", "EVENTS", "ALERTS"]);
+
     for agent in agents {
         let rules = agent.rules_sha256.get(..DIGEST_SHOWN).unwrap_or("-");
         let bundle = agent.rule_bundle.map(|version| format!("bundle {version}"));
@@ -207,27 +212,28 @@ fn last_heartbeat(agent: &Agent) -> &str {
 
 /// Describes what needs attention, and how the agent differs from the others.
 fn remarks(agent: &Agent) -> String {
-    let with_state = |state| {
-        Vec::from_iter(
-            agent
-                .components
-                .iter()
-                .filter(|it| it.state == state)
-                .map(|it| it.name.clone()),
-        )
-    };
-    let [failed, degraded] = [ComponentState::Failed, ComponentState::Degraded].map(with_state);
-    let remarks = [
-        ("failed", &failed),
-        ("degraded", &degraded),
+    let mut remarks = Vec::new();
+    for (label, values) in [
+        ("failed", &components_in(agent, ComponentState::Failed)),
+        ("degraded", &components_in(agent, ComponentState::Degraded)),
         ("differs in", &agent.differences),
         ("missing hooks", &agent.missing_hooks),
-    ];
-    let remarks = remarks.into_iter().filter(|(_, values)| !values.is_empty());
-    remarks
-        .map(|(label, values)| format!("{label}: {}", values.join(", ")))
-        .collect::<Vec<_>>()
-        .join("; ")
+    ] {
+        if !values.is_empty() {
+            remarks.push(format!("{label}: {}", values.join(", ")));
+        }
+    }
+    remarks.join("; ")
+}
+
+/// Returns the names of the components of an agent that have this state.
+fn components_in(agent: &Agent, state: ComponentState) -> Vec<String> {
+    agent
+        .components
+        .iter()
+        .filter(|component| component.state == state)
+        .map(|component| component.name.clone())
+        .collect()
 }
 
 fn details(agent: &Agent) -> Vec<String> {
@@ -241,6 +247,7 @@ fn details(agent: &Agent) -> Vec<String> {
     table.row(&["rules", &agent.rules_sha256]);
     table.row(&["rule bundle", &optional(agent.rule_bundle)]);
     table.row(&["BPF programs", &agent.programs_sha256]);
+
     table.row(&["events", &agent.events.to_string()]);
     table.row(&["events/s", &optional(agent.events_per_second)]);
     table.row(&["dropped events", &agent.dropped.to_string()]);
@@ -249,6 +256,7 @@ fn details(agent: &Agent) -> Vec<String> {
         table.row(&[&format!("dropped, {class}"), &dropped.to_string()]);
     }
     table.row(&["alerts", &agent.alerts.to_string()]);
+
     table.row(&["not monitored", &agent.not_monitored.join(", ")]);
     table.row(&["remarks", &remarks(agent)]);
     for Component {
@@ -261,7 +269,7 @@ fn details(agent: &Agent) -> Vec<String> {
     {
         table.row(&[name, &format!("{state} since {since}: {reason}")]);
     }
-    table.lines().split_off(1)
+    table.body_lines()
 }
 
 #[cfg(test)]

@@ -81,14 +81,12 @@ async fn apply(
     dry_run: bool,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    post(
-        client,
-        import::read(file)?,
-        file.display().to_string(),
+    let config = NewConfig {
+        text: import::read(file)?,
+        file: file.display().to_string(),
         dry_run,
-        output,
-    )
-    .await
+    };
+    post(client, &config, output).await
 }
 
 /// Lists the versions.
@@ -106,22 +104,18 @@ async fn rollback(
     let version = match version {
         Some(version) => version,
         None => {
-            versions(client)
-                .await?
-                .get(1)
-                .context("there is no earlier version")?
-                .version
+            let latest_first = versions(client).await?;
+            let previous = latest_first.get(1).context("there is no earlier version")?;
+            previous.version
         }
     };
-    let config = get(client, Some(version)).await?;
-    post(
-        client,
-        config.text,
-        format!("version {version}"),
+
+    let config = NewConfig {
+        text: get(client, Some(version)).await?.text,
+        file: format!("version {version}"),
         dry_run,
-        output,
-    )
-    .await
+    };
+    post(client, &config, output).await
 }
 
 async fn get(client: &Client, version: Option<u64>) -> anyhow::Result<Config> {
@@ -137,39 +131,25 @@ async fn versions(client: &Client) -> anyhow::Result<Vec<ConfigVersion>> {
     Ok(found.versions)
 }
 
-async fn post(
-    client: &Client,
-    text: String,
-    file: String,
-    dry_run: bool,
-    output: &mut Output,
-) -> anyhow::Result<()> {
-    let before = if dry_run {
+/// Sends a configuration to the cluster and prints the result: for a dry run, as a diff.
+async fn post(client: &Client, config: &NewConfig, output: &mut Output) -> anyhow::Result<()> {
+    let before = if config.dry_run {
         get(client, None).await?.text
     } else {
         String::new()
     };
-    let change: ConfigChange = client
-        .post(
-            CONFIG,
-            &NewConfig {
-                text,
-                file,
-                dry_run,
-            },
-        )
-        .await?;
+    let change: ConfigChange = client.post(CONFIG, config).await?;
     warn(&change.warnings);
-    output.document(&change, |change| match dry_run {
-        _ if change.changes.is_empty() => {
+
+    output.document(&change, |change| {
+        if change.changes.is_empty() {
             vec![format!("no changes, version {} is current", change.version)]
+        } else if config.dry_run {
+            difference(&before, &change.text)
+        } else {
+            let keys = change.changes.join(", ");
+            vec![format!("applied version {}: {keys}", change.version)]
         }
-        true => difference(&before, &change.text),
-        false => vec![format!(
-            "applied version {}: {}",
-            change.version,
-            change.changes.join(", ")
-        )],
     })
 }
 

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use tiercel_rest::{Alert, Empty, Finding, Findings, NewStatus, TargetStatus};
 
-use crate::client::Client;
+use crate::client::{Client, query};
 use crate::output::{Output, optional};
 use crate::table::Table;
 
@@ -76,102 +76,71 @@ pub(crate) async fn run(
     command: &FindingsCommand,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let status = |status, note: &str| NewStatus {
-        status,
-        note: note.to_owned(),
-        ..NewStatus::default()
-    };
-    let (selection, status) = match command {
+    let change = match command {
         FindingsCommand::List(arguments) => return list(client, arguments, output).await,
-        FindingsCommand::Acknowledge(AcknowledgeArguments {
-            selection,
-            note,
-            idle_timeout,
-        }) => (
-            selection,
-            NewStatus {
-                idle_timeout: Some(idle_timeout.clone()),
-                ..status(TargetStatus::Acknowledged, note)
-            },
-        ),
-        FindingsCommand::Resolve(ResolveArguments {
-            selection,
-            classification,
-            note,
-        }) => (
-            selection,
-            NewStatus {
-                classification: Some(classification.as_str().into()),
-                ..status(TargetStatus::Resolved, note)
-            },
-        ),
-        FindingsCommand::Reopen(selection) => (selection, status(TargetStatus::Open, "")),
+        FindingsCommand::Acknowledge(arguments) => NewStatus {
+            fingerprints: fingerprints(client, &arguments.selection).await?,
+            status: TargetStatus::Acknowledged,
+            note: arguments.note.clone(),
+            idle_timeout: Some(arguments.idle_timeout.clone()),
+            ..NewStatus::default()
+        },
+        FindingsCommand::Resolve(arguments) => NewStatus {
+            fingerprints: fingerprints(client, &arguments.selection).await?,
+            status: TargetStatus::Resolved,
+            note: arguments.note.clone(),
+            classification: Some(arguments.classification.as_str().into()),
+            ..NewStatus::default()
+        },
+        FindingsCommand::Reopen(selection) => NewStatus {
+            fingerprints: fingerprints(client, selection).await?,
+            status: TargetStatus::Open,
+            ..NewStatus::default()
+        },
     };
-    let status = NewStatus {
-        fingerprints: fingerprints(client, selection).await?,
-        ..status
-    };
-    let changed: Empty = client.post(&format!("{FINDINGS}/status"), &status).await?;
-    output.document(&changed, |_| {
-        vec![format!(
-            "{}: {}",
-            status.status,
-            status.fingerprints.join(" ")
-        )]
-    })
+
+    let response: Empty = client.post(&format!("{FINDINGS}/status"), &change).await?;
+    let summary = format!("{}: {}", change.status, change.fingerprints.join(" "));
+    output.document(&response, |_| vec![summary])
 }
 
-/// Lists findings, those with the highest priority first.
+/// Lists findings, the highest priority first.
 async fn list(
     client: &Client,
     arguments: &FindingsArguments,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let status = arguments
-        .status
-        .iter()
-        .map(|status| ("status", status.clone()));
-    let condition = arguments
-        .condition
-        .iter()
-        .map(|condition| ("condition", condition.clone()));
-    let query: Vec<_> = status
-        .chain(condition)
-        .chain([("limit", arguments.limit.to_string())])
-        .collect();
-    let Findings {
-        findings,
-        total,
-        complete,
-        ..
-    } = client.get(FINDINGS, &query).await?;
-    output.list(&findings, table, "no findings")?;
-    if !output.is_data() && (total > findings.len() || !complete) {
-        let incomplete = if complete {
+    let parameters = query(&[
+        ("status", arguments.status.as_deref()),
+        ("condition", arguments.condition.as_deref()),
+        ("limit", Some(&arguments.limit.to_string())),
+    ]);
+    let page: Findings = client.get(FINDINGS, &parameters).await?;
+    output.list(&page.findings, table, "no findings")?;
+
+    let shown = page.findings.len();
+    if !output.is_data() && (page.total > shown || !page.complete) {
+        let remark = if page.complete {
             ""
         } else {
             "; the search took too long, narrow it with --condition"
         };
-        output.line(&format!(
-            "{} of {total} findings{incomplete}",
-            findings.len()
-        ))?;
+        output.line(&format!("{shown} of {} findings{remark}", page.total))?;
     }
     Ok(())
 }
 
+/// Returns the fingerprints of the selected findings. The ID of an alert stands for its finding.
 async fn fingerprints(client: &Client, selection: &Selection) -> anyhow::Result<Vec<String>> {
     let mut fingerprints = Vec::new();
     for text in selection.findings.iter().map(|text| text.trim()) {
         let is_alert = text.contains('/');
-        fingerprints.push(if is_alert {
-            client
-                .get::<Alert>(&format!("/api/v1/alerts/{text}"), &[])
-                .await?
-                .fingerprint
+        if is_alert {
+            let alert: Alert = client.get(&format!("/api/v1/alerts/{text}"), &[]).await?;
+            fingerprints.push(alert.fingerprint);
         } else {
-            text.to_owned()
-        });
+            fingerprints.push(text.to_owned());
+        }
     }
     Ok(fingerprints)
 }
@@ -194,24 +163,25 @@ fn table(findings: &[Finding]) -> Table {
         "NOTIFIED",
         "NOTE",
     ]);
-    for it in findings {
-        let alerts = it.alerts.to_string();
-        let status = optional(it.status.as_ref());
-        let owner = optional(it.owner.as_ref());
+
+    for finding in findings {
+        let alerts = finding.alerts.to_string();
+        let status = optional(finding.status.as_ref());
+        let owner = optional(finding.owner.as_ref());
         table.row(&[
-            &it.fingerprint,
-            it.priority.as_str(),
+            &finding.fingerprint,
+            finding.priority.as_str(),
             &status,
             &owner,
-            &it.last_seen,
+            &finding.last_seen,
             &alerts,
-            &it.rule,
-            &it.resource,
-            &it.first_seen,
-            &optional(it.status_since.as_ref()),
-            &optional(it.suppressed_alerts),
-            &it.notified.join(", "),
-            &it.note,
+            &finding.rule,
+            &finding.resource,
+            &finding.first_seen,
+            &optional(finding.status_since.as_ref()),
+            &optional(finding.suppressed_alerts),
+            &finding.notified.join(", "),
+            &finding.note,
         ]);
     }
     table

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use clap::{Args, Subcommand};
 use tiercel_rest::{
     ChangedFindings, Incident, IncidentDetails, IncidentStatus, Incidents, TargetStatus,
+    TimelineEntry,
 };
 
 use crate::client::Client;
@@ -71,55 +72,63 @@ pub(crate) async fn run(
     command: &IncidentsCommand,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let (selection, status, classification, note) = match command {
+    match command {
         IncidentsCommand::List {
             status,
             condition,
             limit,
         } => {
             let query = [
-                ("status", status.clone()),
-                ("condition", condition.clone()),
-                ("limit", Some(limit.to_string())),
+                ("status", status.clone().unwrap_or_default()),
+                ("condition", condition.clone().unwrap_or_default()),
+                ("limit", limit.to_string()),
             ];
-            return list(
-                client,
-                &query.map(|(name, value)| (name, value.unwrap_or_default())),
-                output,
-            )
-            .await;
+            list(client, &query, output).await
         }
-        IncidentsCommand::Show(selection) => return show(client, selection, output).await,
-        IncidentsCommand::Export { selection, format } => {
-            return export(client, selection, format).await;
-        }
-        IncidentsCommand::Acknowledge(Decision { selection, note }) => {
-            (selection, TargetStatus::Acknowledged, None, &**note)
+        IncidentsCommand::Show(selection) => show(client, selection, output).await,
+        IncidentsCommand::Export { selection, format } => export(client, selection, format).await,
+        IncidentsCommand::Acknowledge(decision) => {
+            let change = IncidentStatus {
+                status: TargetStatus::Acknowledged,
+                classification: None,
+                note: decision.note.clone(),
+            };
+            set_status(client, &decision.selection, &change, output).await
         }
         IncidentsCommand::Resolve {
             decision,
             classification,
-        } => (
-            &decision.selection,
-            TargetStatus::Resolved,
-            Some(classification.as_str().into()),
-            &*decision.note,
-        ),
-        IncidentsCommand::Reopen(selection) => (selection, TargetStatus::Open, None, ""),
-    };
-    let change = IncidentStatus {
-        status: status.clone(),
-        classification,
-        note: note.to_owned(),
-    };
-    let changed: ChangedFindings = client
-        .post(&format!("{}/status", selection.path()), &change)
-        .await?;
+        } => {
+            let change = IncidentStatus {
+                status: TargetStatus::Resolved,
+                classification: Some(classification.as_str().into()),
+                note: decision.note.clone(),
+            };
+            set_status(client, &decision.selection, &change, output).await
+        }
+        IncidentsCommand::Reopen(selection) => {
+            let change = IncidentStatus {
+                status: TargetStatus::Open,
+                ..IncidentStatus::default()
+            };
+            set_status(client, selection, &change, output).await
+        }
+    }
+}
+
+/// Changes the status of an incident, and prints the rule of each finding that has changed.
+async fn set_status(
+    client: &Client,
+    selection: &Selection,
+    change: &IncidentStatus,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let path = format!("{}/status", selection.path());
+    let changed: ChangedFindings = client.post(&path, change).await?;
     output.document(&changed, |changed| {
-        changed
-            .rules
-            .iter()
-            .map(|rule| format!("{status}: {rule}"))
+        let rules = changed.rules.iter();
+        rules
+            .map(|rule| format!("{}: {rule}", change.status))
             .collect()
     })
 }
@@ -144,6 +153,7 @@ async fn list(
     if !complete {
         warn(&["a part of the history was not searched; narrow --condition".to_owned()]);
     }
+
     output.list(&incidents, table, "no incidents")?;
     if !output.is_data() && total > incidents.len() {
         output.line(&format!("{} of {total} incidents", incidents.len()))?;
@@ -162,28 +172,20 @@ fn table(incidents: &[Incident]) -> Table {
         "WHERE",
     ])
     .with_wide(&["OWNER", "FIRST SEEN", "ALERTS"]);
-    for it in incidents {
-        let findings = format!(
-            "{}{}",
-            it.findings.len(),
-            if it.has_more_findings { "+" } else { "" }
-        );
-        let (tactics, owner, alerts) = (
-            it.tactics.len().to_string(),
-            optional(it.owner.as_ref()),
-            it.alerts.to_string(),
-        );
+
+    for incident in incidents {
+        let more = if incident.has_more_findings { "+" } else { "" };
         table.row(&[
-            &it.id,
-            it.priority.as_str(),
-            it.status.as_str(),
-            &it.last_seen,
-            &findings,
-            &tactics,
-            &it.name,
-            &owner,
-            &it.first_seen,
-            &alerts,
+            &incident.id,
+            incident.priority.as_str(),
+            incident.status.as_str(),
+            &incident.last_seen,
+            &format!("{}{more}", incident.findings.len()),
+            &incident.tactics.len().to_string(),
+            &incident.name,
+            &optional(incident.owner.as_ref()),
+            &incident.first_seen,
+            &incident.alerts.to_string(),
         ]);
     }
     table
@@ -192,57 +194,58 @@ fn table(incidents: &[Incident]) -> Table {
 async fn show(client: &Client, selection: &Selection, output: &mut Output) -> anyhow::Result<()> {
     let details: IncidentDetails = client.get(&selection.path(), &[]).await?;
     warn(details.missing.as_slice());
-    output.document(
-        &details,
-        |IncidentDetails {
-             incident,
-             origin,
-             notified,
-             timeline,
-             notes,
-             ..
-         }| {
-            let mut table = Table::new(&["TIME", "PRIORITY", "ALERTS", "RULE", "USER", "ACTIVITY"]);
-            for it in timeline {
-                let (alerts, user) = (it.alerts.to_string(), optional(it.user.as_ref()));
-                table.row(&[
-                    it.alert.time.get(..19).unwrap_or_default(),
-                    it.alert.priority.as_str(),
-                    &alerts,
-                    &it.alert.rule,
-                    &user,
-                    &it.activity,
-                ]);
-            }
-            let mut lines = vec![
-                format!(
-                    "{}: {} ({})",
-                    incident.priority, incident.name, incident.status
-                ),
-                origin.clone(),
-            ];
-            lines.extend(
-                notified
-                    .iter()
-                    .map(|it| format!("{} was notified at {}.", it.receiver, it.at)),
-            );
-            lines.extend(
-                notes
-                    .iter()
-                    .map(|it| format!("{} {}: {}", it.at, it.author, it.text)),
-            );
-            [lines, vec![String::new()], table.lines()].concat()
-        },
-    )
+    output.document(&details, report)
 }
 
+/// Formats the summary, the notifications, the notes and the timeline of an incident.
+fn report(details: &IncidentDetails) -> Vec<String> {
+    let incident = &details.incident;
+    let title = format!(
+        "{}: {} ({})",
+        incident.priority, incident.name, incident.status
+    );
+    let mut lines = vec![title, details.origin.clone()];
+    for notified in &details.notified {
+        lines.push(format!(
+            "{} was notified at {}.",
+            notified.receiver, notified.at
+        ));
+    }
+    for note in &details.notes {
+        lines.push(format!("{} {}: {}", note.at, note.author, note.text));
+    }
+
+    lines.push(String::new());
+    lines.extend(timeline_table(&details.timeline).lines());
+    lines
+}
+
+fn timeline_table(timeline: &[TimelineEntry]) -> Table {
+    /// Length of an RFC 3339 time without the fraction of a second and the zone.
+    const TIME_CHARS: usize = "2026-01-01T00:00:00".len();
+
+    let mut table = Table::new(&["TIME", "PRIORITY", "ALERTS", "RULE", "USER", "ACTIVITY"]);
+    for entry in timeline {
+        table.row(&[
+            entry.alert.time.get(..TIME_CHARS).unwrap_or_default(),
+            entry.alert.priority.as_str(),
+            &entry.alerts.to_string(),
+            &entry.alert.rule,
+            &optional(entry.user.as_ref()),
+            &entry.activity,
+        ]);
+    }
+    table
+}
+
+/// Writes the report about an incident as Markdown, or its alerts as NDJSON, to standard output.
 async fn export(client: &Client, selection: &Selection, format: &str) -> anyhow::Result<()> {
     let mut response = if format == "markdown" {
         client
             .download(&format!("{}/export", selection.path()), &[])
             .await?
     } else {
-        // An unknown ID must be an error, not an empty file.
+        // The incident is read first, so that an unknown ID is an error and not an empty file.
         let IncidentDetails {
             incident, missing, ..
         } = client.get(&selection.path(), &[]).await?;
@@ -254,6 +257,7 @@ async fn export(client: &Client, selection: &Selection, format: &str) -> anyhow:
         ];
         client.download("/api/v1/alerts/export", &query).await?
     };
+
     while let Some(chunk) = response.chunk().await? {
         std::io::stdout().write_all(&chunk)?;
     }

@@ -33,25 +33,15 @@ pub(crate) async fn log_in(
 ) -> anyhow::Result<()> {
     let path = connection.ca.as_deref().and_then(session_file);
     let path = path.context("no folder for the session: set HOME or XDG_CONFIG_HOME")?;
+
     let (name, secret) = match (&arguments.name, client.token()) {
         (Some(name), _) => {
-            let password = match read_password(arguments.password_file.as_deref())? {
-                Some(password) => password,
-                None => Secret(
-                    rpassword::prompt_password("Password: ")
-                        .context("failed to read the password")?,
-                ),
+            let login = Login {
+                name: name.clone(),
+                password: read_or_ask_password(arguments)?,
+                new_password: None,
             };
-            (
-                name.clone(),
-                client
-                    .log_in(&Login {
-                        name: name.clone(),
-                        password,
-                        new_password: None,
-                    })
-                    .await?,
-            )
+            (name.clone(), client.log_in(&login).await?)
         }
         (None, Some(token)) => {
             let Session { kind, name, .. } = client.get(SESSION, &[]).await?;
@@ -60,9 +50,18 @@ pub(crate) async fn log_in(
         }
         (None, None) => bail!("name the user, or set --token-file"),
     };
+
     write(&path, &secret.0).with_context(|| format!("failed to write {}", path.display()))?;
     message(&format!("logged in as {name}"));
     Ok(())
+}
+
+fn read_or_ask_password(arguments: &LoginArguments) -> anyhow::Result<Secret> {
+    if let Some(password) = read_password(arguments.password_file.as_deref())? {
+        return Ok(password);
+    }
+    let typed = rpassword::prompt_password("Password: ").context("failed to read the password")?;
+    Ok(Secret(typed))
 }
 
 /// Ends the session on every member and removes the file. A token stays valid until it is revoked.
@@ -76,11 +75,10 @@ pub(crate) async fn log_out(client: &Client, connection: &Connection) -> anyhow:
     } else {
         client.delete(SESSION, &[]).await
     };
-    if let Some(path) = connection
-        .ca
-        .as_deref()
-        .and_then(session_file)
-        .filter(|path| path.exists())
+
+    // The file is removed even if the request has failed.
+    if let Some(path) = connection.ca.as_deref().and_then(session_file)
+        && path.exists()
     {
         fs::remove_file(&path).with_context(|| format!("failed to remove {}", path.display()))?;
     }
@@ -95,7 +93,8 @@ fn write(path: &Path, session: &str) -> std::io::Result<()> {
             .mode(0o700)
             .create(folder)?;
     }
-    // A new file, because an existing one keeps its mode.
+
+    // The session goes to a new file, because an existing file would keep its permissions.
     let new = path.with_extension("new");
     drop(fs::remove_file(&new));
     OpenOptions::new()

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use tiercel_rest::{HeldPolicy, Notification, Notifications, Resend, Resent, Response};
 
-use crate::client::Client;
+use crate::client::{Client, query};
 use crate::output::{Output, optional};
 use crate::table::Table;
 
@@ -67,17 +67,16 @@ async fn list(
     arguments: &NotificationsArguments,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let receiver = arguments
-        .receiver
-        .iter()
-        .map(|receiver| ("receiver", receiver.clone()));
-    let state = arguments.failed.then(|| ("state", "failed".to_owned()));
-    let query: Vec<_> = receiver.chain(state).collect();
+    let filters = query(&[
+        ("receiver", arguments.receiver.as_deref()),
+        ("state", arguments.failed.then_some("failed")),
+    ]);
     let Notifications {
         notifications,
         total,
-    } = client.get(NOTIFICATIONS, &query).await?;
+    } = client.get(NOTIFICATIONS, &filters).await?;
     output.list(&notifications, table, "no notifications")?;
+
     let omitted = total.saturating_sub(notifications.len());
     if omitted > 0 && !output.is_data() {
         output.line(&format!("{omitted} more not shown"))?;
@@ -120,20 +119,21 @@ fn table(notifications: &[Notification]) -> Table {
         "ID", "RECEIVER", "STATE", "ATTEMPTS", "CREATED", "ABOUT", "ERROR",
     ])
     .with_wide(&["REASON", "FAILED OR DUE AT"]);
-    for it in notifications {
-        let id = it.id.to_string();
-        let attempts = it.attempts.to_string();
-        let error = optional(it.error.as_ref());
+
+    for notification in notifications {
+        let id = notification.id.to_string();
+        let attempts = notification.attempts.to_string();
+        let error = optional(notification.error.as_ref());
         table.row(&[
             &id,
-            &it.receiver,
-            it.state.as_str(),
+            &notification.receiver,
+            notification.state.as_str(),
             &attempts,
-            &it.created_at,
-            &it.about,
+            &notification.created_at,
+            &notification.about,
             &error,
-            &optional(it.reason.as_ref()),
-            &it.at,
+            &optional(notification.reason.as_ref()),
+            &notification.at,
         ]);
     }
     table

@@ -61,6 +61,7 @@ async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
     if output.is_data() {
         output.data(&result)?;
     }
+
     let ReceiverTest {
         node,
         duration_ms,
@@ -93,6 +94,7 @@ async fn retry(client: &Client, name: &str, output: &mut Output) -> anyhow::Resu
     })
 }
 
+/// Sends alerts of the history to an archive again.
 async fn resend(
     client: &Client,
     name: &str,
@@ -129,8 +131,10 @@ fn table(receivers: &[Receiver]) -> Table {
         "PERMANENT",
         "TARGET",
     ]);
+
     for receiver in receivers {
         let attempts = receiver.local_attempts;
+        let latency = receiver.latency_p99_ms.map(|ms| format!("{ms} ms"));
         table.row(&[
             &receiver.name,
             &receiver.kind,
@@ -138,11 +142,7 @@ fn table(receivers: &[Receiver]) -> Table {
             &receiver.pending.to_string(),
             &optional(receiver.next_attempt_at.as_ref()),
             &(receiver.delivered + receiver.archived).to_string(),
-            &optional(
-                receiver
-                    .latency_p99_ms
-                    .map(|latency| format!("{latency} ms")),
-            ),
+            &optional(latency),
             &optional(receiver.last_error.as_ref()),
             &optional(receiver.health.as_ref().map(|health| &health.since)),
             &optional(receiver.last_error_at.as_ref()),

@@ -55,6 +55,8 @@ pub(crate) async fn revoke_member(
     revoke(client, "aggregators", arguments, hint).await
 }
 
+/// Revokes the certificates of a name. `kind` is the part of the path for their role, and `hint`
+/// tells the user what follows from the revocation.
 async fn revoke(
     client: &Client,
     kind: &str,
@@ -66,12 +68,8 @@ async fn revoke(
         reason: arguments.reason.clone().unwrap_or_default(),
         force: arguments.force,
     };
-    let Empty {} = client
-        .post(
-            &format!("/api/v1/{kind}/{}/revoke", segment(name)),
-            &revocation,
-        )
-        .await?;
+    let path = format!("/api/v1/{kind}/{}/revoke", segment(name));
+    let Empty {} = client.post(&path, &revocation).await?;
     message(&format!("revoked all certificates of {name}; {hint}"));
     Ok(())
 }

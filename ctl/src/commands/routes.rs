@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use serde_json::Value;
-use tiercel_rest::{Group, OtherRoute, OutcomeKind, Route, RouteTest, Routes};
+use tiercel_rest::{Group, OutcomeKind, Route, RouteTest, Routes};
 
-use crate::client::Client;
+use crate::client::{Client, query};
 use crate::output::{Output, optional, warn};
 use crate::table::Table;
 
@@ -83,16 +83,14 @@ async fn test(
     let result: RouteTest = match &arguments.file {
         Some(file) => client.post(path, &read(file)?).await?,
         None => {
-            let alert = arguments
-                .alert
-                .iter()
-                .map(|alert| ("alert", alert.trim().to_owned()));
-            client.get(path, &alert.collect::<Vec<_>>()).await?
+            let alert = arguments.alert.as_deref().map(str::trim);
+            client.get(path, &query(&[("alert", alert)])).await?
         }
     };
     output.document(&result, details)
 }
 
+/// Reads an alert as JSON from a file, or from standard input if the path is `-`.
 fn read(file: &Path) -> anyhow::Result<Value> {
     let mut text = String::new();
     if file.as_os_str() == "-" {
@@ -112,7 +110,40 @@ fn read(file: &Path) -> anyhow::Result<Value> {
 }
 
 fn details(result: &RouteTest) -> Vec<String> {
-    let outcome = match &result.outcome {
+    let mut lines = vec![format!(
+        "{} on {}: {}",
+        result.rule,
+        result.resource,
+        outcome(result)
+    )];
+    for route in &result.routes {
+        let mut line = format!("  {}: route {}", route.receiver, path(&route.path));
+        if let Some(at) = &route.notified_at {
+            line.push_str(&format!(", notification at {at}"));
+        }
+        lines.push(line);
+        if let Some(route_group) = &route.group {
+            lines.push(format!("    {}", group(route_group)));
+        }
+    }
+
+    if !result.other_routes.is_empty() {
+        lines.push("Other routes:".to_owned());
+    }
+    for route in &result.other_routes {
+        lines.push(format!(
+            "  {}: route {}: {}",
+            route.receiver,
+            path(&route.path),
+            route.reason
+        ));
+    }
+    lines
+}
+
+/// Describes what would happen to the alert.
+fn outcome(result: &RouteTest) -> String {
+    match &result.outcome {
         OutcomeKind::Notified => "would trigger a notification".to_owned(),
         OutcomeKind::RateLimited => {
             "above the rate limit of the rule, would be part of a summary".to_owned()
@@ -125,41 +156,21 @@ fn details(result: &RouteTest) -> Vec<String> {
         OutcomeKind::Inhibited => {
             format!("inhibited by {}", optional(result.inhibited_by.as_ref()))
         }
-        OutcomeKind::Duplicate => {
-            let first = result
-                .duplicate
-                .as_ref()
-                .map(|it| format!("{}; next notification after {}", it.duplicate_of, it.until));
-            format!("duplicate of {}", optional(first))
-        }
+        OutcomeKind::Duplicate => match &result.duplicate {
+            Some(first) => format!(
+                "duplicate of {}; next notification after {}",
+                first.duplicate_of, first.until
+            ),
+            None => "duplicate of -".to_owned(),
+        },
         OutcomeKind::Expected => "its finding is resolved as expected".to_owned(),
         OutcomeKind::Muted => "muted by a time interval".to_owned(),
         OutcomeKind::NoRoute => "no matching route".to_owned(),
         OutcomeKind::Unknown(other) => other.clone(),
-    };
-    let mut lines = vec![format!("{} on {}: {outcome}", result.rule, result.resource)];
-    for route in &result.routes {
-        let at = route
-            .notified_at
-            .as_ref()
-            .map(|at| format!(", notification at {at}"))
-            .unwrap_or_default();
-        lines.push(format!(
-            "  {}: route {}{at}",
-            route.receiver,
-            path(&route.path)
-        ));
-        lines.extend(route.group.as_ref().map(|it| format!("    {}", group(it))));
     }
-    if !result.other_routes.is_empty() {
-        lines.push("Other routes:".to_owned());
-    }
-    let other =
-        |it: &OtherRoute| format!("  {}: route {}: {}", it.receiver, path(&it.path), it.reason);
-    lines.extend(result.other_routes.iter().map(other));
-    lines
 }
 
+/// Formats the matchers from the top route down to a route. `*` is a route without matchers.
 fn path(steps: &[String]) -> String {
     let steps: Vec<_> = steps
         .iter()

@@ -89,19 +89,19 @@ async fn add(
     arguments: &SilenceArguments,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let matchers = arguments
-        .matchers
-        .iter()
-        .map(|matcher| ("match", matcher.clone()));
-    let query: Vec<_> = matchers
-        .chain([("since", PREVIEW_SINCE.to_owned())])
-        .collect();
+    let mut query = Vec::new();
+    for matcher in &arguments.matchers {
+        query.push(("match", matcher.clone()));
+    }
+    query.push(("since", PREVIEW_SINCE.to_owned()));
+
     let preview: Preview = client.get("/api/v1/silences/preview", &query).await?;
     warn(&preview.warnings);
     if arguments.preview {
         return output.document(&preview, |preview| vec![preview_text(preview)]);
     }
     message(&preview_text(&preview));
+
     let silence = new_silence(arguments, SystemTime::now())?;
     let added: SilenceAdded = client
         .post(&format!("{SILENCES}?force={}", arguments.force), &silence)
@@ -112,13 +112,13 @@ async fn add(
 fn new_silence(arguments: &SilenceArguments, now: SystemTime) -> anyhow::Result<NewSilence> {
     let time = |at| humantime::format_rfc3339_millis(at).to_string();
     let length = |duration| humantime::format_duration(duration).to_string();
-    let ends_at = arguments.until.or(arguments
-        .start
-        .unwrap_or(now)
-        .checked_add(arguments.duration));
+
+    let start = arguments.start.unwrap_or(now);
+    let ends_at = arguments.until.or(start.checked_add(arguments.duration));
     let ends_at = ends_at
         .filter(|at| *at < SystemTime::UNIX_EPOCH + YEAR_10000)
         .context("--duration is too long")?;
+
     Ok(NewSilence {
         matchers: arguments.matchers.clone(),
         starts_at: arguments.start.map(time),
@@ -151,73 +151,75 @@ async fn expire(client: &Client, ids: &[String], output: &mut Output) -> anyhow:
     Ok(())
 }
 
+/// Describes in one sentence which alerts a silence would have matched.
 fn preview_text(preview: &Preview) -> String {
+    let at_least = if preview.complete { "" } else { "at least " };
+    let mut text = format!(
+        "would have silenced {at_least}{} alerts in the last 24 h, {} of which triggered a notification",
+        preview.alerts, preview.notified,
+    );
+
     let rules: Vec<_> = preview
         .top_rules
         .iter()
-        .map(|it| format!("{}: {}", it.rule, it.alerts))
+        .map(|top| format!("{}: {}", top.rule, top.alerts))
         .collect();
-    let rules = if rules.is_empty() {
-        String::new()
-    } else {
-        format!(" ({})", rules.join(", "))
-    };
-    let named: Vec<_> = preview
+    if !rules.is_empty() {
+        text.push_str(&format!(" ({})", rules.join(", ")));
+    }
+
+    let resources: Vec<_> = preview
         .top_resources
         .iter()
-        .map(|it| it.resource.as_str())
+        .map(|top| top.resource.as_str())
         .collect();
-    let resources = match preview.resources.saturating_sub(named.len()) {
-        _ if named.is_empty() => String::new(),
-        0 => format!(", on {}", named.join(", ")),
-        more => format!(", on {} and {more} more", named.join(", ")),
-    };
-    let at_least = if preview.complete { "" } else { "at least " };
-    let hidden = match preview.open_findings {
-        0 => String::new(),
-        open => format!("; hides {open} open findings"),
-    };
-    format!(
-        "would have silenced {at_least}{} alerts in the last 24 h, {} of which triggered a notification{rules}{resources}{hidden}",
-        preview.alerts, preview.notified,
-    )
+    if !resources.is_empty() {
+        text.push_str(&format!(", on {}", resources.join(", ")));
+        if preview.resources > resources.len() {
+            let more = preview.resources - resources.len();
+            text.push_str(&format!(" and {more} more"));
+        }
+    }
+
+    if preview.open_findings > 0 {
+        text.push_str(&format!("; hides {} open findings", preview.open_findings));
+    }
+    text
 }
 
 fn table(silences: &[Silence]) -> Table {
     let mut table = Table::new(&[
         "ID", "STATE", "ENDS", "ALERTS", "AUTHOR", "MATCHERS", "COMMENT",
     ]);
-    for it in silences {
-        let matchers: Vec<_> = it
+    for silence in silences {
+        let matchers: Vec<_> = silence
             .matchers
             .iter()
             .map(|matcher| matcher.text.as_str())
             .collect();
-        let alerts = it.alerts.to_string();
-        let matchers = matchers.join(", ");
-        let recurs = it
-            .recurrence
-            .as_ref()
-            .map(|it| format!(" ({} every {})", it.duration, it.every));
-        let start = (it.status.state == SilenceState::Pending || recurs.is_some())
-            .then(|| format!(", start {}", it.starts_at));
-        let state = format!(
-            "{}{}{}",
-            it.status.state,
-            start.unwrap_or_default(),
-            recurs.unwrap_or_default()
-        );
         table.row(&[
-            &it.id,
-            &state,
-            &it.ends_at,
-            &alerts,
-            &it.created_by,
-            &matchers,
-            &it.comment,
+            &silence.id,
+            &state_text(silence),
+            &silence.ends_at,
+            &silence.alerts.to_string(),
+            &silence.created_by,
+            &matchers.join(", "),
+            &silence.comment,
         ]);
     }
     table
+}
+
+/// Formats the state of a silence, with its schedule if it is pending or recurs.
+fn state_text(silence: &Silence) -> String {
+    let mut text = silence.status.state.to_string();
+    if silence.status.state == SilenceState::Pending || silence.recurrence.is_some() {
+        text.push_str(&format!(", start {}", silence.starts_at));
+    }
+    if let Some(Recurrence { duration, every }) = &silence.recurrence {
+        text.push_str(&format!(" ({duration} every {every})"));
+    }
+    text
 }
 
 #[cfg(test)]

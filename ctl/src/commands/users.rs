@@ -131,54 +131,34 @@ pub(crate) async fn run(
     command: &UserCommand,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let update = async |name: &str, change: UserChange, done: &str| -> anyhow::Result<()> {
-        let Empty {} = client
-            .patch(&format!("{USERS}/{}", segment(name)), &change)
-            .await?;
-        message(&format!("{done} user {name}"));
-        Ok(())
-    };
     match command {
-        UserCommand::Add(NewUserArguments {
-            name,
-            role,
-            scope,
-            password_file,
-        }) => {
-            let password = read_password(password_file.as_deref())?;
+        UserCommand::Add(arguments) => {
             let user = NewUser {
-                name: name.clone(),
-                role: role.as_str().into(),
-                scope: scope.clone(),
-                password,
+                name: arguments.name.clone(),
+                role: arguments.role.as_str().into(),
+                scope: arguments.scope.clone(),
+                password: read_password(arguments.password_file.as_deref())?,
             };
-            show_link(client, &client.post(USERS, &user).await?, output)
+            let link = client.post(USERS, &user).await?;
+            show_link(client, &link, output)
         }
         UserCommand::List => {
             let Users { users } = client.get(USERS, &[]).await?;
             output.list(&users, user_table, "no users")
         }
         UserCommand::Disable { name } => {
-            update(
-                name,
-                UserChange {
-                    disabled: Some(true),
-                    ..UserChange::default()
-                },
-                "disabled",
-            )
-            .await
+            let change = UserChange {
+                disabled: Some(true),
+                ..UserChange::default()
+            };
+            update(client, name, &change, "disabled").await
         }
         UserCommand::Enable { name } => {
-            update(
-                name,
-                UserChange {
-                    disabled: Some(false),
-                    ..UserChange::default()
-                },
-                "enabled",
-            )
-            .await
+            let change = UserChange {
+                disabled: Some(false),
+                ..UserChange::default()
+            };
+            update(client, name, &change, "enabled").await
         }
         UserCommand::SetRole { name, role, scope } => {
             let change = UserChange {
@@ -186,12 +166,10 @@ pub(crate) async fn run(
                 scope: scope.clone(),
                 disabled: None,
             };
-            update(name, change, "changed").await
+            update(client, name, &change, "changed").await
         }
         UserCommand::Delete { name } => {
-            let Empty {} = client
-                .delete(&format!("{USERS}/{}", segment(name)), &[])
-                .await?;
+            let Empty {} = client.delete(&user_path(name), &[]).await?;
             message(&format!("deleted user {name}"));
             Ok(())
         }
@@ -202,15 +180,27 @@ pub(crate) async fn run(
             let reset = PasswordReset {
                 password: read_password(password_file.as_deref())?,
             };
-            show_link(
-                client,
-                &client
-                    .post(&format!("{USERS}/{}/reset-password", segment(name)), &reset)
-                    .await?,
-                output,
-            )
+            let path = user_path(name) + "/reset-password";
+            let link = client.post(&path, &reset).await?;
+            show_link(client, &link, output)
         }
     }
+}
+
+fn user_path(name: &str) -> String {
+    format!("{USERS}/{}", segment(name))
+}
+
+/// Changes a user, and confirms the change with the verb `done`.
+async fn update(
+    client: &Client,
+    name: &str,
+    change: &UserChange,
+    done: &str,
+) -> anyhow::Result<()> {
+    let Empty {} = client.patch(&user_path(name), change).await?;
+    message(&format!("{done} user {name}"));
+    Ok(())
 }
 
 /// Runs `token ...`.
@@ -258,7 +248,8 @@ pub(crate) async fn run_token(
     }
 }
 
-/// Reads a password from a file, which `ps` does not show.
+/// Reads a password from a file, if one is given. A password is never an argument, because `ps`
+/// would show it.
 pub(crate) fn read_password(file: Option<&Path>) -> anyhow::Result<Option<Secret>> {
     Ok(file
         .map(read_secret)
@@ -267,6 +258,7 @@ pub(crate) fn read_password(file: Option<&Path>) -> anyhow::Result<Option<Secret
         .map(Secret))
 }
 
+/// Prints the one-time link with which a user sets a password, or that the password is set.
 fn show_link(client: &Client, link: &PasswordLink, output: &mut Output) -> anyhow::Result<()> {
     if output.is_data() {
         return Ok(output.data(link)?);
@@ -293,6 +285,7 @@ fn user_table(users: &[User]) -> Table {
         "SCOPE",
     ])
     .with_wide(&["SUBJECT", "ISSUER"]);
+
     for user in users {
         let state = if user.disabled { "disabled" } else { "enabled" };
         let last_used_at = optional(user.last_used_at.as_ref());
@@ -304,6 +297,7 @@ fn user_table(users: &[User]) -> Table {
         } else {
             user.login.as_str()
         };
+
         table.row(&[
             &user.name,
             user.role.as_str(),

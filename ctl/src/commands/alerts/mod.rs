@@ -1,30 +1,18 @@
 //! `alerts ...`.
 
+mod search;
 mod tail;
 
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
-use tiercel_rest::{Alert, Alerts, Outcome, ProcessAlert, ProcessTree};
+use tiercel_rest::{Alert, Outcome, Process, ProcessTree};
 
-use crate::client::{Client, RequestError};
+use crate::client::Client;
 use crate::output::{Output, text, warn};
 use crate::table::Table;
-
-/// Maximum number of alerts per page.
-const PAGE_ALERTS_MAX: usize = 1000;
-
-const PRIORITIES: [&str; 8] = [
-    "emergency",
-    "alert",
-    "critical",
-    "error",
-    "warning",
-    "notice",
-    "informational",
-    "debug",
-];
+use search::{Filters, Position, cells};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlertsCommand {
@@ -53,77 +41,6 @@ pub(crate) struct ListArguments {
     ids: bool,
 }
 
-/// Filters for alerts; an alert must match all of them.
-#[derive(Debug, Clone, Default, Args)]
-#[command(next_help_heading = "Filters")]
-struct Filters {
-    /// Condition as in rules, such as 'proc.name = cat and priority <= warning'.
-    #[arg(long)]
-    condition: Option<String>,
-
-    /// Rule name; * matches any text, case is ignored.
-    #[arg(long)]
-    rule: Option<String>,
-
-    /// Minimum priority.
-    #[arg(long, value_parser = PRIORITIES)]
-    priority: Option<String>,
-
-    /// Host name; * matches any text.
-    #[arg(long)]
-    hostname: Option<String>,
-
-    /// Event source, such as syscall or k8s_audit.
-    #[arg(long)]
-    source: Option<String>,
-
-    /// Text anywhere in the alert.
-    #[arg(long)]
-    text: Option<String>,
-
-    /// Matcher as in routes and silences, such as 'proc.name = cat'; can be repeated.
-    #[arg(long = "match", value_name = "MATCHER")]
-    matchers: Vec<String>,
-
-    /// Fingerprint of a finding.
-    #[arg(long)]
-    fingerprint: Option<String>,
-
-    /// Only newer alerts: an RFC 3339 time, or an age such as 15m or 7days.
-    #[arg(long, value_name = "TIME")]
-    since: Option<String>,
-
-    /// Only older alerts: an RFC 3339 time, or an age.
-    #[arg(long, value_name = "TIME")]
-    until: Option<String>,
-}
-
-impl Filters {
-    /// Returns the query parameters.
-    fn parameters(&self) -> Vec<(&'static str, String)> {
-        let pairs = [
-            ("condition", &self.condition),
-            ("rule", &self.rule),
-            ("priority", &self.priority),
-            ("hostname", &self.hostname),
-            ("source", &self.source),
-            ("text", &self.text),
-            ("fingerprint", &self.fingerprint),
-            ("since", &self.since),
-            ("until", &self.until),
-        ];
-        let matchers = self
-            .matchers
-            .iter()
-            .map(|matcher| ("match", matcher.clone()));
-        pairs
-            .into_iter()
-            .filter_map(|(name, value)| Some((name, value.clone()?)))
-            .chain(matchers)
-            .collect()
-    }
-}
-
 pub(crate) async fn run(
     client: &Client,
     command: &AlertsCommand,
@@ -136,24 +53,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Fetches one page.
-async fn page(
-    client: &Client,
-    filters: &Filters,
-    limit: usize,
-    position: &[(&'static str, Option<&String>)],
-) -> Result<Alerts, RequestError> {
-    let mut parameters = filters.parameters();
-    parameters.push(("limit", limit.clamp(1, PAGE_ALERTS_MAX).to_string()));
-    parameters.extend(
-        position
-            .iter()
-            .filter_map(|(name, value)| Some((*name, (*value)?.clone()))),
-    );
-    client.get("/api/v1/alerts", &parameters).await
-}
-
-/// Columns of the list; the first one is optional.
+/// Columns of the list. The ID is shown only with `--ids` or `--output wide`.
 const HEADING: [&str; 7] = ["ID", "TIME", "PRIORITY", "HOST", "SEEN", "RULE", "OUTPUT"];
 
 /// Lists alerts, newest first, page by page up to the limit.
@@ -162,63 +62,73 @@ async fn list(
     arguments: &ListArguments,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let mut left = arguments.limit;
+    let first_column = if arguments.ids || output.is_wide() {
+        0
+    } else {
+        1
+    };
+    let mut table = Table::new(&HEADING[first_column..]);
+    let mut listed = 0;
+    let mut gaps = Vec::new();
+
     let mut cursor = None;
-    let has_ids = arguments.ids || output.is_wide();
-    let mut table = Table::new(&HEADING[usize::from(!has_ids)..]);
-    let mut printed = 0;
-    let mut missing = Vec::new();
-    while left > 0 {
-        let page = page(
-            client,
-            &arguments.filters,
-            left,
-            &[("cursor", cursor.as_ref())],
-        )
-        .await?;
+    while listed < arguments.limit {
+        let position = Position {
+            after: None,
+            cursor: cursor.as_deref(),
+        };
+        let page = arguments
+            .filters
+            .fetch(client, arguments.limit - listed, position)
+            .await?;
+
+        // Each page repeats the warnings about the filters.
         if cursor.is_none() {
             warn(&page.warnings);
         }
-        missing.extend(page.missing.filter(|it| !missing.contains(it)));
-        left -= page.alerts.len().min(left);
-        printed += page.alerts.len();
+        if let Some(gap) = page.missing
+            && !gaps.contains(&gap)
+        {
+            gaps.push(gap);
+        }
+
+        listed += page.alerts.len();
         for alert in &page.alerts {
             if output.is_data() {
                 output.data(alert)?;
             } else {
-                let cells = cells(alert);
-                let id = has_ids.then_some(&alert.id);
-                table.row(
-                    &id.into_iter()
-                        .chain(&cells)
-                        .map(String::as_str)
-                        .collect::<Vec<_>>(),
-                );
+                add_row(&mut table, alert, first_column);
             }
         }
+
         cursor = page.next_cursor;
         if cursor.is_none() {
             break;
         }
     }
+
     if !output.is_data() {
-        let lines = if printed == 0 {
-            vec!["no alerts".to_owned()]
+        if listed == 0 {
+            output.line("no alerts")?;
         } else {
-            table.lines()
-        };
-        lines.iter().try_for_each(|line| output.line(line))?;
+            output.lines(&table.lines())?;
+        }
     }
-    warn(
-        &missing
-            .iter()
-            .map(|missing| format!("the list may be partial: {missing}"))
-            .collect::<Vec<_>>(),
-    );
+    for gap in gaps {
+        warn(&[format!("the list may be partial: {gap}")]);
+    }
     Ok(())
 }
 
-/// The field with time and event of each step of a correlation.
+/// Adds the columns of [`HEADING`] from `first_column` on.
+fn add_row(table: &mut Table, alert: &Alert, first_column: usize) {
+    let cells = cells(alert);
+    let mut row = vec![alert.id.as_str()];
+    row.extend(cells.iter().map(String::as_str));
+    table.row(&row[first_column..]);
+}
+
+/// The output field that lists the time and the event of each step of a correlation.
 const STEPS: &str = "correlation.steps";
 
 /// Shows one alert and its process tree.
@@ -228,9 +138,10 @@ async fn show(client: &Client, id: &str, output: &mut Output) -> anyhow::Result<
     if output.is_data() {
         return Ok(output.data(&alert)?);
     }
+
     let tree: ProcessTree = client.get(&format!("{path}/process-tree"), &[]).await?;
     let lines = [details(&alert), steps(&alert), process_tree(&tree)].concat();
-    Ok(lines.iter().try_for_each(|line| output.line(line))?)
+    Ok(output.lines(&lines)?)
 }
 
 /// Formats the steps of a correlation as a table.
@@ -238,6 +149,7 @@ fn steps(alert: &Alert) -> Vec<String> {
     let Some(steps) = alert.output_fields.get(STEPS).and_then(Value::as_array) else {
         return Vec::new();
     };
+
     let mut table = Table::new(&["STEP", "TIME", "EVENT"]);
     for (number, step) in (1_usize..).zip(steps.iter().map(text)) {
         let (time, event) = step.split_once(' ').unwrap_or((&step, ""));
@@ -251,76 +163,43 @@ fn process_tree(tree: &ProcessTree) -> Vec<String> {
     if tree.processes.is_empty() {
         return Vec::new();
     }
+
+    // A parent comes before its children, so its depth is already known.
     let mut table = Table::new(&["", "PID", "USER", "PROCESS"]);
     let mut depths: Vec<usize> = Vec::new();
     for (index, process) in tree.processes.iter().enumerate() {
-        let depth = process
-            .parent
-            .and_then(|parent| depths.get(parent))
-            .map_or(0, |depth| depth + 1);
+        let parent_depth = process.parent.and_then(|parent| depths.get(parent));
+        let depth = parent_depth.map_or(0, |depth| depth + 1);
         depths.push(depth);
-        let mut command = format!("{}{}", "  ".repeat(depth), process.command);
-        for ProcessAlert {
-            rule,
-            priority,
-            count,
-            ..
-        } in &process.alerts
-        {
-            let count = if *count > 1 {
-                format!(" x{count}")
-            } else {
-                String::new()
-            };
-            command.push_str(&format!("  [{priority}: {rule}{count}]"));
-        }
+
         let mark = if tree.alerted == Some(index) { ">" } else { "" };
+        let command = "  ".repeat(depth) + &command_with_alerts(process);
         table.row(&[mark, &process.pid.to_string(), &process.user, &command]);
     }
-    let mut lines = table.lines();
-    lines.insert(0, String::new());
+
+    let mut lines = vec![String::new()];
+    lines.extend(table.lines());
     if !tree.complete {
         lines.push("more alerts are related than shown here".to_owned());
     }
     lines
 }
 
-fn cells(alert: &Alert) -> [String; 6] {
-    [
-        seconds(&alert.time),
-        alert.priority.to_string(),
-        alert.hostname.clone(),
-        format!("x{}", alert.duplicates + 1),
-        alert.rule.clone(),
-        message(alert),
-    ]
-}
-
-/// Formats a new alert on one line.
-fn line(alert: &Alert) -> String {
-    let [time, priority, host, _, rule, message] = cells(alert);
-    format!("{time}  {priority:<13}  {host}  {rule}: {message}")
-}
-
-/// Returns the output without time and priority, which have their own columns.
-fn message(alert: &Alert) -> String {
-    let marker = format!(": {} ", alert.priority);
-    let without = alert
-        .output
-        .split_once(&marker)
-        .filter(|(time, _)| !time.contains(' '))
-        .map(|(_, rest)| rest);
-    without.unwrap_or(&alert.output).to_owned()
-}
-
-/// Truncates an RFC 3339 time to seconds.
-fn seconds(time: &str) -> String {
-    match time.split_once('.') {
-        Some((whole, _)) => format!("{whole}Z"),
-        None => time.to_owned(),
+/// Formats a process as `cat /etc/shadow  [Warning: Read sensitive file x2]`.
+fn command_with_alerts(process: &Process) -> String {
+    let mut text = process.command.clone();
+    for alert in &process.alerts {
+        let count = if alert.count > 1 {
+            format!(" x{}", alert.count)
+        } else {
+            String::new()
+        };
+        text.push_str(&format!("  [{}: {}{count}]", alert.priority, alert.rule));
     }
+    text
 }
 
+/// Formats the text of an alert, its properties, and its output fields sorted by name.
 fn details(alert: &Alert) -> Vec<String> {
     let mut table = Table::new(&[]);
     table.row(&["id", &alert.id]);
@@ -338,15 +217,16 @@ fn details(alert: &Alert) -> Vec<String> {
     table.row(&["duplicates", &alert.duplicates.to_string()]);
     table.row(&["outcome", &outcome(&alert.outcome)]);
     table.row(&["tags", &alert.tags.join(", ")]);
+
     table.row(&[""]);
     let fields: BTreeMap<&String, &Value> = alert
         .output_fields
         .iter()
         .filter(|(name, _)| *name != STEPS)
         .collect();
-    fields
-        .into_iter()
-        .for_each(|(name, value)| table.row(&[name, &text(value)]));
+    for (name, value) in fields {
+        table.row(&[name, &text(value)]);
+    }
     [vec![alert.output.clone()], table.lines()].concat()
 }
 
@@ -369,6 +249,7 @@ mod tests {
     use clap::FromArgMatches as _;
     use serde_json::json;
 
+    use super::search::line;
     use super::*;
 
     fn alert() -> Alert {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use tiercel_rest::{Alert, Alerts};
 
-use super::{Filters, PAGE_ALERTS_MAX};
+use super::search::{Filters, PAGE_ALERTS_MAX, Position, line};
 use crate::client::{Client, RequestError};
 use crate::output::{Output, message, warn};
 
@@ -34,17 +34,20 @@ pub(super) async fn tail(
     output: &mut Output,
 ) -> anyhow::Result<()> {
     let filters = &arguments.filters;
-    let first = super::page(client, filters, arguments.lines.max(1), &[]).await?;
+    let first = filters
+        .fetch(client, arguments.lines, Position::default())
+        .await?;
     warn(&first.warnings);
     let shown = first.alerts.iter().take(arguments.lines);
     print(shown.rev(), output)?;
     let mut missing = None;
     warn_of_gap(first.missing, &mut missing);
+
     let mut head = first.head;
     let mut is_reachable = true;
     loop {
         tokio::time::sleep(arguments.interval).await;
-        match newer(client, arguments, head.as_ref()).await {
+        match fetch_newer(client, filters, head.as_deref()).await {
             Ok(page) => {
                 if !is_reachable {
                     message("node is reachable again");
@@ -65,37 +68,38 @@ pub(super) async fn tail(
     }
 }
 
-/// Fetches all alerts newer than `head`, newest first. The new head is that of the first page, because further alerts
-/// may arrive while later pages are read.
-async fn newer(
+/// Fetches all alerts newer than `head`, newest first. The result has the head of the first page,
+/// because further alerts may arrive while later pages are read.
+async fn fetch_newer(
     client: &Client,
-    arguments: &TailArguments,
-    head: Option<&String>,
+    filters: &Filters,
+    head: Option<&str>,
 ) -> Result<Alerts, RequestError> {
-    let mut page = super::page(
-        client,
-        &arguments.filters,
-        PAGE_ALERTS_MAX,
-        &[("after", head)],
-    )
-    .await?;
-    while let Some(cursor) = page.next_cursor.take() {
-        let position = [("after", head), ("cursor", Some(&cursor))];
-        let next = super::page(client, &arguments.filters, PAGE_ALERTS_MAX, &position).await?;
-        page.alerts.extend(next.alerts);
-        page.next_cursor = next.next_cursor;
-        page.missing = page.missing.or(next.missing);
+    let start = Position {
+        after: head,
+        cursor: None,
+    };
+    let mut all = filters.fetch(client, PAGE_ALERTS_MAX, start).await?;
+
+    while let Some(cursor) = all.next_cursor.take() {
+        let position = Position {
+            after: head,
+            cursor: Some(&cursor),
+        };
+        let next = filters.fetch(client, PAGE_ALERTS_MAX, position).await?;
+        all.alerts.extend(next.alerts);
+        all.next_cursor = next.next_cursor;
+        all.missing = all.missing.or(next.missing);
     }
-    Ok(page)
+    Ok(all)
 }
 
-/// Warns unless the previous response has said the same.
+/// Warns that the node lacks alerts, unless the previous response reported the same gap.
 fn warn_of_gap(missing: Option<String>, previous: &mut Option<String>) {
-    if let Some(missing) = missing
-        .as_ref()
-        .filter(|missing| previous.as_ref() != Some(missing))
+    if let Some(gap) = &missing
+        && missing != *previous
     {
-        warn(&[format!("some alerts may not be shown: {missing}")]);
+        warn(&[format!("some alerts may not be shown: {gap}")]);
     }
     *previous = missing;
 }
@@ -105,7 +109,7 @@ fn print<'a>(alerts: impl Iterator<Item = &'a Alert>, output: &mut Output) -> an
         if output.is_data() {
             output.data(alert)?
         } else {
-            output.line(&super::line(alert))?
+            output.line(&line(alert))?
         }
     }
     Ok(())

@@ -26,12 +26,14 @@ pub(super) async fn fetch(
         "{} exists already; choose another name",
         file.display()
     );
-    let partial = file.with_added_extension("partial");
-    let writing = || format!("failed to write {}", partial.display());
+
     let consistency = is_stale.then(|| ("consistency", "stale".to_owned()));
     let mut response = client
         .download("/api/v1/cluster/backup", consistency.as_slice())
         .await?;
+
+    let partial = file.with_added_extension("partial");
+    let writing = || format!("failed to write {}", partial.display());
     let mut written = File::create(&partial).with_context(writing)?;
     while let Some(chunk) = response
         .chunk()
@@ -41,6 +43,7 @@ pub(super) async fn fetch(
         written.write_all(&chunk).with_context(writing)?;
     }
     written.sync_all().with_context(writing)?;
+
     check(&partial)?;
     std::fs::rename(&partial, file)
         .with_context(|| format!("failed to create {}", file.display()))?;
@@ -50,25 +53,24 @@ pub(super) async fn fetch(
 /// Verifies a backup and prints its manifest.
 pub(super) fn verify(file: &Path, output: &mut Output) -> anyhow::Result<()> {
     let manifest = check(file)?;
-    let text = |_: &Value| {
-        let [cluster, index, bytes] = [
-            &manifest["cluster"],
-            &manifest["last_log"][1],
-            &manifest["bytes"],
-        ]
-        .map(text);
-        vec![format!(
-            "{}: valid backup of cluster {cluster}, log index {index}, {bytes} bytes",
-            file.display()
-        )]
-    };
-    output.document(&json!({"file": file, "manifest": manifest}), text)
+    let summary = format!(
+        "{}: valid backup of cluster {}, log index {}, {} bytes",
+        file.display(),
+        text(&manifest["cluster"]),
+        text(&manifest["last_log"][1]),
+        text(&manifest["bytes"]),
+    );
+    output.document(&json!({"file": file, "manifest": manifest}), |_| {
+        vec![summary]
+    })
 }
 
+/// Compares the size and the checksum of a backup with its manifest, and returns the manifest.
 fn check(path: &Path) -> anyhow::Result<Value> {
     let name = path.display();
     let reading = || format!("failed to read {name}");
     let mut file = BufReader::new(File::open(path).with_context(reading)?);
+
     let mut line = Vec::new();
     io::Read::take(&mut file, MANIFEST_BYTES_MAX as u64)
         .read_until(b'\n', &mut line)
@@ -77,13 +79,17 @@ fn check(path: &Path) -> anyhow::Result<Value> {
     if manifest["kind"] != "tiercel-backup" {
         bail!("{name} is not a backup: expected a file created by `tiercelctl cluster backup`");
     }
-    let mut content = Hasher(Context::new(&SHA256), 0);
+
+    let mut content = Hasher {
+        sha256: Context::new(&SHA256),
+        bytes: 0,
+    };
     io::copy(&mut file, &mut content).with_context(reading)?;
-    let digest = hex::encode(content.0.finish());
+    let digest = hex::encode(content.sha256.finish());
     ensure!(
-        manifest["bytes"] == content.1,
+        manifest["bytes"] == content.bytes,
         "{name} is truncated: {} of {} bytes",
-        content.1,
+        content.bytes,
         manifest["bytes"]
     );
     ensure!(
@@ -94,12 +100,15 @@ fn check(path: &Path) -> anyhow::Result<Value> {
 }
 
 /// Computes length and SHA-256 of the written data.
-struct Hasher(Context, u64);
+struct Hasher {
+    sha256: Context,
+    bytes: u64,
+}
 
 impl io::Write for Hasher {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.update(bytes);
-        self.1 += bytes.len() as u64;
+        self.sha256.update(bytes);
+        self.bytes += bytes.len() as u64;
         Ok(bytes.len())
     }
 

@@ -1,12 +1,12 @@
 //! `cluster doctor`.
 
-use tiercel_rest::HealthReport;
+use tiercel_rest::{HealthReport, NodeHealth};
 
 use crate::client::Client;
 use crate::output::{Output, optional};
 use crate::table::Table;
 
-/// The report contains warnings.
+/// The error with which `cluster doctor` fails after it has printed a report with warnings.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster has warnings")]
 pub(crate) struct Warnings;
@@ -23,6 +23,25 @@ pub(super) async fn check(client: &Client, output: &mut Output) -> anyhow::Resul
 }
 
 fn details(report: &HealthReport) -> Vec<String> {
+    let mut lines = table(&report.nodes).lines();
+    lines.push(String::new());
+    if report.voters > 0 {
+        lines.push(format!(
+            "quorum: {} of {} voters",
+            report.majority, report.voters
+        ));
+    }
+
+    if report.warnings.is_empty() {
+        lines.push("no warnings".to_owned());
+    }
+    for warning in &report.warnings {
+        lines.push(format!("warning: {warning}"));
+    }
+    lines
+}
+
+fn table(nodes: &[NodeHealth]) -> Table {
     let mut table = Table::new(&[
         "NODE",
         "NAME",
@@ -33,53 +52,40 @@ fn details(report: &HealthReport) -> Vec<String> {
         "CERTIFICATE",
         "VERSION",
     ]);
-    for node in &report.nodes {
-        let milliseconds =
-            |us: Option<u64>| optional(us.map(|us| format!("{}.{} ms", us / 1_000, us / 100 % 10)));
-        let expiration = node
-            .certificate_ends_at
-            .as_deref()
-            .and_then(|time| time.split('T').next());
+
+    for node in nodes {
+        let round_trip = if node.reachable {
+            milliseconds(node.round_trip_us)
+        } else {
+            "unreachable".to_owned()
+        };
         let skew = node
             .reachable
             .then(|| format!("{:+} ms", node.clock_skew_ms));
+        let fsync_p50 = optional(node.log_write_p50_us.map(milliseconds));
+        let fsync_p99 = optional(node.log_write_p99_us.map(milliseconds));
+        let expiration_date = node
+            .certificate_ends_at
+            .as_deref()
+            .and_then(|time| time.split('T').next());
+
         table.row(&[
             &node.id.to_string(),
             &optional(node.name.as_ref()),
             if node.voter { "yes" } else { "no" },
-            &if node.reachable {
-                milliseconds(Some(node.round_trip_us))
-            } else {
-                "unreachable".to_owned()
-            },
+            &round_trip,
             &optional(skew),
-            &format!(
-                "{} / {}",
-                milliseconds(node.log_write_p50_us),
-                milliseconds(node.log_write_p99_us)
-            ),
-            &optional(expiration),
+            &format!("{fsync_p50} / {fsync_p99}"),
+            &optional(expiration_date),
             &optional(node.version.as_ref()),
         ]);
     }
-    let mut lines = table.lines();
-    lines.push(String::new());
-    if report.voters > 0 {
-        lines.push(format!(
-            "quorum: {} of {} voters",
-            report.majority, report.voters
-        ));
-    }
-    if report.warnings.is_empty() {
-        lines.push("no warnings".to_owned());
-    }
-    lines.extend(
-        report
-            .warnings
-            .iter()
-            .map(|warning| format!("warning: {warning}")),
-    );
-    lines
+    table
+}
+
+/// Formats microseconds as milliseconds with one decimal.
+fn milliseconds(microseconds: u64) -> String {
+    format!("{}.{} ms", microseconds / 1_000, microseconds / 100 % 10)
 }
 
 #[cfg(test)]

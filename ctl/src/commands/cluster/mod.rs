@@ -16,11 +16,13 @@ use tiercel_rest::{
     Snapshot, Status, TransferTarget,
 };
 
-use crate::client::{Client, Connection, RequestError};
+use crate::client::{Client, Connection, RequestError, query};
 use crate::commands::revocations;
 use crate::output::{Output, message};
 use crate::table::Table;
 pub(crate) use doctor::Warnings;
+
+const MEMBERS: &str = "/api/v1/cluster/members";
 
 /// Interval between two attempts with `--wait`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -142,15 +144,17 @@ pub(crate) async fn run(
     command: &ClusterCommand,
     output: &mut Output,
 ) -> anyhow::Result<()> {
+    // This command must work without credentials.
     if let ClusterCommand::VerifyBackup { file } = command {
         return backup::verify(file, output);
     }
+
     let client = &Client::new(connection)?;
-    let members = "/api/v1/cluster/members";
     let response: Response = match command {
+        // These commands print their own results.
         ClusterCommand::Status => return status::status(client, output).await,
         ClusterCommand::Audit { by, since } => {
-            return audit(client, by.as_ref(), since.as_ref(), output).await;
+            return audit(client, by.as_deref(), since.as_deref(), output).await;
         }
         ClusterCommand::Revoke(arguments) => {
             return revocations::revoke_member(client, arguments).await;
@@ -161,14 +165,15 @@ pub(crate) async fn run(
             return backup::fetch(client, file, *stale, output).await;
         }
         ClusterCommand::VerifyBackup { file } => return backup::verify(file, output),
-        ClusterCommand::FinalizeUpgrade => {
-            client
-                .post("/api/v1/cluster/finalize-upgrade", &Empty {})
-                .await?
-        }
         ClusterCommand::Snapshot => {
             let snapshot: Snapshot = client.post("/api/v1/cluster/snapshot", &Empty {}).await?;
             return output.document(&snapshot, |snapshot| vec![snapshot.message.clone()]);
+        }
+
+        // These commands change the cluster, and all get the same kind of response.
+        ClusterCommand::FinalizeUpgrade => {
+            let path = "/api/v1/cluster/finalize-upgrade";
+            client.post(path, &Empty {}).await?
         }
         ClusterCommand::Add { name, raft, ingest } => {
             let member = NewMember {
@@ -176,36 +181,27 @@ pub(crate) async fn run(
                 raft: raft.clone(),
                 ingest: ingest.clone(),
             };
-            client.post(members, &member).await?
+            client.post(MEMBERS, &member).await?
         }
         ClusterCommand::Promote { node, change } => {
-            let node = node_id(client, node).await?;
-            retry(
-                client,
-                change,
-                &format!("{members}/{node}/promote"),
-                &Force {
-                    force: change.force,
-                },
-            )
-            .await?
-        }
-        ClusterCommand::Replace { node, with, change } => {
-            let node = node_id(client, node).await?;
-            let with = node_id(client, with).await?;
-            let body = Replacement {
-                with,
+            let path = member_path(client, node).await? + "/promote";
+            let body = Force {
                 force: change.force,
             };
-            retry(client, change, &format!("{members}/{node}/replace"), &body).await?
+            retry(client, change, &path, &body).await?
+        }
+        ClusterCommand::Replace { node, with, change } => {
+            let path = member_path(client, node).await? + "/replace";
+            let body = Replacement {
+                with: node_id(client, with).await?,
+                force: change.force,
+            };
+            retry(client, change, &path, &body).await?
         }
         ClusterCommand::Remove { node, force } => {
-            let node = node_id(client, node).await?;
+            let path = member_path(client, node).await?;
             client
-                .delete(
-                    &format!("{members}/{node}"),
-                    &[("force", force.to_string())],
-                )
+                .delete(&path, &[("force", force.to_string())])
                 .await?
         }
         ClusterCommand::Update {
@@ -214,30 +210,29 @@ pub(crate) async fn run(
             ingest,
             force,
         } => {
-            let node = node_id(client, node).await?;
+            let path = member_path(client, node).await? + "/addresses";
             let body = Addresses {
                 raft: raft.clone(),
                 ingest: ingest.clone(),
                 force: *force,
             };
-            client
-                .post(&format!("{members}/{node}/addresses"), &body)
-                .await?
+            client.post(&path, &body).await?
         }
         ClusterCommand::TransferLeadership { node } => {
-            let node = match node {
+            let to = match node {
                 Some(node) => Some(node_id(client, node).await?),
                 None => None,
             };
-            client
-                .post(
-                    "/api/v1/cluster/transfer-leadership",
-                    &TransferTarget { to: node },
-                )
-                .await?
+            let path = "/api/v1/cluster/transfer-leadership";
+            client.post(path, &TransferTarget { to }).await?
         }
     };
     print(&response, output)
+}
+
+/// Returns the path in the API of a node given by ID or name.
+async fn member_path(client: &Client, node: &str) -> anyhow::Result<String> {
+    Ok(format!("{MEMBERS}/{}", node_id(client, node).await?))
 }
 
 /// Returns the ID of a node given by ID or name.
@@ -248,23 +243,16 @@ async fn node_id(client: &Client, node: &str) -> anyhow::Result<u64> {
     }
 }
 
+/// Returns the ID of the member with this name, which may not have joined yet.
 fn find(status: &Status, name: &str) -> anyhow::Result<u64> {
-    let members = status
-        .members
-        .iter()
-        .map(|member| (member.id, member.name.as_str()));
-    let nodes: Vec<_> = members
-        .chain(
-            status
-                .joining
-                .iter()
-                .map(|node| (node.id, node.name.as_str())),
-        )
-        .collect();
+    let members = status.members.iter().map(|node| (node.id, &node.name));
+    let joining = status.joining.iter().map(|node| (node.id, &node.name));
+    let nodes: Vec<_> = members.chain(joining).collect();
     if let Some((id, _)) = nodes.iter().find(|(_, known)| *known == name) {
         return Ok(*id);
     }
-    let names: Vec<&str> = nodes.iter().map(|(_, name)| *name).collect();
+
+    let names: Vec<&str> = nodes.iter().map(|(_, name)| name.as_str()).collect();
     bail!(
         "unknown node `{name}`: expected an ID or one of {}",
         names.join(", ")
@@ -283,7 +271,7 @@ fn print(response: &Response, output: &mut Output) -> anyhow::Result<()> {
     Ok(output.line(token)?)
 }
 
-/// Sends a request; with `--wait` repeatedly, until it succeeds or the timeout has passed.
+/// Sends a request. With `--wait`, repeats it until it succeeds or the timeout has passed.
 async fn retry(
     client: &Client,
     change: &ChangeArguments,
@@ -300,7 +288,8 @@ async fn retry(
             }
             Err(error) => error.to_string(),
         };
-        // Without the hint, which suggests `--wait`.
+
+        // The second line of the error is left out: it is a hint that suggests `--wait`.
         let reason = error.lines().next().unwrap_or_default();
         if reason != last_reason {
             message(&format!("waiting: {reason}"));
@@ -312,34 +301,30 @@ async fn retry(
 
 async fn audit(
     client: &Client,
-    by: Option<&String>,
-    since: Option<&String>,
+    by: Option<&str>,
+    since: Option<&str>,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let filters = [("by", by), ("since", since)]
-        .into_iter()
-        .filter_map(|(name, text)| Some((name, text?.clone())));
-    let log: AuditLog = client
-        .get("/api/v1/audit", &filters.collect::<Vec<_>>())
-        .await?;
+    let filters = query(&[("by", by), ("since", since)]);
+    let log: AuditLog = client.get("/api/v1/audit", &filters).await?;
     output.list(&log.entries, audit_table, "no entries")
 }
 
 fn audit_table(entries: &[AuditEntry]) -> Table {
     let mut table = Table::new(&["TIME", "AUTHOR", "ACTION", "OBJECT", "BEFORE", "AFTER"]);
-    for it in entries {
-        let kind = if it.author.kind == AuthorKind::Certificate {
-            String::new()
+    for entry in entries {
+        let author = if entry.author.kind == AuthorKind::Certificate {
+            entry.author.name.clone()
         } else {
-            format!("{} ", it.author.kind)
+            format!("{} {}", entry.author.kind, entry.author.name)
         };
         table.row(&[
-            &it.at,
-            &format!("{kind}{}", it.author.name),
-            &it.action,
-            &it.object,
-            &it.before,
-            &it.after,
+            &entry.at,
+            &author,
+            &entry.action,
+            &entry.object,
+            &entry.before,
+            &entry.after,
         ]);
     }
     table

@@ -25,71 +25,61 @@ fn details(status: &Status) -> Vec<String> {
     lines
 }
 
+/// Describes the connected node.
 fn node(status: &Status) -> Table {
-    let node = &status.node;
+    let applied = optional(status.applied_index);
+    let last_index = optional(status.last_log_index);
+    let ready = match &status.not_ready {
+        Some(reason) => format!("no: {reason}"),
+        None => "yes".to_owned(),
+    };
+
     let history = &status.history;
+    let mut stored = format!("{} alerts, {} bytes", history.alerts, history.bytes);
+    if history.missing > 0 {
+        stored.push_str(&format!("; {} alerts are missing", history.missing));
+    }
+
+    let node = &status.node;
     let mut table = Table::new(&["NODE", &format!("{} (node {})", node.name, node.id)]);
     table.row(&["VERSION", &node.version]);
     table.row(&["CLUSTER", &optional(status.cluster_id.as_ref())]);
     table.row(&["ROLE", status.role.as_str()]);
     table.row(&["LEADER", &optional(status.leader)]);
     table.row(&["TERM", &status.term.to_string()]);
-    table.row(&[
-        "APPLIED",
-        &format!(
-            "{} of {}",
-            optional(status.applied_index),
-            optional(status.last_log_index)
-        ),
-    ]);
+    table.row(&["APPLIED", &format!("{applied} of {last_index}")]);
     table.row(&["SNAPSHOT", &optional(status.snapshot_index)]);
-    table.row(&[
-        "READY",
-        &status
-            .not_ready
-            .as_ref()
-            .map_or("yes".to_owned(), |reason| format!("no: {reason}")),
-    ]);
-    let missing = if history.missing > 0 {
-        format!("; {} alerts are missing", history.missing)
-    } else {
-        String::new()
-    };
-    table.row(&[
-        "HISTORY",
-        &format!(
-            "{} alerts, {} bytes{missing}",
-            history.alerts, history.bytes
-        ),
-    ]);
+    table.row(&["READY", &ready]);
+    table.row(&["HISTORY", &stored]);
     table
 }
 
 fn members(status: &Status) -> Table {
     let mut table = Table::new(&["MEMBER", "NAME", "ROLE", "MATCH INDEX", "RAFT", "INGEST"]);
-    for it in &status.members {
-        let role = match (it.leader, it.voter) {
+    for member in &status.members {
+        let role = match (member.leader, member.voter) {
             (true, _) => "leader",
             (false, true) => "follower",
             (false, false) => "learner",
         };
         table.row(&[
-            &it.id.to_string(),
-            &it.name,
+            &member.id.to_string(),
+            &member.name,
             role,
-            &optional(it.match_index),
-            &it.raft,
-            &it.ingest,
+            &optional(member.match_index),
+            &member.raft,
+            &member.ingest,
         ]);
     }
-    for it in &status.joining {
+
+    for member in &status.joining {
         table.row(&[
-            &it.id.to_string(),
-            &it.name,
+            &member.id.to_string(),
+            &member.name,
             "joining",
             "-",
-            &it.raft,
-            &it.ingest,
+            &member.raft,
+            &member.ingest,
         ]);
     }
     table
@@ -100,17 +90,19 @@ fn counters(sums: &Counters) -> Table {
     let mut row = |name: &str, value: u64| table.row(&[name, &value.to_string()]);
     row("accepted", sums.accepted);
     row("  notified", sums.notified);
-    sums.suppressed
-        .iter()
-        .for_each(|(reason, count)| row(&format!("  suppressed: {reason}"), *count));
+    for (reason, count) in &sums.suppressed {
+        row(&format!("  suppressed: {reason}"), *count);
+    }
+
     row("retransmitted", sums.retransmitted);
     row("invalid", sums.invalid);
     if sums.acked_by_previous_cluster > 0 {
         row("acked by previous cluster", sums.acked_by_previous_cluster);
     }
-    sums.dropped
-        .iter()
-        .for_each(|(reason, count)| row(&format!("dropped by agents: {reason}"), *count));
+    for (reason, count) in &sums.dropped {
+        row(&format!("dropped by agents: {reason}"), *count);
+    }
+
     row("notifications: total", sums.notifications.total);
     row("notifications: delivered", sums.notifications.delivered);
     row("notifications: pending", sums.notifications.pending);
@@ -121,14 +113,14 @@ fn counters(sums: &Counters) -> Table {
 
 fn rejected_alerts(status: &Status) -> Table {
     let mut table = Table::new(&["REJECTED AT", "SENDER", "HOST", "RULE", "ALERTS", "REASON"]);
-    for it in &status.rejected_alerts {
+    for rejected in &status.rejected_alerts {
         table.row(&[
-            &it.at,
-            &it.sender,
-            &it.hostname,
-            &it.rule,
-            &it.alerts.to_string(),
-            &it.message,
+            &rejected.at,
+            &rejected.sender,
+            &rejected.hostname,
+            &rejected.rule,
+            &rejected.alerts.to_string(),
+            &rejected.message,
         ]);
     }
     table

@@ -11,7 +11,8 @@ use crate::output::{Output, message};
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A member that lacks fewer log entries counts as up to date: it receives them faster than new ones are added.
+/// A member that is at most this many log entries behind counts as up to date. In a busy cluster,
+/// some entries are always on their way.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// Waits until the next member can be stopped. The connected node may be unreachable in the meantime.
@@ -31,6 +32,7 @@ pub(super) async fn wait(
             Err(RequestError::Unreachable(error)) => format!("{error:#}"),
             Err(error @ RequestError::Rejected(_)) => return Err(error.into()),
         };
+
         if started_at.elapsed() >= timeout {
             bail!(
                 "cluster is not ready after {}: {reason}",
@@ -52,10 +54,12 @@ async fn fetch(client: &Client) -> Result<(Status, HealthReport), RequestError> 
     ))
 }
 
+/// Returns why no member can be stopped yet, or `None` if the cluster is ready.
 fn not_ready(status: &Status, report: &HealthReport) -> Option<String> {
     if status.leader.is_none() {
         return Some("no leader".to_owned());
     }
+
     let newest = report
         .nodes
         .iter()

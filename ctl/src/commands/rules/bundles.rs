@@ -90,20 +90,21 @@ pub(crate) struct PushArguments {
 /// Creates a signing key unless the file exists, and prints its public key.
 pub(super) fn keygen(file: &Path, output: &mut Output) -> anyhow::Result<()> {
     if !file.exists() {
-        let created = OpenOptions::new()
+        OpenOptions::new()
             .write(true)
             .create_new(true)
             .mode(0o600)
-            .open(file);
-        let written = created
-            .and_then(|mut created| created.write_all(SigningKey::generate_pem().as_bytes()));
-        written.with_context(|| format!("failed to write {}", file.display()))?;
+            .open(file)
+            .and_then(|mut created| created.write_all(SigningKey::generate_pem().as_bytes()))
+            .with_context(|| format!("failed to write {}", file.display()))?;
         message(&format!(
             "created {}; add its public key to `rules.public_keys` of the agents",
             file.display()
         ));
     }
-    output.document(&read_key(file)?.public_key().to_string(), |key| lines(key))
+
+    let public_key = read_key(file)?.public_key().to_string();
+    output.document(&public_key, |key| lines(key))
 }
 
 /// Signs the rules of the sources and sends them to the cluster, which validates them.
@@ -114,16 +115,18 @@ pub(super) async fn push(
 ) -> anyhow::Result<()> {
     let key = match &arguments.signing_key {
         Some(file) => read_key(file)?,
-        // Only for a dry run.
+        // Only a dry run may have no key. A temporary key is enough to validate the rules.
         None => SigningKey::from_pem(&SigningKey::generate_pem())?,
     };
+    let files = sources::read(&arguments.sources, &arguments.registry).await?;
+    let latest_version = list(client)
+        .await?
+        .first()
+        .map_or(0, |latest| latest.version);
+
     let signed = key.sign(Bundle {
-        files: sources::read(&arguments.sources, &arguments.registry).await?,
-        version: list(client)
-            .await?
-            .first()
-            .map_or(0, |latest| latest.version)
-            + 1,
+        files,
+        version: latest_version + 1,
         selector: arguments.selector.clone(),
         canary: arguments.canary.clone(),
         builtin: arguments.builtin,
@@ -138,36 +141,32 @@ pub(super) async fn push(
         comment: arguments.comment.clone().unwrap_or_default(),
         dry_run: arguments.dry_run,
     };
+
     let added: RuleBundleAdded = client.post(BUNDLES, &new).await?;
     warn(&added.warnings);
     output.document(&added, |added| lines(&describe(added, arguments.dry_run)))?;
+
     if arguments.wait {
-        wait(
-            client,
-            added.version,
-            arguments
-                .trial
-                .saturating_mul(2)
-                .saturating_add(WAIT_MARGIN),
-        )
-        .await?;
+        // There is one trial on the canary nodes, and one on the other nodes.
+        let trials = arguments.trial.saturating_mul(2);
+        wait(client, added.version, trials.saturating_add(WAIT_MARGIN)).await?;
     }
     Ok(())
 }
 
-/// Lists the bundles.
+/// Lists the bundles, and warns about agents on which a bundle has failed.
 pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     let bundles = list(client).await?;
     output.list(&bundles, table, "no rule bundles")?;
-    for RuleBundle {
-        version, failures, ..
-    } in bundles
-        .iter()
-        .filter(|bundle| bundle.state != RolloutState::Withdrawn)
-    {
-        failures.iter().for_each(|(agent, reason)| {
-            warn(&[format!("version {version} failed on {agent}: {reason}")])
-        });
+
+    for bundle in &bundles {
+        if bundle.state == RolloutState::Withdrawn {
+            continue;
+        }
+        let version = bundle.version;
+        for (agent, reason) in &bundle.failures {
+            warn(&[format!("version {version} failed on {agent}: {reason}")]);
+        }
     }
     Ok(())
 }
@@ -233,14 +232,17 @@ fn describe(added: &RuleBundleAdded, dry_run: bool) -> String {
         ..
     } = added;
     let checked = format!("enabled rules: {rules}, passed examples: {examples}");
-    match dry_run {
-        _ if added.unchanged => format!("no changes since version {version}"),
-        true => format!("{diff}the bundle is valid ({checked})"),
-        false => format!("pushed version {version} ({checked})"),
+    if added.unchanged {
+        format!("no changes since version {version}")
+    } else if dry_run {
+        format!("{diff}the bundle is valid ({checked})")
+    } else {
+        format!("pushed version {version} ({checked})")
     }
 }
 
-/// Shows the progress of a rollout until it ends. Failed requests are repeated: a rollout outlasts an election.
+/// Shows the progress of a rollout until it ends. Failed requests are repeated, because a rollout
+/// continues while the cluster elects a new leader.
 async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Result<()> {
     let started = Instant::now();
     let mut shown = String::new();
@@ -253,6 +255,7 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
         let Some(bundle) = bundles.into_iter().find(|bundle| bundle.version == version) else {
             continue;
         };
+
         let RuleBundle {
             state,
             remark,
@@ -267,11 +270,14 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
             *state != RolloutState::Replaced,
             "version {version} was replaced by a later one"
         );
+
         let progress = format!("{state} (agents: {agents}) {remark}");
         if progress != shown {
             message(progress.trim_end());
             shown = progress;
         }
+
+        // The rollout has ended when the first agents have reported on the active bundle.
         if *state == RolloutState::Active && (*agents > 0 || !bundle.failures.is_empty()) {
             ensure!(
                 bundle.failures.is_empty(),
@@ -280,6 +286,7 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
             return Ok(());
         }
     }
+
     let timeout = humantime::format_duration(timeout);
     bail!(
         "the rollout has not ended after {timeout}; check the labels and `rules.public_keys` of the agents"
@@ -297,34 +304,23 @@ fn table(bundles: &[RuleBundle]) -> Table {
         "REMARKS",
     ])
     .with_wide(&["CANARY", "COMMENT"]);
-    for RuleBundle {
-        version,
-        selector,
-        canary,
-        state,
-        remark,
-        at,
-        author,
-        comment,
-        agents,
-        ..
-    } in bundles
-    {
-        let pool = if selector.is_empty() {
+
+    for bundle in bundles {
+        let pool = if bundle.selector.is_empty() {
             "default"
         } else {
-            selector
+            &bundle.selector
         };
         table.row(&[
-            &version.to_string(),
+            &bundle.version.to_string(),
             pool,
-            state.as_str(),
-            &agents.to_string(),
-            at,
-            author,
-            remark,
-            canary,
-            comment,
+            bundle.state.as_str(),
+            &bundle.agents.to_string(),
+            &bundle.at,
+            &bundle.author,
+            &bundle.remark,
+            &bundle.canary,
+            &bundle.comment,
         ]);
     }
     table

@@ -30,58 +30,61 @@ pub(super) async fn run(
     command: Option<&ExceptionsCommand>,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let all = async || {
-        client
-            .get::<Exceptions>(EXCEPTIONS, &[])
-            .await
-            .map(|it| it.exceptions)
-    };
-    let (changed, text): (Empty, _) = match command {
-        Some(ExceptionsCommand::List) => return output.list(&all().await?, table, "no exceptions"),
-        Some(ExceptionsCommand::Accept { id }) => (
-            client
-                .post(&format!("{EXCEPTIONS}/{}/accept", segment(id)), &Empty {})
-                .await?,
-            format!("accepted {id}"),
-        ),
-        Some(ExceptionsCommand::Remove { id }) => (
-            client
-                .delete(&format!("{EXCEPTIONS}/{}", segment(id)), &[])
-                .await?,
-            format!("removed {id}"),
-        ),
-        None => {
-            let (accepted, proposed): (Vec<_>, Vec<_>) = all()
-                .await?
-                .into_iter()
-                .partition(|it| it.accepted_by.is_some());
-            if !proposed.is_empty() {
-                message(&format!(
-                    "{} proposed, but not accepted: see `tiercelctl rules exceptions list`",
-                    proposed.len()
-                ));
-            }
-            let file: String = accepted.iter().map(|it| it.text.as_str()).collect();
-            return output.document(&accepted, |_| {
-                lines(if file.is_empty() { "[]" } else { &file })
-            });
+    match command {
+        Some(ExceptionsCommand::List) => output.list(&fetch(client).await?, table, "no exceptions"),
+        Some(ExceptionsCommand::Accept { id }) => {
+            let path = format!("{EXCEPTIONS}/{}/accept", segment(id));
+            let response: Empty = client.post(&path, &Empty {}).await?;
+            output.document(&response, |_| vec![format!("accepted {id}")])
         }
-    };
-    output.document(&changed, |_| vec![text.clone()])
+        Some(ExceptionsCommand::Remove { id }) => {
+            let path = format!("{EXCEPTIONS}/{}", segment(id));
+            let response: Empty = client.delete(&path, &[]).await?;
+            output.document(&response, |_| vec![format!("removed {id}")])
+        }
+        None => print_rule_file(client, output).await,
+    }
+}
+
+async fn fetch(client: &Client) -> anyhow::Result<Vec<Exception>> {
+    let Exceptions { exceptions } = client.get(EXCEPTIONS, &[]).await?;
+    Ok(exceptions)
+}
+
+/// Prints the accepted exceptions as a rule file.
+async fn print_rule_file(client: &Client, output: &mut Output) -> anyhow::Result<()> {
+    let (accepted, proposed): (Vec<_>, Vec<_>) = fetch(client)
+        .await?
+        .into_iter()
+        .partition(|exception| exception.accepted_by.is_some());
+    if !proposed.is_empty() {
+        message(&format!(
+            "{} proposed, but not accepted: see `tiercelctl rules exceptions list`",
+            proposed.len()
+        ));
+    }
+
+    // A rule file is a YAML list, so a file without exceptions is `[]`.
+    let file: String = accepted
+        .iter()
+        .map(|exception| exception.text.as_str())
+        .collect();
+    let file = if file.is_empty() { "[]" } else { &file };
+    output.document(&accepted, |_| lines(file))
 }
 
 fn table(exceptions: &[Exception]) -> Table {
     let mut table = Table::new(&["ID", "AUTHOR", "ACCEPTED BY", "RULE", "REASON", "CONDITION"])
         .with_wide(&["PROPOSED"]);
-    for it in exceptions {
+    for exception in exceptions {
         table.row(&[
-            &it.id,
-            &it.author,
-            &optional(it.accepted_by.as_ref()),
-            &it.rule,
-            &it.reason,
-            &it.condition,
-            &it.proposed_at,
+            &exception.id,
+            &exception.author,
+            &optional(exception.accepted_by.as_ref()),
+            &exception.rule,
+            &exception.reason,
+            &exception.condition,
+            &exception.proposed_at,
         ]);
     }
     table

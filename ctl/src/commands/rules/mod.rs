@@ -109,42 +109,39 @@ fn table(rules: &[Rule]) -> Table {
         "SOURCE",
         "TAGS",
     ]);
+
     for rule in rules {
-        let definitions =
-            (rule.definitions > 1).then(|| format!("{} different definitions", rule.definitions));
-        let remarks: Vec<_> = definitions
-            .into_iter()
-            .chain((!rule.enabled).then(|| "disabled".to_owned()))
-            .collect();
-        let agents = rule.agents.to_string();
-        let alerts = rule.alerts.to_string();
-        let last_alert_at = optional(rule.last_alert_at.as_ref());
-        let tags = rule.tags.join(", ");
-        let remarks = remarks.join(", ");
+        let mut remarks = Vec::new();
+        if rule.definitions > 1 {
+            remarks.push(format!("{} different definitions", rule.definitions));
+        }
+        if !rule.enabled {
+            remarks.push("disabled".to_owned());
+        }
+
         table.row(&[
             rule.priority.as_str(),
-            &agents,
-            &alerts,
+            &rule.agents.to_string(),
+            &rule.alerts.to_string(),
             &rule.name,
-            &remarks,
-            &last_alert_at,
+            &remarks.join(", "),
+            &optional(rule.last_alert_at.as_ref()),
             &rule.source,
-            &tags,
+            &rule.tags.join(", "),
         ]);
     }
     table
 }
 
+/// Formats one definition of a rule, followed by an empty line.
 fn definition(definition: &RuleDefinition) -> Vec<String> {
-    let mut table = Table::new(&[]);
-    let one_line = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let agents = definition.agents.join(", ");
+    let mut agents = definition.agents.join(", ");
     let more = definition.agents_total - definition.agents.len();
-    let agents = if more == 0 {
-        agents
-    } else {
-        format!("{agents} and {more} more")
-    };
+    if more > 0 {
+        agents.push_str(&format!(" and {more} more"));
+    }
+
+    let mut table = Table::new(&[]);
     table.row(&["agents", &agents]);
     table.row(&["file", &format!("{}:{}", definition.file, definition.line)]);
     table.row(&["priority", definition.priority.as_str()]);
@@ -158,7 +155,11 @@ fn definition(definition: &RuleDefinition) -> Vec<String> {
     }
     table.row(&["output", &one_line(&definition.output)]);
     table.row(&[""]);
-    table.lines().split_off(1)
+    table.body_lines()
+}
+
+fn one_line(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

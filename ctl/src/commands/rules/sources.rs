@@ -40,33 +40,36 @@ pub(super) async fn read(
 ) -> anyhow::Result<Vec<BundleFile>> {
     let mut all = Vec::new();
     for source in sources {
-        let path = Path::new(source);
-        let is_official = is_official(source);
-        let is_remote = (is_official || source.starts_with("oci://")) && !path.exists();
-        let files = match Reference::parse(source, None).filter(|_| is_remote) {
-            Some(reference) => {
-                // The password and the CA are those of another registry.
-                let registry = (!is_official).then_some(registry);
-                pull(&reference, registry)
-                    .await
-                    .with_context(|| format!("failed to pull {source}"))?
-            }
-            None if path.is_dir() => {
-                read_directory(path).with_context(|| format!("failed to read {source}"))?
-            }
-            None => read_file(path)?,
-        };
+        let files = read_source(source, registry).await?;
         ensure!(
             !files.is_empty(),
             "{source} contains no files named *.yaml or *.yml"
         );
-        all.extend(
-            files
-                .into_iter()
-                .map(|(name, text)| BundleFile { name, text }),
-        );
+        for (name, text) in files {
+            all.push(BundleFile { name, text });
+        }
     }
     Ok(all)
+}
+
+/// Reads an artifact, a directory or a file. An existing path wins over an artifact of that name.
+async fn read_source(source: &str, registry: &RegistryArguments) -> anyhow::Result<Files> {
+    let path = Path::new(source);
+    let is_official = is_official(source);
+    let is_remote = (is_official || source.starts_with("oci://")) && !path.exists();
+    if is_remote && let Some(reference) = Reference::parse(source, None) {
+        // The password and the CA in the arguments are not meant for the registry of Falco.
+        let registry = (!is_official).then_some(registry);
+        return pull(&reference, registry)
+            .await
+            .with_context(|| format!("failed to pull {source}"));
+    }
+
+    if path.is_dir() {
+        read_directory(path).with_context(|| format!("failed to read {source}"))
+    } else {
+        read_file(path)
+    }
 }
 
 async fn pull(
@@ -74,20 +77,16 @@ async fn pull(
     arguments: Option<&RegistryArguments>,
 ) -> anyhow::Result<Files> {
     let mut registry = Registry::default();
-    if let Some(RegistryArguments {
-        registry_user,
-        registry_password_file,
-        registry_ca,
-    }) = arguments
-    {
-        let password = registry_password_file
-            .as_deref()
+    if let Some(arguments) = arguments {
+        let password_file = arguments.registry_password_file.as_deref();
+        let password = password_file
             .map(read_secret)
             .transpose()
             .map_err(anyhow::Error::msg)?;
-        (registry.credentials, registry.ca_file) =
-            (registry_user.clone().zip(password), registry_ca.clone());
+        registry.credentials = arguments.registry_user.clone().zip(password);
+        registry.ca_file = arguments.registry_ca.clone();
     }
+
     let artifact = tiercel_oci::pull(reference, &registry).await?;
     message(&format!("pulled {}", artifact.digest));
     Ok(artifact.files)
@@ -98,14 +97,19 @@ fn is_official(source: &str) -> bool {
     !source.contains('/') && source.contains([':', '@'])
 }
 
-/// Takes only Sigma files from subdirectories.
+/// Reads the rule files in a directory, and the Sigma files in its subdirectories.
 fn read_directory(directory: &Path) -> anyhow::Result<Files> {
     let mut files = Files::new();
     for path in sigma::find(directory)? {
         let name = path.strip_prefix(directory)?.to_string_lossy().into_owned();
-        if is_rule_file(&path.file_name().unwrap_or_default().to_string_lossy()) {
-            let text = import::read(&path)?;
-            files.extend((!name.contains('/') || sigma::is_file(&text)).then_some((name, text)));
+        if !is_rule_file(&path.file_name().unwrap_or_default().to_string_lossy()) {
+            continue;
+        }
+
+        let text = import::read(&path)?;
+        let is_in_subdirectory = name.contains('/');
+        if !is_in_subdirectory || sigma::is_file(&text) {
+            files.insert(name, text);
         }
     }
     Ok(files)
@@ -114,28 +118,36 @@ fn read_directory(directory: &Path) -> anyhow::Result<Files> {
 /// Reads a rule file, or the manifest of a ConfigMap.
 fn read_file(path: &Path) -> anyhow::Result<Files> {
     let text = import::read(path)?;
-    // The aggregator reports syntax errors.
+
+    // Syntax errors are ignored here, because the aggregator reports them.
     let documents = yaml::parse(&text).unwrap_or_default();
     if let [manifest] = &documents[..]
         && manifest.get("kind").and_then(Node::scalar) == Some("ConfigMap")
     {
-        let data = manifest
-            .get("data")
-            .map(Node::entries)
-            .unwrap_or_default()
-            .iter();
-        let files = data.filter_map(|(name, text)| {
-            Some((name.scalar()?.to_owned(), text.scalar()?.to_owned()))
-        });
-        return Ok(files.filter(|(name, _)| is_rule_file(name)).collect());
+        return Ok(config_map_files(manifest));
     }
-    // The command before a pipe may have failed.
+
+    // Empty input often means that the command before a pipe has failed.
     ensure!(!text.trim().is_empty(), "{} is empty", path.display());
     let name = path
         .file_name()
         .filter(|name| *name != "-")
         .unwrap_or("rules.yaml".as_ref());
     Ok([(name.to_string_lossy().into_owned(), text)].into())
+}
+
+/// Returns the rule files in the `data` of a ConfigMap.
+fn config_map_files(manifest: &Node) -> Files {
+    let mut files = Files::new();
+    for (name, text) in manifest.get("data").map(Node::entries).unwrap_or_default() {
+        if let Some(name) = name.scalar()
+            && let Some(text) = text.scalar()
+            && is_rule_file(name)
+        {
+            files.insert(name.to_owned(), text.to_owned());
+        }
+    }
+    files
 }
 
 #[cfg(test)]
