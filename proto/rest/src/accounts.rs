@@ -27,7 +27,7 @@ string_enum! {
     }
 }
 
-/// Ways to log in.
+/// The ways to log in, apart from a password.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LoginOptions {
@@ -41,32 +41,34 @@ pub struct LoginOptions {
 pub struct Login {
     /// Name of the user.
     pub name: String,
-    /// Password.
+    /// Current password of the user.
     pub password: Secret,
     /// Replaces the password. Required after the error `password_change_required`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub new_password: Option<Secret>,
 }
 
-/// The sender of a request and what he may do.
+/// The sender of a request, and what the sender may do.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Session {
-    /// `user`, `certificate` or `token`. Only a `user` can change his password and create tokens.
+    /// How the sender was identified. Only a `user` can change a password and create tokens.
     pub kind: AuthorKind,
-    /// Name of the user or in the certificate; for tokens `USER/TOKEN`, or the name in `api.tokens`.
+    /// Name of the user, or the name in the certificate. For a token it is `USER/TOKEN`, or the
+    /// name in `api.tokens`.
     pub name: String,
-    /// Name at the provider after single sign-on, otherwise the same as `name`. It is not unique.
+    /// After single sign-on, the name at the provider, which is not unique. Otherwise the same as
+    /// `name`.
     pub display_name: String,
-    /// `viewer`, `analyst` or `admin`.
+    /// Role of the sender.
     pub role: Role,
     /// Permissions, such as `read` or `silence`.
     pub permissions: Vec<String>,
-    /// Condition that all visible alerts match; empty for all alerts.
+    /// A condition that limits which alerts the sender sees. Empty if the sender sees all alerts.
     pub scope: String,
 }
 
-/// Changes the password of the user who is logged in. All his other sessions end.
+/// Changes the password of the user who is logged in. All other sessions of that user end.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PasswordChange {
@@ -90,7 +92,7 @@ pub struct LinkLogin {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Users {
-    /// Sorted by name.
+    /// The users, sorted by name.
     pub users: Vec<User>,
 }
 
@@ -98,25 +100,26 @@ pub struct Users {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct User {
-    /// Unique name, which never changes. After single sign-on, the first name at the provider with a suffix: `ada~5f0c2b1e`.
+    /// Unique name, which never changes. For single sign-on, it is the name that the provider had
+    /// at the first login, with a suffix: `ada~5f0c2b1e`.
     pub name: String,
-    /// `viewer`, `analyst` or `admin`.
+    /// Role of the user.
     pub role: Role,
-    /// Condition that all alerts visible to the user match; empty for all alerts.
+    /// A condition that limits which alerts the user sees. Empty if the user sees all alerts.
     pub scope: String,
-    /// Whether the user cannot log in. His tokens are invalid, too.
+    /// Whether the user is disabled: logins and the tokens of the user are then rejected.
     pub disabled: bool,
-    /// How the user logs in: `password`, `link` (has to set a password), `oidc`, or `none` (only tokens).
+    /// How the user logs in.
     pub login: LoginMethod,
     /// The person at the provider, if `login` is `oidc`.
     pub oidc: Option<OidcIdentity>,
-    /// Creation time.
+    /// When the user was created.
     pub created_at: String,
-    /// Latest use of a session or token, at most 10 minutes old.
+    /// When a session or token of the user was last used. The time can lag by up to 10 minutes.
     pub last_used_at: Option<String>,
-    /// Number of sessions.
+    /// Number of sessions of the user.
     pub sessions: usize,
-    /// Number of tokens.
+    /// Number of API tokens of the user.
     pub tokens: usize,
 }
 
@@ -139,7 +142,7 @@ pub struct OidcIdentity {
     pub issuer: String,
     /// Claim `sub`, which identifies the person at this provider.
     pub subject: String,
-    /// Name at the latest login. It is not unique.
+    /// Name of the person at the latest login. Several people can have the same name.
     pub name: String,
 }
 
@@ -147,14 +150,14 @@ pub struct OidcIdentity {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewUser {
-    /// Letters, digits and `. _ - + @`.
+    /// Name of the user: letters, digits and `. _ - + @`.
     pub name: String,
-    /// `viewer`, `analyst` or `admin`.
+    /// Role of the user.
     pub role: Role,
-    /// Condition that all alerts visible to the user match; empty for all alerts.
+    /// A condition that limits which alerts the user sees. Empty for all alerts.
     #[serde(default)]
     pub scope: String,
-    /// First password. Default: the response contains a one-time link to set it.
+    /// First password of the user. Without it, the response contains a one-time link to set one.
     pub password: Option<Secret>,
 }
 
@@ -162,37 +165,37 @@ pub struct NewUser {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserChange {
-    /// `viewer`, `analyst` or `admin`.
+    /// New role of the user.
     pub role: Option<Role>,
-    /// Condition that all alerts visible to the user match; empty for all alerts.
+    /// A condition that limits which alerts the user sees. Empty for all alerts.
     pub scope: Option<String>,
     /// Whether the user cannot log in.
     pub disabled: Option<bool>,
 }
 
-/// Removes the password of a user and ends all his sessions.
+/// Removes the password of a user and ends all sessions of that user.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PasswordReset {
-    /// The new password. Default: the response contains a one-time link to set it.
+    /// The new password. Without it, the response contains a one-time link to set one.
     pub password: Option<Secret>,
 }
 
-/// One-time link with which a user sets his password.
+/// A one-time link with which a user sets a password.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PasswordLink {
-    /// Path below the URL of the web UI; `None` if the password was set.
+    /// The link, as a path below the URL of the web UI. Absent if the request has set the password.
     pub link: Option<Secret>,
-    /// Expiration.
+    /// When the link expires.
     pub expires_at: Option<String>,
 }
 
-/// Tokens: all for admins, the own ones for others.
+/// API tokens. Admins get all tokens, and other users get their own.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Tokens {
-    /// Sorted by user and name.
+    /// The tokens, sorted by user and name.
     pub tokens: Vec<Token>,
 }
 
@@ -200,19 +203,20 @@ pub struct Tokens {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Token {
-    /// User.
+    /// Name of the user who owns the token.
     pub user: String,
-    /// Name, unique for each user.
+    /// Name of the token, unique among the tokens of its user.
     pub name: String,
-    /// `viewer`, `analyst` or `admin`.
+    /// Role of the token.
     pub role: Role,
-    /// Condition that all alerts visible with the token match, including the scopes of its user; empty for all alerts.
+    /// A condition that limits which alerts the token sees, including the scope of its user. Empty
+    /// if the token sees all alerts.
     pub scope: String,
-    /// Creation time.
+    /// When the token was created.
     pub created_at: String,
-    /// Expiration.
+    /// When the token expires.
     pub expires_at: String,
-    /// Latest use, at most 10 minutes old.
+    /// When the token was last used. The time can lag by up to 10 minutes.
     pub last_used_at: Option<String>,
 }
 
@@ -220,16 +224,18 @@ pub struct Token {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewToken {
-    /// Letters, digits and `. _ - + @`.
+    /// Name of the token: letters, digits and `. _ - + @`.
     pub name: String,
-    /// User. Default: the sender. Only admins can create tokens for others.
+    /// The user who will own the token. Default: the sender. Only admins can create tokens for
+    /// others.
     pub user: Option<String>,
-    /// `viewer`, `analyst` or `admin`, at most the role of the user. Default: `viewer`.
+    /// Role of the token, at most the role of its user. Default: `viewer`.
     pub role: Option<Role>,
-    /// Condition that all alerts visible with the token match; empty for all alerts of the user.
+    /// A condition that limits which alerts the token sees. Empty for all alerts that its user
+    /// sees.
     #[serde(default)]
     pub scope: String,
-    /// Time until it expires, at most `1year`. Default: `90days`.
+    /// Time until the token expires, at most `1year`. Default: `90days`.
     pub expires_in: Option<String>,
 }
 
@@ -239,6 +245,6 @@ pub struct NewToken {
 pub struct TokenAdded {
     /// The token, which is shown only once.
     pub token: Secret,
-    /// Expiration.
+    /// When the token expires.
     pub expires_at: String,
 }

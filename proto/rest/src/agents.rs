@@ -10,7 +10,7 @@ use crate::accounts::Secret;
 use crate::status::Component;
 use crate::string_enum::string_enum;
 
-/// Agents, those that need attention first.
+/// One page of agents. Agents that need attention come first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Agents {
@@ -20,7 +20,7 @@ pub struct Agents {
     pub total: usize,
     /// Number of all agents by state.
     pub counts: BTreeMap<String, usize>,
-    /// Value of `cursor` for the next page.
+    /// Value of the parameter `cursor` for the next page. Absent on the last page.
     pub next_cursor: Option<String>,
 }
 
@@ -28,43 +28,48 @@ pub struct Agents {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Agent {
-    /// Name in its certificate.
+    /// Name in the certificate of the agent.
     pub name: String,
-    /// `connected`, `offline` or `stopped`.
+    /// Whether the agent is connected.
     pub state: AgentState,
-    /// Time of the last heartbeat. Updated only when the state changes.
+    /// Time of the last heartbeat. The time is updated only when the state of the agent changes.
     pub last_heartbeat_at: String,
-    /// Release.
+    /// Release of Tiercel that the agent runs.
     pub version: String,
     /// Kernel release.
     pub kernel: String,
     /// Boot ID of the machine.
     pub boot_id: String,
-    /// SHA-256 of the rules.
+    /// SHA-256 of the rules of the agent.
     pub rules_sha256: String,
-    /// Version of its rule bundle. Absent if it uses the rules in its configuration.
+    /// Version of the rule bundle that the agent uses. Absent if the agent uses the rules in its
+    /// own configuration.
     pub rule_bundle: Option<u64>,
     /// SHA-256 of the BPF programs.
     pub programs_sha256: String,
     /// Hooks that could not be attached.
     pub missing_hooks: Vec<String>,
-    /// What is not monitored without them, such as `completed io_uring requests`.
+    /// What the agent does not monitor because of the missing hooks, such as `completed io_uring
+    /// requests`.
     pub not_monitored: Vec<String>,
-    /// Its components that are not ok. If one has failed, the agent misses events or cannot keep alerts.
+    /// The components of the agent that are not `ok`. With a failed component, the agent misses
+    /// events or cannot keep alerts.
     pub components: Vec<Component>,
-    /// Values that differ from those of most agents: `rules`, `programs`.
+    /// In what the agent differs from most other agents: `rules`, `programs` or both.
     pub differences: Vec<String>,
-    /// Captured events.
+    /// Number of captured events.
     pub events: u64,
-    /// Dropped events.
+    /// Number of dropped events.
     pub dropped: u64,
-    /// Dropped events by class, without classes that have none.
+    /// Number of dropped events in each class. Classes without dropped events are left out.
     pub dropped_by_class: BTreeMap<String, u64>,
-    /// Captured events per second, as last reported: at least every five minutes. Absent for a new agent.
+    /// Captured events per second. The agent reports the rate at least every five minutes. Absent
+    /// for a new agent.
     pub events_per_second: Option<u64>,
-    /// Dropped events per second, as last reported: at least once a minute while events are dropped.
+    /// Dropped events per second. While it drops events, the agent reports the rate at least once a
+    /// minute.
     pub dropped_per_second: Option<u64>,
-    /// Alerts.
+    /// Number of alerts of the agent.
     pub alerts: u64,
 }
 
@@ -81,7 +86,7 @@ string_enum! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AgentTokens {
-    /// Sorted by ID.
+    /// The tokens, sorted by ID.
     pub tokens: Vec<AgentToken>,
 }
 
@@ -89,11 +94,11 @@ pub struct AgentTokens {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AgentToken {
-    /// The first part of the token.
+    /// ID of the token, which is the first part of its text.
     pub id: String,
     /// How many hosts can still join.
     pub uses: u32,
-    /// Expiration.
+    /// When the token expires.
     pub expires_at: String,
 }
 
@@ -103,11 +108,11 @@ pub struct AgentToken {
 pub struct NewAgentToken {
     /// How many hosts can join. Default: 1.
     pub uses: Option<NonZeroU32>,
-    /// Time until it expires, at most `1year`. Default: `24h`.
+    /// Time until the token expires, at most `1year`. Default: `24h`.
     pub expires_in: Option<String>,
 }
 
-/// Joins as an agent.
+/// The request of a host to join the cluster as an agent.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewAgent {
@@ -115,7 +120,7 @@ pub struct NewAgent {
     pub name: String,
     /// The part of the token before the colon.
     pub token: Secret,
-    /// Request for a certificate, PEM (PKCS #10). Only its key counts.
+    /// Certificate signing request in PEM (PKCS #10). Only its public key is used.
     pub signing_request: String,
 }
 
@@ -123,8 +128,8 @@ pub struct NewAgent {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AgentAdded {
-    /// The certificate and that of its issuer, PEM.
+    /// The certificate of the agent and the certificate of its issuer, in PEM.
     pub certificate: String,
-    /// Addresses of the aggregators for alerts.
+    /// Addresses of the aggregators to which the agent sends its alerts.
     pub aggregators: Vec<String>,
 }

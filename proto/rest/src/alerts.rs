@@ -14,46 +14,48 @@ use crate::string_enum::string_enum;
 pub struct Alerts {
     /// The alerts.
     pub alerts: Vec<Alert>,
-    /// Value of `cursor` for the next page.
+    /// Value of the parameter `cursor` for the next page. Absent on the last page.
     pub next_cursor: Option<String>,
-    /// Value of `after` for alerts that are newer than this page.
+    /// Value of the parameter `after` with which a later request gets only newer alerts.
     pub head: Option<String>,
-    /// Probable mistakes in the parameters `match`.
+    /// Warnings about probable mistakes in the `match` parameters.
     pub warnings: Vec<String>,
-    /// Set if the page may be partial: how many alerts of which period the node lacks.
+    /// Set if the page may be incomplete. The text says how many alerts this node lacks, and of
+    /// which period.
     pub missing: Option<String>,
 }
 
-/// An alert: the fields of Falco's JSON output, and ours.
+/// An alert: the fields of Falco's JSON output, and the fields that Tiercel adds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Alert {
-    /// ID.
+    /// ID of the alert.
     pub id: String,
-    /// Time when the cluster accepted it.
+    /// When the cluster accepted the alert.
     pub received_at: String,
     /// ID of the finding: alerts with the same fingerprint belong together.
     pub fingerprint: String,
-    /// ID of the incident. It exists only if its scope has had two findings, one of them a warning or more severe.
+    /// ID of the incident that the alert belongs to. The incident exists only once it has had two
+    /// findings, one of them a warning or more severe.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incident: Option<String>,
     /// Number of earlier alerts of the finding within the deduplication window.
     pub duplicates: u64,
-    /// Who sent it, whatever `hostname` says.
+    /// Who delivered the alert. This can differ from `hostname`, which the sender chooses.
     pub sender: Sender,
-    /// What the aggregator decided.
+    /// What the aggregator decided about the alert.
     pub outcome: Outcome,
-    /// Host.
+    /// Host on which the event happened.
     pub hostname: String,
-    /// Text.
+    /// Text of the alert, made from the `output` of its rule.
     pub output: String,
-    /// Values of the fields in the text.
+    /// Values of the fields in the text of the alert.
     pub output_fields: Map<String, Value>,
-    /// Priority.
+    /// Priority of the alert.
     pub priority: Priority,
-    /// Rule.
+    /// Name of the rule that matched.
     pub rule: String,
-    /// Event source.
+    /// Source of the event, such as `syscall`.
     pub source: String,
     /// Tags of the rule.
     pub tags: Vec<String>,
@@ -79,33 +81,33 @@ string_enum! {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Outcome {
-    /// It triggered notifications.
+    /// The alert triggered notifications.
     Notified {
         /// Names of the receivers.
         receivers: Vec<String>,
     },
-    /// The receivers were notified of the finding before.
+    /// The receivers were already notified of the finding.
     Duplicate {
         /// ID of the first alert.
         duplicate_of: String,
     },
-    /// Its rule is above the rate limit. A summary includes it.
+    /// The rule of the alert is above its rate limit. A summary includes the alert.
     RateLimited,
-    /// No route matches.
+    /// No route matches the alert.
     #[default]
     NoRoute,
-    /// Its finding is acknowledged.
+    /// The finding of the alert is acknowledged.
     Acknowledged {
-        /// Who acknowledged it.
+        /// Who acknowledged the finding.
         #[serde(default)]
         by: String,
     },
-    /// Another alert inhibits it.
+    /// Another alert inhibits this alert.
     Inhibited {
-        /// ID of that alert.
+        /// ID of the inhibiting alert.
         by: String,
     },
-    /// A silence matches.
+    /// A silence matches the alert.
     Silenced {
         /// ID of the silence.
         by: String,
@@ -113,14 +115,14 @@ pub enum Outcome {
         #[serde(default)]
         author: String,
     },
-    /// Its routes are muted at this time.
+    /// A time interval mutes the routes of the alert.
     Muted {
         /// Name of the time interval.
         by: String,
     },
-    /// Its finding was resolved as benign or as a false positive.
+    /// The finding of the alert was resolved as benign or as a false positive.
     Expected {
-        /// Who resolved it.
+        /// Who resolved the finding.
         by: String,
     },
 }
@@ -144,7 +146,7 @@ string_enum! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Sender {
-    /// `agent`, `http_input` or `cluster`.
+    /// How the alert reached the cluster.
     pub kind: SenderKind,
     /// Name in the certificate of the agent, or address of the client.
     pub name: String,
@@ -168,47 +170,49 @@ pub struct RouteTest {
     pub rule: String,
     /// Fingerprint of the alert.
     pub fingerprint: String,
-    /// Where it happened: a Kubernetes workload, a container on a host, or a host.
+    /// Where the event happened: a Kubernetes workload, a container on a host, or a host.
     pub resource: String,
-    /// `notified`, `silenced`, `acknowledged`, `inhibited`, `muted`, `duplicate`, `rate_limited` or `no_route`.
+    /// What the aggregator would decide about the alert.
     pub outcome: OutcomeKind,
-    /// Routes that select their receivers.
+    /// The routes that would send the alert to their receivers.
     pub routes: Vec<MatchedRoute>,
-    /// Routes that do not. Those below a route that does not match are left out.
+    /// The routes that would not send the alert. Children of a route that does not match are left
+    /// out.
     pub other_routes: Vec<OtherRoute>,
     /// IDs of matching silences.
     pub silences: Vec<String>,
     /// Who has acknowledged the finding.
     pub acknowledged_by: Option<String>,
-    /// ID of the alert that inhibits it.
+    /// ID of the alert that would inhibit this one.
     pub inhibited_by: Option<String>,
-    /// Earlier alert of the finding.
+    /// Set if the alert would be a duplicate of an earlier alert of its finding.
     pub duplicate: Option<Duplicate>,
 }
 
-/// A route that does not select its receiver.
+/// A route that would not send an alert to its receiver.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct OtherRoute {
     /// Name of the receiver.
     pub receiver: String,
-    /// Matchers of each route from the top one.
+    /// The matchers of each route, from the top route down to this one.
     pub path: Vec<String>,
     /// Why the receiver does not get the alert from this route.
     pub reason: String,
 }
 
-/// A route that selects its receiver.
+/// A route that would send an alert to its receiver.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MatchedRoute {
     /// Name of the receiver.
     pub receiver: String,
-    /// Matchers of each route from the top one.
+    /// The matchers of each route, from the top route down to this one.
     pub path: Vec<String>,
-    /// When the receiver is notified. For `rate_limited` this is the time of the summary.
+    /// When the receiver would be notified. If the alert is rate limited, this is the time of the
+    /// summary.
     pub notified_at: Option<String>,
-    /// Group, if the route groups findings.
+    /// The group that the finding would join, if the route groups findings.
     pub group: Option<Group>,
 }
 

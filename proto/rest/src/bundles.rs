@@ -19,25 +19,25 @@ pub struct RuleBundles {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleBundle {
-    /// Number, starting at 1. All pools share one sequence.
+    /// Version of the bundle, starting at 1. All pools share one sequence of versions.
     pub version: u64,
-    /// Matchers for the nodes of its pool; empty for all nodes.
+    /// Matchers for the nodes in the pool of the bundle. Empty for all nodes.
     pub selector: String,
-    /// Matchers for its canary nodes; empty if it has none.
+    /// Matchers for the canary nodes, which get the bundle first. Empty if there are none.
     pub canary: String,
-    /// `canary`, `trial`, `active`, `replaced` or `withdrawn`.
+    /// Progress of the rollout.
     pub state: RolloutState,
-    /// Why it was withdrawn, or what its rollout waits for.
+    /// Why the bundle was withdrawn, or what its rollout waits for.
     pub remark: String,
-    /// When it was pushed.
+    /// When the bundle was pushed.
     pub at: String,
-    /// Who pushed it.
+    /// Who pushed the bundle.
     pub author: String,
     /// Comment of the author.
     pub comment: String,
-    /// Number of agents that use it.
+    /// Number of agents that use the bundle.
     pub agents: usize,
-    /// Agents that should use it but do not, with the reason: the first 10.
+    /// The first 10 agents that should use the bundle but do not, each with the reason.
     pub failures: BTreeMap<String, String>,
 }
 
@@ -53,15 +53,15 @@ string_enum! {
     }
 }
 
-/// The content of a rule bundle, compared with another one.
+/// The content of a rule bundle, compared with the previous bundle of its pool.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleBundleDiff {
     /// Version of the bundle.
     pub version: u64,
-    /// Version that its pool had before, if that is still stored.
+    /// Version of the previous bundle of the pool, if that bundle is still stored.
     pub previous: Option<u64>,
-    /// The changes of its files, as printed by `diff -u`.
+    /// The changes of the rule files, as printed by `diff -u`.
     pub diff: String,
 }
 
@@ -71,12 +71,12 @@ pub struct RuleBundleDiff {
 pub struct NewRuleBundle {
     /// `content` of `SignedBundle` in bundle.proto, in Base64.
     pub content: String,
-    /// Its `signature`, in Base64.
+    /// `signature` of `SignedBundle` in bundle.proto, in Base64.
     pub signature: String,
     /// Comment, such as a commit ID.
     #[serde(default)]
     pub comment: String,
-    /// Only validate it.
+    /// Only validate the bundle, without adding it.
     #[serde(default)]
     pub dry_run: bool,
 }
@@ -85,17 +85,17 @@ pub struct NewRuleBundle {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleBundleAdded {
-    /// Its version, or that of the equal bundle.
+    /// Version of the new bundle. If nothing has changed, the version of the existing bundle.
     pub version: u64,
-    /// Whether it equals the latest bundle of its pool, so that nothing was added.
+    /// Whether the bundle equals the latest bundle of its pool, so that nothing was added.
     pub unchanged: bool,
     /// Number of enabled rules.
     pub rules: usize,
-    /// Number of examples, all of which have passed.
+    /// Number of examples in the rules. All of them have passed.
     pub examples: usize,
-    /// The changes for its pool, as printed by `diff -u`.
+    /// What the bundle changes for its pool, as printed by `diff -u`.
     pub diff: String,
-    /// Warnings about its rules.
+    /// Warnings about the rules in the bundle.
     pub warnings: Vec<String>,
 }
 
@@ -103,6 +103,6 @@ pub struct RuleBundleAdded {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rollback {
-    /// Also withdraw all other bundles of its pool.
+    /// Also withdraw all other bundles of the same pool.
     pub pool: bool,
 }

@@ -9,7 +9,7 @@ use crate::string_enum::string_enum;
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewMember {
-    /// Name in its certificate.
+    /// Name in the certificate of the new member.
     pub name: String,
     /// Address for other members, `host:port`.
     pub raft: String,
@@ -91,33 +91,35 @@ pub struct HealthReport {
     pub nodes: Vec<NodeHealth>,
     /// Number of voters.
     pub voters: usize,
-    /// Number of voters that must agree.
+    /// Number of voters that make a quorum.
     pub majority: usize,
     /// Conditions that will cause a failure, with the action to take.
     pub warnings: Vec<String>,
 }
 
-/// Health of a member. Members that are unreachable have only the first fields, and an error.
+/// Health of a member. For a member that is unreachable, the optional fields are absent, except for
+/// `error`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NodeHealth {
-    /// ID.
+    /// ID of the member.
     pub id: u64,
-    /// Whether it has a vote.
+    /// Whether the member has a vote.
     pub voter: bool,
-    /// Whether it responded.
+    /// Whether the member responded.
     pub reachable: bool,
     /// Round-trip time in microseconds.
     pub round_trip_us: u64,
-    /// Difference between its clock and that of the queried node, in milliseconds.
+    /// Difference between the clock of the member and the clock of the node that asked it, in
+    /// milliseconds.
     pub clock_skew_ms: i64,
-    /// Name.
+    /// Name of the member.
     pub name: Option<String>,
-    /// Release.
+    /// Release of Tiercel that the member runs.
     pub version: Option<String>,
-    /// Expiration of its certificate.
+    /// When the certificate of the member expires.
     pub certificate_ends_at: Option<String>,
-    /// Last applied log entry.
+    /// Index of the last log entry that the member has applied.
     pub applied_index: Option<u64>,
     /// Median duration of a log write in microseconds.
     pub log_write_p50_us: Option<u64>,
@@ -125,13 +127,13 @@ pub struct NodeHealth {
     pub log_write_p99_us: Option<u64>,
     /// Mean duration of a log write in each of the last 24 hours, in microseconds, oldest first; 0 without writes.
     pub log_write_trend_us: Vec<u64>,
-    /// Used part of the disk with its data in percent.
+    /// How full the disk with the data of the member is, in percent.
     pub disk_used_percent: Option<u64>,
-    /// The same at the end of each of the last 24 hours, oldest first.
+    /// How full the disk was at the end of each of the last 24 hours, in percent, oldest first.
     pub disk_used_trend_percent: Vec<u64>,
-    /// Number of agents that are connected to it.
+    /// Number of agents that are connected to the member.
     pub agents: Option<u64>,
-    /// Reason why it did not respond.
+    /// Why the member did not respond.
     pub error: Option<String>,
 }
 
@@ -147,9 +149,9 @@ pub struct AuditLog {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AuditEntry {
-    /// Time.
+    /// When the change was made.
     pub at: String,
-    /// Author.
+    /// Who made the change.
     pub author: Author,
     /// Verb and kind of the object, such as `expire silence`.
     pub action: String,
@@ -164,9 +166,9 @@ pub struct AuditEntry {
 /// Author of a change.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Author {
-    /// `certificate`, `token`, or `member` if a member of the cluster acts by itself.
+    /// How the author was identified.
     pub kind: AuthorKind,
-    /// Name in the certificate, or name of the token.
+    /// Name of the author, such as the name of the user, of the token, or in the certificate.
     pub name: String,
 }
 

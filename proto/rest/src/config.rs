@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConfigVersion {
-    /// Number, starting at 1.
+    /// Number of the version, starting at 1.
     pub version: u64,
-    /// When it was applied.
+    /// When the version was applied.
     pub at: String,
-    /// Who applied it: a user, or the member whose file was changed.
+    /// Who applied the version: a user, or the member whose file was changed.
     pub author: String,
     /// The keys that differ from the version before.
     pub changes: String,
-    /// Identifies the content, without formatting and comments.
+    /// A digest of the content that ignores formatting and comments.
     pub digest: String,
     /// Whether the text is still stored, so that the version can be applied again.
     pub stored: bool,
 }
 
-/// The versions, the latest first.
+/// The versions of the shared configuration, the latest first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConfigVersions {
@@ -29,7 +29,7 @@ pub struct ConfigVersions {
     pub versions: Vec<ConfigVersion>,
 }
 
-/// Selects a version.
+/// Selects a version of the shared configuration.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConfigQuery {
@@ -56,7 +56,7 @@ pub struct NewConfig {
     /// Name of the file, for error messages.
     #[serde(default)]
     pub file: String,
-    /// Only validate it.
+    /// Only validate the configuration, without applying it.
     #[serde(default)]
     pub dry_run: bool,
 }

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Finding;
+use crate::findings::Finding;
 use crate::string_enum::string_enum;
 
 /// Proposed and accepted exceptions.
@@ -18,21 +18,21 @@ pub struct Exceptions {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Exception {
-    /// ID.
+    /// ID of the exception.
     pub id: String,
-    /// Rule.
+    /// Name of the rule that the exception applies to.
     pub rule: String,
-    /// The events that it excludes.
+    /// A condition for the events that the exception excludes.
     pub condition: String,
-    /// The same as an item of a rule file.
+    /// The exception as an item of a rule file.
     pub text: String,
-    /// Why it was proposed.
+    /// Why the exception was proposed.
     pub reason: String,
-    /// Who proposed it.
+    /// Who proposed the exception.
     pub author: String,
-    /// When.
+    /// When the exception was proposed.
     pub proposed_at: String,
-    /// Who accepted it.
+    /// Who accepted the exception. Absent while it is only proposed.
     pub accepted_by: Option<String>,
 }
 
@@ -40,13 +40,14 @@ pub struct Exception {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewException {
-    /// The findings.
+    /// Fingerprints of the findings that the exception should exclude.
     #[schemars(length(min = 1, max = 200))]
     pub fingerprints: Vec<String>,
-    /// Fields of the narrowest exception that are left out.
+    /// Fields to leave out, to widen the exception. By default it tests all fields that the alerts
+    /// of the findings have in common.
     #[serde(default)]
     pub without: Vec<String>,
-    /// Required for a proposal.
+    /// Why the exception is needed. A proposal requires a reason, but a preview does not.
     #[serde(default)]
     pub reason: String,
 }
@@ -55,33 +56,34 @@ pub struct NewException {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ExceptionPreview {
-    /// Rule.
+    /// Name of the rule that the exception applies to.
     pub rule: String,
-    /// Those of the narrowest exception: what all alerts of the findings have in common.
+    /// The fields that all alerts of the findings have in common. The narrowest exception tests all
+    /// of them.
     pub fields: Vec<ExceptionField>,
-    /// The search for the alerts that it would remove.
+    /// A search condition for the alerts that the exception would have prevented.
     pub condition: String,
-    /// Their number.
+    /// Number of alerts that the exception would have prevented.
     pub alerts: u64,
-    /// Number of their findings.
+    /// Number of findings that the prevented alerts belong to.
     pub findings: usize,
-    /// The first ten of these findings that are open, acknowledged or an attack.
+    /// The first ten affected findings that are open, acknowledged or resolved as an attack.
     pub conflicts: Vec<Finding>,
-    /// Why it cannot be proposed.
+    /// Why the exception cannot be proposed. Absent if it can.
     pub rejection: Option<String>,
 }
 
-/// A test of an exception.
+/// One comparison in the condition of an exception.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ExceptionField {
-    /// Field.
+    /// Name of the field.
     pub name: String,
-    /// `=`, `startswith` or `endswith`.
+    /// How the field is compared with the value.
     pub operator: ExceptionOperator,
-    /// Value.
+    /// The value that the field is compared with.
     pub value: String,
-    /// Whether it cannot be left out.
+    /// Whether the exception must test this field, so that `without` cannot leave it out.
     pub required: bool,
 }
 

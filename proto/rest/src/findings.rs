@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Alert, Empty};
-use crate::alerts::Priority;
+use crate::alerts::{Alert, Priority};
+use crate::common::Empty;
 use crate::string_enum::string_enum;
 
 /// One page of findings.
@@ -15,57 +15,61 @@ pub struct Findings {
     pub findings: Vec<Finding>,
     /// Number of findings that match the query.
     pub total: usize,
-    /// Value of `cursor` for the next page.
+    /// Value of the parameter `cursor` for the next page. Absent on the last page.
     pub next_cursor: Option<String>,
-    /// Value of `after` for the stream, to continue after this response.
+    /// Value of the parameter `after` with which the stream continues after this response.
     pub head: String,
     /// Whether the whole time range was searched.
     pub complete: bool,
 }
 
-/// All alerts with the same fingerprint. Numbers, times, hosts and the latest alert are those within the search.
+/// All alerts with the same fingerprint. In the result of a search, the counts, times, hosts and
+/// the latest alert cover only the matching alerts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Finding {
-    /// ID.
+    /// ID of the finding.
     pub fingerprint: String,
-    /// Rule.
+    /// Name of the rule that matched.
     pub rule: String,
-    /// Highest priority of its alerts.
+    /// Highest priority among the alerts of the finding.
     pub priority: Priority,
-    /// Where it happened: a Kubernetes workload, a container on a host, or a host.
+    /// Where the events happened: a Kubernetes workload, a container on a host, or a host.
     pub resource: String,
-    /// The first eight hosts.
+    /// The first eight hosts with alerts of the finding.
     pub hostnames: Vec<String>,
-    /// When the cluster accepted its first alert.
+    /// When the cluster accepted the first alert of the finding.
     pub first_seen: String,
-    /// When the cluster accepted its latest alert.
+    /// When the cluster accepted the latest alert of the finding.
     pub last_seen: String,
-    /// Number of alerts.
+    /// Number of alerts of the finding.
     pub alerts: u64,
-    /// Number of alerts in each of the last 24 hours, the current one last.
+    /// Number of alerts in each of the last 24 hours, ending with the current hour.
     pub trend: Vec<u32>,
-    /// Receivers that were notified last.
+    /// The receivers of the latest notifications about the finding.
     pub notified: Vec<String>,
-    /// Receivers whose notification about it is pending or has failed. Only in the list of findings.
+    /// Receivers whose notification about the finding is pending or has failed. Only the list of
+    /// findings fills this field.
     pub undelivered: Vec<String>,
-    /// `open`, `acknowledged`, `silenced` or `resolved`. Findings below warning have none until somebody sets it.
+    /// Status of the finding. A finding that is less severe than a warning has no status until
+    /// somebody sets one.
     pub status: Option<FindingStatus>,
-    /// Who acknowledged or resolved it.
+    /// Who acknowledged or resolved the finding.
     pub owner: Option<String>,
-    /// Note of the owner.
+    /// The note that the owner has added to the status.
     pub note: String,
-    /// When it was acknowledged or resolved.
+    /// When the finding was acknowledged or resolved.
     pub status_since: Option<String>,
-    /// When its acknowledgement expires, if there are no more alerts.
+    /// When the acknowledgement expires, unless the finding gets more alerts.
     pub acknowledged_until: Option<String>,
-    /// Number of alerts that its acknowledgement has suppressed.
+    /// Number of alerts that the acknowledgement has suppressed.
     pub suppressed_alerts: Option<u64>,
-    /// `true_positive`, `benign` or `false_positive`, if it is resolved.
+    /// The verdict of the analyst, if the finding is resolved.
     pub classification: Option<Classification>,
-    /// The silence, if it is silenced.
+    /// ID of the silence, if the finding is silenced.
     pub silence: Option<String>,
-    /// Findings with the same text belong to one process tree. Absent if the latest alert contains no processes.
+    /// A key of the process tree: findings with the same key belong to the same tree. Absent if the
+    /// latest alert contains no processes.
     pub process_tree: Option<String>,
     /// ID of the latest alert.
     pub latest_id: String,
@@ -98,9 +102,9 @@ string_enum! {
 pub struct NewStatus {
     /// IDs of the findings, at most 1,000.
     pub fingerprints: Vec<String>,
-    /// `open`, `acknowledged` or `resolved`.
+    /// The new status of the findings.
     pub status: TargetStatus,
-    /// `true_positive`, `benign` or `false_positive`. Required for `resolved`.
+    /// The verdict about the findings. Required for `resolved`.
     pub classification: Option<Classification>,
     /// Note for other operators.
     #[serde(default)]
@@ -126,13 +130,14 @@ pub enum StreamEvent {
     Alert(Box<Alert>),
     /// Further alerts of a finding.
     Duplicate(Duplicates),
-    /// A finding that is new or has another status or priority, without its latest alert.
+    /// A finding that is new, or whose status or priority has changed. `latest` is absent.
     Finding(Box<Finding>),
     /// A new note.
     Note(Note),
     /// The status of the cluster, at the beginning and after changes.
     Status(StreamStatus),
-    /// The client missed too many events, or the node lacks some alerts. The stream continues; read the lists again.
+    /// The client missed too many events, or the node lacks some alerts. The stream continues, but
+    /// the client should read its lists again.
     Reload(Empty),
 }
 
@@ -145,7 +150,7 @@ pub struct Duplicates {
     pub alerts: u64,
 }
 
-/// Numbers for the header of each page.
+/// The numbers that the web UI shows in the header of each page.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StreamStatus {
@@ -171,17 +176,17 @@ pub struct Notes {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Note {
-    /// ID.
+    /// ID of the note.
     pub id: u64,
-    /// Time.
+    /// When the note was written.
     pub at: String,
-    /// Author.
+    /// Who wrote the note.
     pub author: String,
-    /// `finding`, `alert`, `host` or `shift`.
+    /// What kind of subject the note is about.
     pub about: NoteSubjectKind,
     /// Fingerprint of the finding, ID of the alert, or name of the host; empty for a note about the shift.
     pub subject: String,
-    /// Text.
+    /// Text of the note.
     pub text: String,
 }
 
@@ -199,20 +204,20 @@ string_enum! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewNote {
-    /// `finding`, `alert`, `host` or `shift`.
+    /// What kind of subject the note is about.
     pub about: NoteSubjectKind,
     /// Fingerprint of the finding, ID of the alert, or name of the host.
     #[serde(default)]
     pub subject: String,
-    /// Text.
+    /// Text of the note.
     pub text: String,
 }
 
-/// Views of the user, and those that others share.
+/// The saved views of the user, and the views that other users share.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Views {
-    /// The views, by name.
+    /// The views, sorted by name.
     pub views: Vec<View>,
 }
 
@@ -220,13 +225,13 @@ pub struct Views {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct View {
-    /// Name.
+    /// Name of the view.
     pub name: String,
     /// Path and query of the page, such as `/alerts?q=...`.
     pub url: String,
-    /// Whether everybody sees it.
+    /// Whether all users see the view.
     pub shared: bool,
-    /// Who saved it.
+    /// Who saved the view.
     pub owner: String,
 }
 
@@ -236,7 +241,7 @@ pub struct View {
 pub struct NewView {
     /// Path and query of the page.
     pub url: String,
-    /// Whether everybody sees it.
+    /// Whether all users see the view.
     #[serde(default)]
     pub shared: bool,
 }

@@ -1,7 +1,15 @@
 //! Requests and responses of the REST API `/api/v1`, and of the silences in `/api/v2`.
 //!
-//! The descriptions are part of the OpenAPI document. Times are RFC 3339 strings in UTC. Clients ignore unknown fields and
-//! use defaults for missing ones, so that they work with servers of another release.
+//! The aggregator serves these types, and `tiercelctl` and the agent use them as clients. The crate
+//! has no logic. Each module covers one resource. Start with [`Alert`], [`Finding`] and
+//! [`Incident`], which build on each other. A type named `New...` is the body of a request, and a
+//! failed request gets an [`ErrorResponse`].
+//!
+//! The doc comments are the descriptions in the OpenAPI document, from which the types of the web UI
+//! are generated. Times are RFC 3339 strings in UTC.
+//!
+//! Clients must work with servers of another release. So they ignore unknown fields, use defaults
+//! for missing fields, and keep an unknown value of a string enum in its variant `Unknown`.
 
 #![warn(missing_docs)]
 
@@ -10,6 +18,7 @@ mod agents;
 mod alerts;
 mod bundles;
 mod cluster;
+mod common;
 mod config;
 mod exceptions;
 mod findings;
@@ -42,6 +51,7 @@ pub use cluster::{
     Addresses, AuditEntry, AuditLog, Author, AuthorKind, Force, HealthReport, NewMember,
     NodeHealth, Replacement, Response, Snapshot, TransferTarget,
 };
+pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse};
 pub use config::{Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig};
 pub use exceptions::{
     Exception, ExceptionField, ExceptionOperator, ExceptionPreview, Exceptions, NewException,
@@ -75,48 +85,3 @@ pub use status::{
     Component, ComponentState, Counters, History, JoiningMember, Member, Node,
     NotificationCounters, RaftRole, RejectedAlert, RejectionReason, Status,
 };
-
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use crate::string_enum::string_enum;
-
-/// Response to a failed request.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct ErrorResponse {
-    /// The error.
-    pub error: ErrorDetails,
-}
-
-/// Reason why a request failed.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct ErrorDetails {
-    /// Code for programs.
-    pub code: ErrorCode,
-    /// Message for people.
-    pub message: String,
-    /// Next step.
-    pub hint: String,
-}
-
-string_enum! {
-    /// Kind of an error, for programs.
-    pub enum ErrorCode {
-        InvalidParameter = "invalid_parameter",
-        Unauthorized = "unauthorized",
-        LoginFailed = "login_failed",
-        PasswordChangeRequired = "password_change_required",
-        TooManyLogins = "too_many_logins",
-        NotFound = "not_found",
-        MethodNotAllowed = "method_not_allowed",
-        Forbidden = "forbidden",
-        Rejected = "rejected",
-        Unavailable = "unavailable",
-        UnknownOutcome = "unknown_outcome",
-        Internal = "internal",
-    }
-}
-
-/// Response without content.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Empty {}

@@ -3,13 +3,14 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::status::Component;
 use crate::string_enum::string_enum;
 
 /// Pending and failed notifications.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Notifications {
-    /// The first 1,000.
+    /// The first 1,000 notifications.
     pub notifications: Vec<Notification>,
     /// Number of notifications that match the query.
     pub total: usize,
@@ -19,23 +20,23 @@ pub struct Notifications {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Notification {
-    /// ID.
+    /// ID of the notification.
     pub id: u64,
     /// Name of the receiver.
     pub receiver: String,
     /// Summary of the content.
     pub about: String,
-    /// `pending`, `sending` or `failed`.
+    /// Progress of the notification: `pending`, `sending` or `failed`.
     pub state: NotificationState,
-    /// Reason of the failure.
+    /// Why the notification has failed.
     pub reason: Option<FailureReason>,
-    /// Time when it was created.
+    /// When the notification was created.
     pub created_at: String,
     /// Time of the failure, or earliest time of the next attempt.
     pub at: String,
-    /// Number of attempts.
+    /// Number of attempts to deliver the notification.
     pub attempts: u32,
-    /// Last error.
+    /// Error of the last attempt.
     pub error: Option<String>,
 }
 
@@ -59,28 +60,30 @@ string_enum! {
     }
 }
 
-/// How the aggregator processed an alert, as it was decided at that time.
+/// How the aggregator processed an alert when it arrived.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AlertNotifications {
     /// The steps in order, up to the one that decided the outcome.
     pub steps: Vec<Step>,
-    /// The first notification to each receiver about the alert or its finding. The latest 10,000 of the cluster are stored.
+    /// The first notification to each receiver about the alert or its finding. The cluster stores
+    /// only its latest 10,000 notifications.
     pub notifications: Vec<AlertNotification>,
 }
 
-/// One step of the processing.
+/// One step in the processing of an alert.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Step {
-    /// `silence`, `acknowledgement`, `inhibition`, `time_interval`, `duplicate`, `rate_limit` or `route`.
+    /// What the step tests.
     pub kind: StepKind,
-    /// Whether the step decided the outcome. If not, it did not apply.
+    /// Whether the step decided the outcome. Otherwise the step did not apply to the alert.
     pub decided: bool,
-    /// What decided, for people: the author of a silence, the owner of an acknowledgement, a time
-    /// interval, or the receivers.
+    /// What decided the outcome, as text for people: the author of a silence, the owner of an
+    /// acknowledgement, a time interval, or the receivers.
     pub by: String,
-    /// ID of the silence, or of the alert that inhibits this one or that it repeats.
+    /// ID of the silence, of the inhibiting alert, or of the alert of which this one is a
+    /// duplicate.
     pub id: Option<String>,
 }
 
@@ -102,15 +105,15 @@ string_enum! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AlertNotification {
-    /// ID.
+    /// ID of the notification.
     pub id: u64,
     /// Name of the receiver.
     pub receiver: String,
     /// Summary of the content, such as the labels of the group.
     pub about: String,
-    /// `pending`, `sending`, `delivered` or `failed`.
+    /// Progress of the notification.
     pub state: NotificationState,
-    /// Time when it was created.
+    /// When the notification was created.
     pub created_at: String,
     /// The latest attempts, oldest first.
     pub attempts: Vec<Attempt>,
@@ -120,23 +123,23 @@ pub struct AlertNotification {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Attempt {
-    /// When it started.
+    /// When the attempt started.
     pub started_at: String,
-    /// When it ended; absent while it is in progress.
+    /// When the attempt ended. Absent while it is in progress.
     pub ended_at: Option<String>,
-    /// Error, if it failed.
+    /// The error, if the attempt failed.
     pub error: Option<String>,
 }
 
-/// Selects failed notifications: by ID, by receiver, or all.
+/// Selects the failed notifications to send again: by ID, by receiver, or all.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Resend {
-    /// IDs.
+    /// IDs of the notifications.
     pub ids: Vec<u64>,
-    /// All.
+    /// Select all failed notifications.
     pub all: bool,
-    /// All of this receiver.
+    /// Select all failed notifications of this receiver.
     pub receiver: Option<String>,
 }
 
@@ -147,11 +150,11 @@ pub struct Resent {
     pub resent: usize,
 }
 
-/// Decides about notifications that are held since a restore.
+/// Decides about the notifications that are held after a restore from a backup.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HeldPolicy {
-    /// `send` or `discard`.
+    /// Whether to send or to discard the held notifications.
     pub policy: HeldDecision,
 }
 
@@ -175,41 +178,44 @@ pub struct Receivers {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Receiver {
-    /// Name.
+    /// Name of the receiver.
     pub name: String,
-    /// Kind, such as `webhook`.
+    /// Kind of the receiver, such as `webhook`.
     pub kind: String,
     /// Destination, without secrets.
     pub target: String,
-    /// `notify` or `archive`.
+    /// Whether the receiver gets notifications or is an archive.
     pub mode: ReceiverMode,
-    /// Whether it gets what is sent to it. Missing in the first second after it was added.
-    pub health: Option<crate::Component>,
-    /// Notifications or, in an archive, alerts that are pending.
+    /// Whether deliveries to the receiver succeed. Absent in the first second after the receiver
+    /// was added.
+    pub health: Option<Component>,
+    /// Number of pending notifications. For an archive, the number of pending alerts.
     pub pending: u64,
-    /// Notifications that are being sent.
+    /// Number of notifications that are being sent.
     pub sending: u64,
     /// Creation time of the oldest pending notification.
     pub oldest_at: Option<String>,
     /// Earliest time of the next attempt.
     pub next_attempt_at: Option<String>,
-    /// Notifications delivered in the last 24 hours, among the latest 10,000 of the cluster.
+    /// Number of notifications delivered in the last 24 hours. Only the latest 10,000 notifications
+    /// of the cluster are counted.
     pub delivered: u64,
-    /// Number of them in each hour, oldest first.
+    /// Number of delivered notifications in each hour, oldest first.
     pub trend: Vec<u64>,
-    /// 99th percentile of the time from their creation to the response of the receiver.
+    /// 99th percentile of the time from the creation of a notification to the response of the
+    /// receiver.
     pub latency_p99_ms: Option<u64>,
     /// Error of the last failed attempt. Later successes do not remove it.
     pub last_error: Option<String>,
-    /// When that attempt failed.
+    /// When the last failed attempt ended.
     pub last_error_at: Option<String>,
-    /// Attempts of this node.
+    /// Counts of the attempts that this node has made.
     pub local_attempts: LocalAttempts,
-    /// Alerts that the archive has.
+    /// Number of alerts that the archive has accepted.
     pub archived: u64,
-    /// Alerts that the archive rejected.
+    /// Number of alerts that the archive has rejected.
     pub rejected: u64,
-    /// Alerts that left the history before they were archived.
+    /// Number of alerts that left the history before they were archived.
     pub missed: u64,
 }
 
@@ -221,7 +227,7 @@ string_enum! {
     }
 }
 
-/// Alerts for an archive that has given them up.
+/// Alerts to send to an archive again, after their delivery has failed.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResendAlerts {
@@ -234,11 +240,11 @@ pub struct ResendAlerts {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LocalAttempts {
-    /// Succeeded.
+    /// Number of attempts that succeeded.
     pub delivered: u64,
-    /// Failed and will be retried.
+    /// Number of attempts that failed and can be retried.
     pub retryable: u64,
-    /// Rejected by the receiver.
+    /// Number of attempts that the receiver rejected for good.
     pub permanent: u64,
 }
 
@@ -246,13 +252,13 @@ pub struct LocalAttempts {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ReceiverTest {
-    /// Name of the node that sent it.
+    /// Name of the node that sent the test notification.
     pub node: String,
-    /// Whether the receiver accepted it.
+    /// Whether the receiver accepted the test notification.
     pub delivered: bool,
     /// Time until the response.
     pub duration_ms: u64,
-    /// How the receiver identifies the message, if its response says so.
+    /// The ID that the receiver gave the message, if its response has one.
     pub reference: Option<String>,
     /// Error, with the response of the receiver.
     pub error: Option<String>,
@@ -264,9 +270,9 @@ pub struct ReceiverTest {
 pub struct Routes {
     /// The routes in the order of evaluation, so the default route is the last one.
     pub routes: Vec<Route>,
-    /// Number of evaluated alerts, the latest first.
+    /// Number of alerts that were tested against the routes, starting with the latest.
     pub alerts: u64,
-    /// Whether all alerts of this time were evaluated.
+    /// Whether all alerts of the last 24 hours were tested.
     pub complete: bool,
 }
 
@@ -276,13 +282,13 @@ pub struct Routes {
 pub struct Route {
     /// Matchers and conditions of the routes from the root to this one.
     pub path: Vec<String>,
-    /// Name of its receiver.
+    /// Name of the receiver of the route.
     pub receiver: String,
     /// Fields by which findings are grouped; missing if each finding is sent immediately.
     pub group_by: Option<Vec<String>>,
     /// Whether the following routes are evaluated after this one has matched.
     #[serde(rename = "continue")]
     pub continue_matching: bool,
-    /// Number of alerts that it sends to its receiver.
+    /// Number of the tested alerts that the route sends to its receiver.
     pub alerts: u64,
 }

@@ -5,12 +5,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::alerts::Priority;
 
-/// The process of an alert, the ones that started it, and processes with other alerts that the same ones started.
+/// The process of an alert, its ancestors, and other processes with alerts that descend from these
+/// ancestors.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProcessTree {
-    /// The processes, depth first: each one directly before its first child, siblings by start time. Empty if the alert
-    /// contains no processes: those of Falco, of Kubernetes audit events and of Tiercel itself do not.
+    /// The processes in depth-first order, with siblings sorted by start time. Empty if the alert
+    /// contains no processes, as with alerts from Falco, from Kubernetes audit events and about
+    /// Tiercel itself.
     pub processes: Vec<Process>,
     /// Index of the process of the alert in `processes`.
     pub alerted: Option<usize>,
@@ -26,11 +28,12 @@ pub struct Process {
     pub pid: u32,
     /// Start time; absent if unknown.
     pub started: Option<String>,
-    /// Index in `processes` of the process that started it; absent for the topmost known ones.
+    /// Index of the parent process in `processes`. Absent if no ancestor is known.
     pub parent: Option<usize>,
-    /// Whether processes between `parent` and this one are unknown: an alert names only eight ancestors.
+    /// Whether there are unknown processes between `parent` and this process. An alert names only
+    /// eight ancestors.
     pub indirect: bool,
-    /// The agent that has reported it.
+    /// The agent that has reported the process.
     pub agent: String,
     /// Path of the executable.
     pub exe: String,
@@ -38,19 +41,19 @@ pub struct Process {
     pub command: String,
     /// Name of the effective user.
     pub user: String,
-    /// Its alerts, one for each rule.
+    /// The alerts of the process, with one entry for each rule.
     pub alerts: Vec<ProcessAlert>,
 }
 
-/// The alerts of a process by one rule.
+/// The alerts that one rule has raised about a process.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProcessAlert {
-    /// ID of the first alert, or of the alert whose tree this is.
+    /// ID of the first of these alerts, or of the alert for which the tree was requested.
     pub id: String,
-    /// Rule.
+    /// Name of the rule.
     pub rule: String,
-    /// Priority.
+    /// Priority of the alerts.
     pub priority: Priority,
     /// Number of alerts.
     pub count: u64,

@@ -9,7 +9,7 @@ use crate::string_enum::string_enum;
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Revocations {
-    /// Sorted by role and name.
+    /// The revocations, sorted by role and name.
     pub revocations: Vec<Revocation>,
 }
 
@@ -17,15 +17,15 @@ pub struct Revocations {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Revocation {
-    /// `agent` or `client`.
+    /// Role in the revoked certificates.
     pub role: CertificateRole,
     /// Name in the certificates.
     pub name: String,
-    /// Certificates whose validity begins later are accepted.
+    /// Time of the revocation. Certificates whose validity begins after this time are accepted.
     pub revoked_at: String,
-    /// Who has revoked them.
+    /// Who has revoked the certificates.
     pub author: String,
-    /// Can be empty.
+    /// Why the certificates were revoked. Can be empty.
     pub reason: String,
 }
 
@@ -38,12 +38,12 @@ string_enum! {
     }
 }
 
-/// Revokes all certificates of a name whose validity has begun.
+/// Revokes all certificates of a name that are already valid.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct NewRevocation {
-    /// For the audit log; at most 1,000 bytes.
+    /// The reason for the audit log, at most 1,000 bytes.
     pub reason: String,
-    /// Revoke them even if the cluster does not know the name.
+    /// Revoke the certificates even if the cluster does not know the name.
     pub force: bool,
 }

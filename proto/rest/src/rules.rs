@@ -13,7 +13,8 @@ pub struct Rules {
     pub rules: Vec<Rule>,
     /// Number of agents whose rules are included.
     pub agents: usize,
-    /// Whether the rules of all connected agents are included. An agent sends them shortly after it has connected.
+    /// Whether the rules of all connected agents are included. An agent sends its rules shortly
+    /// after it connects.
     pub complete: bool,
 }
 
@@ -21,23 +22,24 @@ pub struct Rules {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Rule {
-    /// Name.
+    /// Name of the rule.
     pub name: String,
-    /// Priority. If agents have different definitions, this and the following values are those of most agents.
+    /// Priority of the rule. If agents define the rule differently, `priority`, `source`, `tags`
+    /// and `enabled` come from the most common definition.
     pub priority: Priority,
-    /// Event source.
+    /// Source of the events that the rule tests, such as `syscall`.
     pub source: String,
-    /// Tags.
+    /// Tags of the rule.
     pub tags: Vec<String>,
     /// Whether the rule is enabled in the rule files.
     pub enabled: bool,
     /// Number of agents that have the rule.
     pub agents: usize,
-    /// Number of different definitions.
+    /// Number of different definitions that agents have for the rule.
     pub definitions: usize,
-    /// Number of alerts. It restarts from 0 if there are none for a week.
+    /// Number of alerts of the rule. The count restarts from 0 after a week without alerts.
     pub alerts: u64,
-    /// When the last one was received.
+    /// When the latest alert of the rule was received.
     pub last_alert_at: Option<String>,
 }
 
@@ -45,13 +47,13 @@ pub struct Rule {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleDetails {
-    /// Name.
+    /// Name of the rule.
     pub name: String,
-    /// Number of alerts. It restarts from 0 if there are none for a week.
+    /// Number of alerts of the rule. The count restarts from 0 after a week without alerts.
     pub alerts: u64,
-    /// When the last one was received.
+    /// When the latest alert of the rule was received.
     pub last_alert_at: Option<String>,
-    /// The definitions, that of most agents first.
+    /// The definitions of the rule, the most common one first.
     pub definitions: Vec<RuleDefinition>,
 }
 
@@ -59,15 +61,15 @@ pub struct RuleDetails {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleDefinition {
-    /// Rule file.
+    /// The file that defines the rule.
     pub file: String,
     /// Line in the file.
     pub line: usize,
-    /// Priority.
+    /// Priority of the rule.
     pub priority: Priority,
-    /// Event source.
+    /// Source of the events that the rule tests, such as `syscall`.
     pub source: String,
-    /// Tags.
+    /// Tags of the rule.
     pub tags: Vec<String>,
     /// Whether the rule is enabled in the rule files.
     pub enabled: bool,
@@ -79,11 +81,11 @@ pub struct RuleDefinition {
     pub expanded_condition: String,
     /// Output as written.
     pub output: String,
-    /// Macros in the condition, and the macros in these.
+    /// The macros that the condition uses, directly or through other macros.
     pub macros: Vec<Macro>,
     /// SHA-256 of the rule files, as agents report it.
     pub rules_sha256: Vec<String>,
-    /// Names of agents with this definition: the first 100.
+    /// Names of the first 100 agents with this definition.
     pub agents: Vec<String>,
     /// Number of agents with this definition.
     pub agents_total: usize,
@@ -93,7 +95,7 @@ pub struct RuleDefinition {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Macro {
-    /// Name.
+    /// Name of the macro.
     pub name: String,
     /// Condition as written.
     pub condition: String,

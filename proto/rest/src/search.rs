@@ -15,7 +15,7 @@ pub struct SearchQuery {
     pub condition: Option<String>,
     /// Name of the rule. `*` matches any text, and case is ignored.
     pub rule: Option<String>,
-    /// This priority and all higher ones.
+    /// Only alerts with this priority or a higher one.
     pub priority: Option<MinimumPriority>,
     /// Host name. `*` matches any text.
     pub hostname: Option<String>,
@@ -24,16 +24,16 @@ pub struct SearchQuery {
     /// Fingerprint of a finding.
     #[schemars(pattern("^[0-9a-fA-F]{32}$"))]
     pub fingerprint: Option<String>,
-    /// Start: an RFC 3339 time, or an age such as `15m` or `7days`.
+    /// Start of the time range: an RFC 3339 time, or an age such as `15m` or `7days`.
     pub since: Option<String>,
-    /// End: an RFC 3339 time, or an age.
+    /// End of the time range: an RFC 3339 time, or an age.
     pub until: Option<String>,
     /// Text anywhere in the alert.
     pub text: Option<String>,
     /// Matchers as in routes and silences, such as `proc.name = cat`.
     #[schemars(length(max = 32))]
     pub r#match: Option<Vec<String>>,
-    /// Only what is newer than `head` of an earlier response.
+    /// `head` of an earlier response, to get only newer results.
     pub after: Option<String>,
 }
 
@@ -60,20 +60,20 @@ pub struct Fields {
     pub fields: Vec<Field>,
 }
 
-/// A field.
+/// A field that conditions can use.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Field {
-    /// Name.
+    /// Name of the field.
     pub name: String,
-    /// `text`, `number`, `boolean`, `address`, `bytes` or `priority`.
+    /// Type of the values of the field.
     #[serde(rename = "type")]
     pub kind: FieldType,
-    /// Whether it has several values.
+    /// Whether the field has several values.
     pub list: bool,
-    /// Whether the name takes an argument in brackets: `none`, `optional` or `required`.
+    /// Whether the name of the field takes an argument in brackets.
     pub argument: FieldArgument,
-    /// Description.
+    /// What the field contains.
     pub description: String,
 }
 
@@ -105,11 +105,11 @@ pub struct Condition {
     pub condition: String,
 }
 
-/// Result of a check.
+/// Result of checking a condition.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConditionCheck {
-    /// Empty if the condition is valid.
+    /// The errors in the condition. Empty if the condition is valid.
     pub errors: Vec<ConditionError>,
 }
 
@@ -121,11 +121,11 @@ pub struct ConditionError {
     pub from: usize,
     /// End of the invalid part.
     pub to: usize,
-    /// `syntax`, `unknown_field` or `invalid_value`.
+    /// Kind of the error.
     pub code: ConditionErrorCode,
-    /// Message.
+    /// Description of the error.
     pub message: String,
-    /// Next step; empty if there is none.
+    /// How to correct the error. Empty if there is no advice.
     pub hint: String,
     /// Names that can replace the invalid part.
     pub suggestions: Vec<String>,
@@ -150,12 +150,12 @@ pub struct Histogram {
     pub step_ms: u64,
     /// Alerts in each step, by priority. Priorities without alerts are missing.
     pub alerts: BTreeMap<String, Vec<u64>>,
-    /// Usual number of alerts in each step: the median of the same hour on the previous 14 days. Missing unless requested,
-    /// and if the history is shorter than a day.
+    /// Usual number of alerts in each step: the median of the same hour on the previous 14 days.
+    /// Absent unless it is requested and the history covers at least a day.
     pub baseline: Option<Vec<f64>>,
     /// Whether all matching alerts were counted.
     pub complete: bool,
-    /// Why alerts were not counted.
+    /// Why some alerts were not counted.
     pub reason: Option<String>,
 }
 
@@ -165,11 +165,11 @@ pub struct Histogram {
 pub struct Facets {
     /// Number of matching alerts.
     pub alerts: u64,
-    /// One for each requested field.
+    /// One facet for each requested field.
     pub facets: Vec<Facet>,
     /// Whether all matching alerts were counted.
     pub complete: bool,
-    /// Why alerts were not counted.
+    /// Why some alerts were not counted.
     pub reason: Option<String>,
 }
 
@@ -177,7 +177,7 @@ pub struct Facets {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Facet {
-    /// The field.
+    /// Name of the field.
     pub field: String,
     /// Number of different values.
     pub distinct: u64,
@@ -191,10 +191,11 @@ pub struct Facet {
 pub struct FacetValue {
     /// The value as text.
     pub value: String,
-    /// Number of alerts.
+    /// Number of alerts with this value.
     pub alerts: u64,
-    /// The highest priority of these alerts.
+    /// The highest priority among the alerts with this value.
     pub priority: Priority,
-    /// Number of alerts by the values of the field in `by`.
+    /// The alerts with this value, counted by the values of the field that the parameter `by`
+    /// names.
     pub by: BTreeMap<String, u64>,
 }

@@ -5,41 +5,43 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, Histogram};
+use crate::findings::Finding;
+use crate::search::Histogram;
 use crate::string_enum::string_enum;
 
 /// A silence.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Silence {
-    /// ID.
+    /// ID of the silence.
     pub id: String,
-    /// State.
+    /// Whether the silence is pending, active or expired.
     pub status: SilenceStatus,
-    /// An alert must match all of them.
+    /// The matchers. An alert is silenced if it matches all of them.
     pub matchers: Vec<Matcher>,
-    /// Start.
+    /// When the silence starts.
     pub starts_at: String,
-    /// End.
+    /// When the silence ends.
     pub ends_at: String,
-    /// Last change.
+    /// When the silence was last changed.
     pub updated_at: String,
     /// Author of the last change.
     pub created_by: String,
-    /// Reason.
+    /// Reason for the silence.
     pub comment: String,
     /// Number of silenced alerts.
     pub alerts: u64,
-    /// Alertmanager does not have this key.
+    /// Set if the silence is active only in recurring periods. Alertmanager does not have this key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recurrence: Option<Recurrence>,
 }
 
-/// Limits a silence to periods, the first of which begins at its start. Between them, it is `pending`.
+/// Limits a silence to recurring periods. The first period begins when the silence starts. Between
+/// periods, the silence is `pending`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Recurrence {
-    /// From the start of one period to that of the next, such as `1day`.
+    /// Time from the start of one period to the start of the next, such as `1day`.
     pub every: String,
     /// Length of a period, such as `2h`.
     pub duration: String,
@@ -48,7 +50,7 @@ pub struct Recurrence {
 /// State of a silence.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SilenceStatus {
-    /// `pending`, `active` or `expired`.
+    /// Whether the silence is pending, active or expired.
     pub state: SilenceState,
 }
 
@@ -65,13 +67,14 @@ string_enum! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Matcher {
-    /// Field.
+    /// Name of the field.
     pub name: String,
-    /// Value; with the operator if it is one that Alertmanager does not have, such as `<`.
+    /// The value to compare with. It begins with the operator if Alertmanager does not have that
+    /// operator, such as `<`.
     pub value: String,
     /// Whether the value is a regular expression.
     pub is_regex: bool,
-    /// Whether the field must match the value, not differ from it.
+    /// Whether the field must match the value. If `false`, the field must differ from the value.
     pub is_equal: bool,
     /// The matcher as text, such as `proc.name =~ "python.*"`.
     pub text: String,
@@ -83,13 +86,13 @@ pub struct Matcher {
 pub struct NewSilence {
     /// Matchers as text.
     pub matchers: Vec<String>,
-    /// Default: now, by the clock of the cluster.
+    /// When the silence starts. Default: now, by the clock of the cluster.
     pub starts_at: Option<String>,
-    /// End.
+    /// When the silence ends.
     pub ends_at: String,
-    /// Reason.
+    /// Reason for the silence.
     pub comment: String,
-    /// Limits it to periods, of which the first begins with the silence.
+    /// Limits the silence to recurring periods. The first period begins when the silence starts.
     pub recurrence: Option<Recurrence>,
 }
 
@@ -104,33 +107,33 @@ pub struct SilenceAdded {
     pub warnings: Vec<String>,
 }
 
-/// Alerts of the history that matchers match.
+/// The alerts in the history that a silence with these matchers would have matched.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Preview {
-    /// Number of alerts.
+    /// Number of matching alerts.
     pub alerts: u64,
     /// Number of alerts that triggered a notification.
     pub notified: u64,
     /// Number of alerts that triggered a notification to each receiver.
     pub receivers: BTreeMap<String, u64>,
-    /// Alerts over time.
+    /// Number of matching alerts over time.
     pub histogram: Histogram,
-    /// Number of rules.
+    /// Number of rules with matching alerts.
     pub rules: usize,
     /// Rules with the most alerts.
     pub top_rules: Vec<TopRule>,
-    /// Number of resources.
+    /// Number of resources with matching alerts.
     pub resources: usize,
     /// Resources with the most alerts.
     pub top_resources: Vec<TopResource>,
     /// Number of open findings that the silence would hide.
     pub open_findings: usize,
-    /// Those with the highest priority.
+    /// The most severe of the open findings that the silence would hide.
     pub top_findings: Vec<Finding>,
     /// Whether the whole period was searched.
     pub complete: bool,
-    /// Whether the matchers select some alerts, not nearly all.
+    /// Whether the matchers are specific. It is `false` if they would match nearly all alerts.
     pub selective: bool,
     /// Probable mistakes in the matchers.
     pub warnings: Vec<String>,
@@ -139,7 +142,7 @@ pub struct Preview {
 /// Number of alerts of a rule.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TopRule {
-    /// Rule.
+    /// Name of the rule.
     pub rule: String,
     /// Number of alerts.
     pub alerts: u64,

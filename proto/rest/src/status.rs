@@ -5,44 +5,45 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Sender;
+use crate::alerts::Sender;
 use crate::string_enum::string_enum;
 
 /// The cluster as seen by one node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Status {
-    /// This node.
+    /// The node that has responded.
     pub node: Node,
     /// ID of the cluster.
     pub cluster_id: Option<String>,
-    /// `leader`, `follower`, `candidate` or `learner`.
+    /// Role of this node in the cluster.
     pub role: RaftRole,
     /// ID of the leader.
     pub leader: Option<u64>,
     /// Raft term.
     pub term: u64,
-    /// Last log entry.
+    /// Index of the last entry in the log of this node.
     pub last_log_index: Option<u64>,
-    /// Last applied log entry.
+    /// Index of the last log entry that this node has applied.
     pub applied_index: Option<u64>,
-    /// Last log entry in the latest snapshot.
+    /// Index of the last log entry in the latest snapshot.
     pub snapshot_index: Option<u64>,
-    /// Milliseconds since a quorum responded. Only the leader knows it.
+    /// Milliseconds since a quorum last responded. Absent unless this node is the leader.
     pub last_quorum_contact_ms: Option<u64>,
-    /// Members.
+    /// The members of the cluster.
     pub members: Vec<Member>,
     /// Members that were added and have not joined yet.
     pub joining: Vec<JoiningMember>,
-    /// Whether this node can serve.
+    /// Whether this node can serve requests.
     pub ready: bool,
-    /// Reason why it cannot.
+    /// Why this node cannot serve requests.
     pub not_ready: Option<String>,
-    /// Stored alerts.
+    /// The alerts that this node stores.
     pub history: History,
-    /// Counters.
+    /// The counters of the whole cluster.
     pub counters: Counters,
-    /// The latest alerts that the HTTP input of this node rejected, newest first. Their sender may not repeat them.
+    /// The latest alerts that the HTTP input of this node rejected, newest first. They are lost
+    /// unless their sender retries.
     pub rejected_alerts: Vec<RejectedAlert>,
     /// The components of all members that respond, and the receivers.
     pub components: Vec<Component>,
@@ -63,15 +64,16 @@ string_enum! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Component {
-    /// `batcher`, `dispatcher`, `config`, `history`, `backups` or `receiver/NAME`; for agents, such as `detect` or `rules`.
+    /// Name of the component. Aggregators have `batcher`, `dispatcher`, `config`, `history`,
+    /// `backups` and `receiver/NAME`. Agents have others, such as `detect` and `rules`.
     pub name: String,
-    /// ID of its node. Receivers belong to the whole cluster.
+    /// ID of the node with the component. Absent for receivers, which belong to the whole cluster.
     pub node: Option<u64>,
-    /// `ok`, `degraded` or `failed`.
+    /// Health of the component.
     pub state: ComponentState,
-    /// Why it has this state.
+    /// Why the component has this state.
     pub reason: String,
-    /// When it got this state.
+    /// When the component entered this state.
     pub since: String,
 }
 
@@ -84,11 +86,11 @@ string_enum! {
     }
 }
 
-/// An alert that the HTTP input rejected, or several of one request.
+/// An alert that the HTTP input rejected, or several alerts of one request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RejectedAlert {
-    /// When it was rejected.
+    /// When the alert was rejected.
     pub at: String,
     /// Address of the sender.
     pub sender: String,
@@ -96,11 +98,11 @@ pub struct RejectedAlert {
     pub rule: String,
     /// Name of the node, if known.
     pub hostname: String,
-    /// `method`, `body`, `json`, `alert` or `not_stored`.
+    /// Why the alert was rejected.
     pub reason: RejectionReason,
     /// Description of the error.
     pub message: String,
-    /// Number of alerts.
+    /// Number of rejected alerts.
     pub alerts: u64,
 }
 
@@ -121,11 +123,11 @@ string_enum! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Node {
-    /// ID.
+    /// ID of the node.
     pub id: u64,
-    /// Name.
+    /// Name of the node.
     pub name: String,
-    /// Release.
+    /// Release of Tiercel that the node runs.
     pub version: String,
 }
 
@@ -133,19 +135,20 @@ pub struct Node {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Member {
-    /// ID.
+    /// ID of the member.
     pub id: u64,
-    /// Name.
+    /// Name of the member.
     pub name: String,
-    /// Address for other members.
+    /// Address to which other members connect.
     pub raft: String,
-    /// Address for agents.
+    /// Address to which agents connect.
     pub ingest: String,
-    /// Whether it has a vote.
+    /// Whether the member has a vote.
     pub voter: bool,
-    /// Whether it is the leader.
+    /// Whether the member is the leader.
     pub leader: bool,
-    /// Last log entry that it has. Only the leader knows it.
+    /// Index of the last log entry that the member has. Absent unless the responding node is the
+    /// leader.
     pub match_index: Option<u64>,
 }
 
@@ -153,13 +156,13 @@ pub struct Member {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct JoiningMember {
-    /// ID.
+    /// ID of the member.
     pub id: u64,
-    /// Name.
+    /// Name of the member.
     pub name: String,
-    /// Address for other members.
+    /// Address to which other members connect.
     pub raft: String,
-    /// Address for agents.
+    /// Address to which agents connect.
     pub ingest: String,
 }
 
@@ -177,7 +180,7 @@ pub struct History {
     pub queued: u64,
     /// Alerts that this node lacks now.
     pub missing: u64,
-    /// Alerts that did not reach it through the log since the node started.
+    /// Number of alerts that did not reach the history through the log since the node started.
     pub dropped: u64,
     /// Alerts removed because the history was full.
     pub evicted: u64,
@@ -185,13 +188,14 @@ pub struct History {
     pub top_sender: Option<Sender>,
 }
 
-/// Counters since the cluster was bootstrapped: `accepted` is `notified` and all of `suppressed`.
+/// Counters since the cluster was bootstrapped. `accepted` is the sum of `notified` and all values
+/// of `suppressed`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Counters {
     /// Time of the last applied command.
     pub as_of: String,
-    /// Last applied log entry.
+    /// Index of the last applied log entry.
     pub applied_index: Option<u64>,
     /// Accepted alerts.
     pub accepted: u64,
@@ -209,11 +213,12 @@ pub struct Counters {
     pub dropped: BTreeMap<String, u64>,
     /// Rejected batches, by reason.
     pub rejected_batches: BTreeMap<String, u64>,
-    /// Pairs of alert and receiver: `total`, and the same by outcome.
+    /// Number of pairs of an alert and a receiver: under `total`, and under each outcome.
     pub routed: BTreeMap<String, u64>,
-    /// Notifications.
+    /// Counters of notifications.
     pub notifications: NotificationCounters,
-    /// Difference between sums that must be equal. Always 0.
+    /// A consistency check: the difference between sums of counters that must be equal. It is
+    /// always 0.
     pub imbalance: u64,
 }
 
@@ -221,7 +226,7 @@ pub struct Counters {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NotificationCounters {
-    /// All notifications.
+    /// Number of all notifications.
     pub total: u64,
     /// Delivered notifications.
     pub delivered: u64,
@@ -235,7 +240,7 @@ pub struct NotificationCounters {
     pub resent: u64,
     /// Pending notifications.
     pub pending: u64,
-    /// Attempts.
+    /// Number of attempts to deliver a notification.
     pub attempts: u64,
     /// Attempts that failed and were retried.
     pub retries: u64,
