@@ -413,7 +413,7 @@ fn describe(id: &str, exception: &Exception) -> rest::Exception {
         },
         json!(rule),
         list(|it| it.name.to_string()),
-        list(|it| rest::ExceptionOperator::from(&*it.operator)),
+        list(|it| it.operator.to_string()),
         list(|it| literal(&it.value)),
     );
     rest::Exception {

@@ -147,7 +147,7 @@ pub(crate) async fn set_status(
         },
     )
     .await?;
-    tracing::info!(status, author = %principal.author, "status of findings changed");
+    tracing::info!(status = status.as_str(), author = %principal.author, "status of findings changed");
     Ok(web::Json(rest::Empty {}))
 }
 

@@ -47,11 +47,9 @@ pub(crate) async fn list(
             .find(|component| component.receiver() == Some(&receiver.name));
         receiver.health = component.map(|component| components::describe(None, component));
         // Archives have no errors in the replicated state.
-        if let Some(health) = receiver
-            .health
-            .as_ref()
-            .filter(|it| receiver.mode != "notify" && it.state != "ok")
-        {
+        if let Some(health) = receiver.health.as_ref().filter(|it| {
+            receiver.mode != rest::ReceiverMode::Notify && it.state != rest::ComponentState::Ok
+        }) {
             (receiver.last_error, receiver.last_error_at) =
                 (Some(health.reason.clone()), Some(health.since.clone()));
         }

@@ -187,7 +187,7 @@ pub(crate) async fn set_status(
         },
     )
     .await?;
-    tracing::info!(status, incident = id.as_str(), author = %principal.author, "status of incident changed");
+    tracing::info!(status = status.as_str(), incident = id.as_str(), author = %principal.author, "status of incident changed");
     Ok(web::Json(rest::ChangedFindings { rules }))
 }
 
