@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
-use tiercel_rest::{Empty, Login, Secret, Session};
+use tiercel_rest::{AuthorKind, Empty, Login, Secret, Session};
 
 use super::users::read_password;
 use crate::client::{Client, Connection, session_file};
@@ -33,36 +33,35 @@ pub(crate) async fn log_in(
 ) -> anyhow::Result<()> {
     let path = connection.ca.as_deref().and_then(session_file);
     let path = path.context("no folder for the session: set HOME or XDG_CONFIG_HOME")?;
+
     let (name, secret) = match (&arguments.name, client.token()) {
         (Some(name), _) => {
-            let password = match read_password(arguments.password_file.as_deref())? {
-                Some(password) => password,
-                None => Secret(
-                    rpassword::prompt_password("Password: ")
-                        .context("failed to read the password")?,
-                ),
+            let login = Login {
+                name: name.clone(),
+                password: read_or_ask_password(arguments)?,
+                new_password: None,
             };
-            (
-                name.clone(),
-                client
-                    .log_in(&Login {
-                        name: name.clone(),
-                        password,
-                        new_password: None,
-                    })
-                    .await?,
-            )
+            (name.clone(), client.log_in(&login).await?)
         }
         (None, Some(token)) => {
             let Session { kind, name, .. } = client.get(SESSION, &[]).await?;
-            ensure!(kind != "certificate", "unknown or expired token");
+            ensure!(kind != AuthorKind::Certificate, "unknown or expired token");
             (name, Secret(token.to_owned()))
         }
         (None, None) => bail!("name the user, or set --token-file"),
     };
+
     write(&path, &secret.0).with_context(|| format!("failed to write {}", path.display()))?;
     message(&format!("logged in as {name}"));
     Ok(())
+}
+
+fn read_or_ask_password(arguments: &LoginArguments) -> anyhow::Result<Secret> {
+    if let Some(password) = read_password(arguments.password_file.as_deref())? {
+        return Ok(password);
+    }
+    let typed = rpassword::prompt_password("Password: ").context("failed to read the password")?;
+    Ok(Secret(typed))
 }
 
 /// Ends the session on every member and removes the file. A token stays valid until it is revoked.
@@ -70,17 +69,16 @@ pub(crate) async fn log_out(client: &Client, connection: &Connection) -> anyhow:
     let is_token = client
         .get::<Session>(SESSION, &[])
         .await
-        .is_ok_and(|session| session.kind == "token");
+        .is_ok_and(|session| session.kind == AuthorKind::Token);
     let ended = if is_token {
         Ok(Empty {})
     } else {
         client.delete(SESSION, &[]).await
     };
-    if let Some(path) = connection
-        .ca
-        .as_deref()
-        .and_then(session_file)
-        .filter(|path| path.exists())
+
+    // The file is removed even if the request has failed.
+    if let Some(path) = connection.ca.as_deref().and_then(session_file)
+        && path.exists()
     {
         fs::remove_file(&path).with_context(|| format!("failed to remove {}", path.display()))?;
     }
@@ -95,7 +93,8 @@ fn write(path: &Path, session: &str) -> std::io::Result<()> {
             .mode(0o700)
             .create(folder)?;
     }
-    // A new file, because an existing one keeps its mode.
+
+    // The session goes to a new file, because an existing file would keep its permissions.
     let new = path.with_extension("new");
     drop(fs::remove_file(&new));
     OpenOptions::new()

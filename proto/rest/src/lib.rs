@@ -1,7 +1,15 @@
 //! Requests and responses of the REST API `/api/v1`, and of the silences in `/api/v2`.
 //!
-//! The descriptions are part of the OpenAPI document. Times are RFC 3339 strings in UTC. Clients ignore unknown fields and
-//! use defaults for missing ones, so that they work with servers of another release.
+//! The aggregator serves these types, and `tiercelctl` and the agent use them as clients. The crate
+//! has no logic. Each module covers one resource. Start with [`Alert`], [`Finding`] and
+//! [`Incident`], which build on each other. A type named `New...` is the body of a request, and a
+//! failed request gets an [`ErrorResponse`].
+//!
+//! The doc comments are the descriptions in the OpenAPI document, from which the types of the web UI
+//! are generated. Times are RFC 3339 strings in UTC.
+//!
+//! Clients must work with servers of another release. So they ignore unknown fields, use defaults
+//! for missing fields, and keep an unknown value of a string enum in its variant `Unknown`.
 
 #![warn(missing_docs)]
 
@@ -10,6 +18,7 @@ mod agents;
 mod alerts;
 mod bundles;
 mod cluster;
+mod common;
 mod config;
 mod exceptions;
 mod findings;
@@ -21,74 +30,58 @@ mod rules;
 mod search;
 mod silences;
 mod status;
+mod string_enum;
 
 pub use accounts::{
-    LinkLogin, Login, LoginOptions, NewToken, NewUser, OidcIdentity, PasswordChange, PasswordLink,
-    PasswordReset, Role, Secret, Session, Token, TokenAdded, Tokens, User, UserChange, Users,
+    LinkLogin, Login, LoginMethod, LoginOptions, NewToken, NewUser, OidcIdentity, PasswordChange,
+    PasswordLink, PasswordReset, Role, Secret, Session, Token, TokenAdded, Tokens, User,
+    UserChange, Users,
 };
-pub use agents::{Agent, AgentAdded, AgentToken, AgentTokens, Agents, NewAgent, NewAgentToken};
+pub use agents::{
+    Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, NewAgent, NewAgentToken,
+};
 pub use alerts::{
-    Alert, Alerts, Duplicate, Group, MatchedRoute, OtherRoute, Outcome, RouteTest, Sender,
+    Alert, Alerts, Duplicate, Group, MatchedRoute, OtherRoute, Outcome, OutcomeKind, Priority,
+    RouteTest, Sender, SenderKind,
 };
 pub use bundles::{
-    NewRuleBundle, Rollback, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
+    NewRuleBundle, Rollback, RolloutState, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
 };
 pub use cluster::{
-    Addresses, AuditEntry, AuditLog, Author, Force, HealthReport, NewMember, NodeHealth,
-    Replacement, Response, Snapshot, TransferTarget,
+    Addresses, AuditEntry, AuditLog, Author, AuthorKind, Force, HealthReport, NewMember,
+    NodeHealth, Replacement, Response, Snapshot, TransferTarget,
 };
+pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse};
 pub use config::{Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig};
-pub use exceptions::{Exception, ExceptionField, ExceptionPreview, Exceptions, NewException};
+pub use exceptions::{
+    Exception, ExceptionField, ExceptionOperator, ExceptionPreview, Exceptions, NewException,
+};
 pub use findings::{
-    Duplicates, Finding, Findings, NewNote, NewStatus, NewView, Note, Notes, StreamEvent,
-    StreamStatus, View, Views,
+    Classification, Duplicates, Finding, FindingStatus, Findings, NewNote, NewStatus, NewView,
+    Note, NoteSubjectKind, Notes, StreamEvent, StreamStatus, TargetStatus, View, Views,
 };
 pub use incidents::{
-    Artifact, Artifacts, ChangedFindings, Incident, IncidentDetails, IncidentFinding,
-    IncidentStatus, Incidents, Notified, Queue, QueueItem, QueueRow, QueueSection, TimelineEntry,
+    Artifact, ArtifactKind, Artifacts, ChangedFindings, Incident, IncidentDetails, IncidentFinding,
+    IncidentStatus, Incidents, Notified, Queue, QueueItem, QueueRow, QueueRowKind, QueueSection,
+    TimelineEntry,
 };
 pub use notifications::{
-    AlertNotification, AlertNotifications, Attempt, HeldPolicy, LocalAttempts, Notification,
-    Notifications, Receiver, ReceiverTest, Receivers, Resend, ResendAlerts, Resent, Route, Routes,
-    Step,
+    AlertNotification, AlertNotifications, Attempt, FailureReason, HeldDecision, HeldPolicy,
+    LocalAttempts, Notification, NotificationState, Notifications, Receiver, ReceiverMode,
+    ReceiverTest, Receivers, Resend, ResendAlerts, Resent, Route, Routes, Step, StepKind,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
-pub use revocations::{NewRevocation, Revocation, Revocations};
+pub use revocations::{CertificateRole, NewRevocation, Revocation, Revocations};
 pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules};
 pub use search::{
-    Condition, ConditionCheck, ConditionError, Facet, FacetValue, Facets, Field, Fields, Histogram,
-    PageQuery, Priority, SearchQuery,
+    Condition, ConditionCheck, ConditionError, ConditionErrorCode, Facet, FacetValue, Facets,
+    Field, FieldArgument, FieldType, Fields, Histogram, MinimumPriority, PageQuery, SearchQuery,
 };
 pub use silences::{
-    Matcher, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceStatus, TopResource,
-    TopRule,
+    Matcher, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceState, SilenceStatus,
+    TopResource, TopRule,
 };
 pub use status::{
-    Component, Counters, History, JoiningMember, Member, Node, NotificationCounters, RejectedAlert,
-    Status,
+    Component, ComponentState, Counters, History, JoiningMember, Member, Node,
+    NotificationCounters, RaftRole, RejectedAlert, RejectionReason, Status,
 };
-
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-/// Response to a failed request.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct ErrorResponse {
-    /// The error.
-    pub error: ErrorDetails,
-}
-
-/// Reason why a request failed.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct ErrorDetails {
-    /// Code for programs.
-    pub code: String,
-    /// Message for people.
-    pub message: String,
-    /// Next step.
-    pub hint: String,
-}
-
-/// Response without content.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Empty {}

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::alerts::Priority;
+use crate::string_enum::string_enum;
+
 /// Query parameters that select alerts. An alert must match all of them.
 #[derive(Debug, JsonSchema)]
 pub struct SearchQuery {
@@ -12,8 +15,8 @@ pub struct SearchQuery {
     pub condition: Option<String>,
     /// Name of the rule. `*` matches any text, and case is ignored.
     pub rule: Option<String>,
-    /// This priority and all higher ones.
-    pub priority: Option<Priority>,
+    /// Only alerts with this priority or a higher one.
+    pub priority: Option<MinimumPriority>,
     /// Host name. `*` matches any text.
     pub hostname: Option<String>,
     /// Event source, such as `syscall`. `*` matches any text.
@@ -21,23 +24,23 @@ pub struct SearchQuery {
     /// Fingerprint of a finding.
     #[schemars(pattern("^[0-9a-fA-F]{32}$"))]
     pub fingerprint: Option<String>,
-    /// Start: an RFC 3339 time, or an age such as `15m` or `7days`.
+    /// Start of the time range: an RFC 3339 time, or an age such as `15m` or `7days`.
     pub since: Option<String>,
-    /// End: an RFC 3339 time, or an age.
+    /// End of the time range: an RFC 3339 time, or an age.
     pub until: Option<String>,
     /// Text anywhere in the alert.
     pub text: Option<String>,
     /// Matchers as in routes and silences, such as `proc.name = cat`.
     #[schemars(length(max = 32))]
     pub r#match: Option<Vec<String>>,
-    /// Only what is newer than `head` of an earlier response.
+    /// `head` of an earlier response, to get only newer results.
     pub after: Option<String>,
 }
 
-/// Priority of an alert, the highest first.
+/// A priority as a query parameter, the highest first.
 #[derive(Debug, JsonSchema)]
 #[schemars(extend("enum" = ["emergency", "alert", "critical", "error", "warning", "notice", "informational", "debug"]))]
-pub struct Priority(pub String);
+pub struct MinimumPriority(pub String);
 
 /// Query parameters that select one page of results.
 #[derive(Debug, JsonSchema)]
@@ -57,21 +60,42 @@ pub struct Fields {
     pub fields: Vec<Field>,
 }
 
-/// A field.
+/// A field that conditions can use.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Field {
-    /// Name.
+    /// Name of the field.
     pub name: String,
-    /// `text`, `number`, `boolean`, `address`, `bytes` or `priority`.
+    /// Type of the values of the field.
     #[serde(rename = "type")]
-    pub kind: String,
-    /// Whether it has several values.
+    pub kind: FieldType,
+    /// Whether the field has several values.
     pub list: bool,
-    /// Whether the name takes an argument in brackets: `none`, `optional` or `required`.
-    pub argument: String,
-    /// Description.
+    /// Whether the name of the field takes an argument in brackets.
+    pub argument: FieldArgument,
+    /// What the field contains.
     pub description: String,
+}
+
+string_enum! {
+    /// Type of the values of a field.
+    pub enum FieldType {
+        Text = "text",
+        Number = "number",
+        Boolean = "boolean",
+        Address = "address",
+        Bytes = "bytes",
+        Priority = "priority",
+    }
+}
+
+string_enum! {
+    /// Whether the name of a field takes an argument in brackets, as in `proc.aname[2]`.
+    pub enum FieldArgument {
+        None = "none",
+        Optional = "optional",
+        Required = "required",
+    }
 }
 
 /// A condition to check.
@@ -81,11 +105,11 @@ pub struct Condition {
     pub condition: String,
 }
 
-/// Result of a check.
+/// Result of checking a condition.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConditionCheck {
-    /// Empty if the condition is valid.
+    /// The errors in the condition. Empty if the condition is valid.
     pub errors: Vec<ConditionError>,
 }
 
@@ -97,14 +121,23 @@ pub struct ConditionError {
     pub from: usize,
     /// End of the invalid part.
     pub to: usize,
-    /// `syntax`, `unknown_field` or `invalid_value`.
-    pub code: String,
-    /// Message.
+    /// Kind of the error.
+    pub code: ConditionErrorCode,
+    /// Description of the error.
     pub message: String,
-    /// Next step; empty if there is none.
+    /// How to correct the error. Empty if there is no advice.
     pub hint: String,
     /// Names that can replace the invalid part.
     pub suggestions: Vec<String>,
+}
+
+string_enum! {
+    /// Kind of an error in a condition.
+    pub enum ConditionErrorCode {
+        Syntax = "syntax",
+        UnknownField = "unknown_field",
+        InvalidValue = "invalid_value",
+    }
 }
 
 /// Number of alerts over time.
@@ -117,12 +150,12 @@ pub struct Histogram {
     pub step_ms: u64,
     /// Alerts in each step, by priority. Priorities without alerts are missing.
     pub alerts: BTreeMap<String, Vec<u64>>,
-    /// Usual number of alerts in each step: the median of the same hour on the previous 14 days. Missing unless requested,
-    /// and if the history is shorter than a day.
+    /// Usual number of alerts in each step: the median of the same hour on the previous 14 days.
+    /// Absent unless it is requested and the history covers at least a day.
     pub baseline: Option<Vec<f64>>,
     /// Whether all matching alerts were counted.
     pub complete: bool,
-    /// Why alerts were not counted.
+    /// Why some alerts were not counted.
     pub reason: Option<String>,
 }
 
@@ -132,11 +165,11 @@ pub struct Histogram {
 pub struct Facets {
     /// Number of matching alerts.
     pub alerts: u64,
-    /// One for each requested field.
+    /// One facet for each requested field.
     pub facets: Vec<Facet>,
     /// Whether all matching alerts were counted.
     pub complete: bool,
-    /// Why alerts were not counted.
+    /// Why some alerts were not counted.
     pub reason: Option<String>,
 }
 
@@ -144,7 +177,7 @@ pub struct Facets {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Facet {
-    /// The field.
+    /// Name of the field.
     pub field: String,
     /// Number of different values.
     pub distinct: u64,
@@ -158,10 +191,11 @@ pub struct Facet {
 pub struct FacetValue {
     /// The value as text.
     pub value: String,
-    /// Number of alerts.
+    /// Number of alerts with this value.
     pub alerts: u64,
-    /// The highest priority of these alerts.
-    pub priority: String,
-    /// Number of alerts by the values of the field in `by`.
+    /// The highest priority among the alerts with this value.
+    pub priority: Priority,
+    /// The alerts with this value, counted by the values of the field that the parameter `by`
+    /// names.
     pub by: BTreeMap<String, u64>,
 }

@@ -144,6 +144,7 @@ pub(crate) async fn decide_held(
 ) -> Result<Json<Response>, ApiError> {
     let policy = body
         .policy
+        .as_str()
         .parse()
         .map_err(|error| ApiError::parameter("policy", error, "send or discard"))?;
     operate(&principal, &api, Operation::DecideHeld { policy }).await

@@ -240,7 +240,7 @@ async fn derive(
     let is_required = |field: &ExceptionField| SUBJECTS.contains(&&*field.name);
     let narrowest = Vec::from_iter(fields.iter().map(|it| rest::ExceptionField {
         name: it.name.to_string(),
-        operator: it.operator.to_string(),
+        operator: rest::ExceptionOperator::from(&*it.operator),
         value: it.value.to_string(),
         required: is_required(it),
     }));

@@ -18,6 +18,7 @@ use tiercel_state::{
 };
 
 use crate::auth::Principal;
+use crate::resources::to_rest;
 use crate::resources::{alerts, search};
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
@@ -192,7 +193,7 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
         rule: alert.rule.to_string(),
         fingerprint: Fingerprint(stored.fingerprint).to_string(),
         resource: stored.resource.to_string(),
-        outcome: explanation.outcome.name().to_owned(),
+        outcome: to_rest::outcome(&explanation.outcome),
         routes,
         other_routes,
         silences: explanation

@@ -49,11 +49,9 @@ pub(crate) async fn list(
             .find(|component| component.receiver() == Some(&receiver.name));
         receiver.health = component.map(|component| components::describe(None, component));
         // Archives have no errors in the replicated state.
-        if let Some(health) = receiver
-            .health
-            .as_ref()
-            .filter(|it| receiver.mode != "notify" && it.state != "ok")
-        {
+        if let Some(health) = receiver.health.as_ref().filter(|it| {
+            receiver.mode != rest::ReceiverMode::Notify && it.state != rest::ComponentState::Ok
+        }) {
             (receiver.last_error, receiver.last_error_at) =
                 (Some(health.reason.clone()), Some(health.since.clone()));
         }
@@ -253,7 +251,7 @@ fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Recei
             name: name.to_string(),
             kind: receivers.kind(name).to_owned(),
             target: notifier.target().to_string(),
-            mode: "notify".to_owned(),
+            mode: rest::ReceiverMode::Notify,
             pending: backlog.map_or(0, |backlog| backlog.pending),
             sending: backlog.map_or(0, |backlog| backlog.sending),
             oldest_at: backlog.map(|backlog| rfc3339(backlog.oldest_at)),
@@ -276,7 +274,7 @@ fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Recei
             name: name.to_string(),
             kind: receivers.kind(name).to_owned(),
             target: archive.target().to_string(),
-            mode: "archive".to_owned(),
+            mode: rest::ReceiverMode::Archive,
             pending: progress.lag(sums.counters.accepted),
             archived: progress.archived,
             rejected: progress.rejected,

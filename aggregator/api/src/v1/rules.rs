@@ -41,7 +41,7 @@ struct DescribedRule {
 struct Info {
     name: String,
     condition: String,
-    priority: String,
+    priority: rest::Priority,
     output: String,
     description: String,
     enabled: bool,
@@ -105,7 +105,7 @@ pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Rules
             }
         }
         let mut rules: Vec<_> = rules.into_values().collect();
-        rules.sort_by_key(|rule| Priority::from_name(&rule.priority));
+        rules.sort_by_key(|rule| Priority::from_name(rule.priority.as_str()));
         rest::Rules {
             rules,
             agents: sets.iter().map(|set| set.agents.len()).sum(),
