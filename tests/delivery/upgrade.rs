@@ -138,7 +138,7 @@ fn upgrade_loses_nothing_and_can_be_undone_until_it_is_finalized() {
     setup.install(0, &current);
     setup.install(0, &next);
     let done = setup.wait_for("the upgrade to be finalized", || setup.finalize().ok());
-    assert!(done.to_string().contains("format 5"), "{done}");
+    assert!(done.to_string().contains("format 6"), "{done}");
     setup.alert(0);
 
     setup.cluster.node_mut(0).replace_program(&current).unwrap();
@@ -147,7 +147,7 @@ fn upgrade_loses_nothing_and_can_be_undone_until_it_is_finalized() {
     });
     ended.unwrap();
     let log = setup.cluster.node(0).daemon().log();
-    let reason = "it has format 5, but this release (0.1.0) reads formats up to 4; install release 0.2.0 or a newer release";
+    let reason = "it has format 6, but this release (0.1.0) reads formats up to 5; install release 0.2.0 or a newer release";
     assert!(log.contains(reason), "{log}");
     setup.install(0, &next);
 }

@@ -14,9 +14,14 @@ pub enum HistoryError {
         #[source]
         source: DiskError,
     },
-    /// The history of an earlier release cannot be read.
-    #[error("failed to convert history {}: {reason}; move the file away to start without these alerts", path.display())]
-    Conversion { path: PathBuf, reason: String },
+    /// The history is a database, as development builds wrote it before there were blocks.
+    #[error(
+        "failed to open history {}: it has format 5 or older, which only development builds wrote, \
+         but this release reads format {expected}; move the file and the directory `history` away \
+         to start without these alerts",
+        path.display()
+    )]
+    OldFormat { path: PathBuf, expected: u32 },
     /// The writer thread cannot be started.
     #[error("failed to start history writer")]
     StartWriter {

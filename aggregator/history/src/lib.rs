@@ -7,7 +7,6 @@ mod backend;
 mod block;
 mod cache;
 mod clickhouse;
-mod conversion;
 mod error;
 mod filter;
 mod query;
@@ -104,7 +103,7 @@ pub struct History {
 impl History {
     /// Opens or creates the history in `data_dir` and starts its writer thread.
     ///
-    /// Fails if the files cannot be opened, are in use by another process, or have a later format.
+    /// Fails if the files cannot be opened, are in use by another process, or have another format.
     pub fn open(data_dir: &Path, retention: Retention) -> Result<Self, HistoryError> {
         let (history, writer) = Self::open_idle(data_dir, retention)?;
         let thread = std::thread::Builder::new()

@@ -22,6 +22,9 @@ const EXTENSION: &str = "alerts";
 /// Extension of a file that is being written.
 const PARTIAL: &str = "partial";
 
+/// Up to format 5, the history was a database with this name, beside the directory of segments.
+const OLD_DATABASE: &str = "history.redb";
+
 /// Blocks of less size and with few alerts are merged when their segment is rewritten.
 const SMALL_BLOCK_BYTES: u64 = 64 << 10;
 
@@ -75,6 +78,14 @@ impl Segments {
     /// Opens or creates the directory. Keeps what is intact of damaged files, and each alert once if files overlap, as
     /// after a crash.
     pub(crate) fn open(directory: &Path, retention: Retention) -> Result<Self, HistoryError> {
+        let old_database = directory.with_file_name(OLD_DATABASE);
+        if old_database.exists() {
+            return Err(HistoryError::OldFormat {
+                path: old_database,
+                expected: block::FORMAT,
+            });
+        }
+
         let failed = |error| HistoryError::file(directory, error);
         let locked = fs::create_dir_all(directory)
             .and_then(|()| File::open(directory))

@@ -13,7 +13,7 @@ use crate::record::{Cursor, Row, Span};
 use crate::segment::Segments;
 use crate::series::{self, SeriesTable};
 use crate::trim::Removed;
-use crate::{DIRECTORY, HistoryError, HistoryStats, Retention, conversion, lock};
+use crate::{DIRECTORY, HistoryError, HistoryStats, Retention, lock};
 
 /// Totals of the history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,7 +42,6 @@ pub(crate) struct Store {
 impl Store {
     pub(crate) fn open(data_dir: &Path, retention: Retention) -> Result<Self, HistoryError> {
         let segments = Segments::open(&data_dir.join(DIRECTORY), retention)?;
-        conversion::convert(data_dir, &segments)?;
         let head = segments
             .list()
             .last()

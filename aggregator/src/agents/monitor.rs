@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tiercel_raft::{Cluster, Member, NodeId, ProposeError};
-use tiercel_state::{AGENT_HEALTH_FORMAT, AgentUpdates, Command, State};
+use tiercel_state::{AgentUpdates, Command};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -99,13 +99,7 @@ impl AgentMonitor {
         };
         let buffer = self.submitter.heartbeats();
         buffer.reached_leader(now.here);
-        let mut heartbeats = buffer.take(usize::MAX, now.here);
-        if self.cluster.read(State::format) < AGENT_HEALTH_FORMAT {
-            // The state cannot keep them, so they would always count as a change.
-            heartbeats
-                .iter_mut()
-                .for_each(|heartbeat| heartbeat.report.components.clear());
-        }
+        let heartbeats = buffer.take(usize::MAX, now.here);
         self.liveness.record(heartbeats, now.here);
         let config = self.submitter.parser().config().get();
         let offline_after = config.agents_offline_after;

@@ -81,8 +81,7 @@ pub struct StoredAlert {
     /// The processes of the alert as an encoded [`v1::AlertProcesses`]. Only the history stores them: in the state this is
     /// empty.
     pub processes: Bytes,
-    /// `None` if the alert has no scope, and in the state. New in format 4, so only the codec stores it.
-    #[serde(skip)]
+    /// `None` if the alert has no scope. The state takes it out when it accepts the alert.
     pub incident: Option<Arc<IncidentLabels>>,
 }
 

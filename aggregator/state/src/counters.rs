@@ -110,15 +110,11 @@ pub struct Counters {
     /// Claims and completions rejected because they arrived too late.
     pub stale: u64,
 
-    /// Accepted alerts of findings that were resolved as expected. This and the following ones are new in format 4, so only
-    /// the codec stores them.
-    #[serde(skip)]
+    /// Accepted alerts of findings that were resolved as expected.
     pub expected: u64,
     /// Records that have become incidents.
-    #[serde(skip)]
     pub incidents: u64,
     /// Records ended, and incidents removed, before their time because there were too many.
-    #[serde(skip)]
     pub incidents_evicted: u64,
 }
 

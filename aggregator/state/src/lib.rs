@@ -61,7 +61,6 @@ pub use fleet::rule_bundles::{
     Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage,
 };
 pub use fleet::rule_sets::{RuleSet, RuleSets};
-pub use format::{AGENT_HEALTH_FORMAT, INCIDENTS_FORMAT};
 pub use notification::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, LinkKey,
     Notification, NotificationEvent, NotificationId, RateLimitSummary,

@@ -46,8 +46,7 @@ pub(crate) async fn verify_password(
         LoginMethod::Password(_)
         | LoginMethod::None
         | LoginMethod::Link { .. }
-        | LoginMethod::Oidc(_)
-        | LoginMethod::OidcByName => None,
+        | LoginMethod::Oidc(_) => None,
     });
     let is_right = api
         .auth

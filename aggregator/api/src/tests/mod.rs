@@ -868,7 +868,7 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
     let key = LinkKey([7; 32]);
     let init = Command::InitCluster {
         cluster_id: uuid::Uuid::from_u128(1),
-        format: 2,
+        format: tiercel_state::codec::FORMAT,
         link_key: key.clone(),
     };
     server.cluster.state.lock().unwrap().apply(init);
@@ -1012,7 +1012,7 @@ async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
     let key = LinkKey([7; 32]);
     let init = Command::InitCluster {
         cluster_id: uuid::Uuid::from_u128(1),
-        format: 3,
+        format: tiercel_state::codec::FORMAT,
         link_key: key.clone(),
     };
     server.cluster.state.lock().unwrap().apply(init);

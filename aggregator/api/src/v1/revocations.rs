@@ -2,7 +2,6 @@
 
 use actix_web::web;
 use tiercel_rest as rest;
-use tiercel_state::codec::{CodecError, REVOCATIONS_FORMAT};
 use tiercel_state::{Author, AuthorKind, NewRevocation, UserAction, rfc3339};
 use tiercel_tls::{Identity, Role};
 
@@ -98,7 +97,7 @@ async fn revoke(
             format!("at most {REASON_BYTES_MAX} bytes"),
         ));
     }
-    let (mut is_known, mut format) = (false, 0);
+    let mut is_known = false;
     api.view.read(&mut |state| {
         let client = Author::new(AuthorKind::Certificate, name);
         let is_active = match role {
@@ -109,18 +108,8 @@ async fn revoke(
                 .audit_log()
                 .any(|entry| entry.change.object.ends_with(&format!(" ({name})"))),
         };
-        (is_known, format) = (
-            is_active || state.revocations().get(role, name).is_some(),
-            state.format(),
-        );
+        is_known = is_active || state.revocations().get(role, name).is_some();
     });
-    if format < REVOCATIONS_FORMAT {
-        let message = CodecError::NotFinalized(format).to_string();
-        return Err(ApiError::Rejected {
-            message,
-            hint: "nothing has changed".to_owned(),
-        });
-    }
     // With a misspelt name, the thief would stay in.
     if !is_known && !force {
         let message = format!("neither the list of agents nor the audit log has the {role} {name}");

@@ -34,7 +34,7 @@ use crate::record::{Cursor, Span, StoredOutcome};
 pub(crate) const MAGIC: [u8; 8] = *b"\xf5TIERCEL";
 
 /// Increase it when the content of a block changes. Up to format 5, the history was a database.
-const FORMAT: u32 = 6;
+pub(crate) const FORMAT: u32 = 6;
 
 /// Higher levels of zstd save little, because the columns have removed most repetitions.
 const COMPRESSION_LEVEL: i32 = 1;
@@ -336,9 +336,13 @@ impl Reader {
         )?;
         let (format, _) = postcard::take_from_bytes::<u32>(&header).map_err(invalid)?;
         if format != FORMAT {
-            let text = format!(
-                "it has format {format}, but this release reads format {FORMAT}; install a newer release"
-            );
+            let hint = if format > FORMAT {
+                "install a newer release"
+            } else {
+                "move the directory away to start without these alerts"
+            };
+            let text =
+                format!("it has format {format}, but this release reads format {FORMAT}; {hint}");
             return Err(io::Error::other(text));
         }
         let start = begin.len() + header.len();

@@ -124,22 +124,27 @@ fn segment_that_is_overwritten_with_another_one_is_a_gap() {
 }
 
 #[test]
-fn later_format_is_an_error_and_not_damage() {
-    let (directory, path) = three_blocks();
-    let mut bytes = fs::read(&path).unwrap();
-    bytes[16] += 1;
-    let length = u32::from_le_bytes(bytes[8..12].try_into().unwrap()) as usize;
-    let checksum = crc32fast::hash(&bytes[16..16 + length]);
-    bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
-    fs::write(&path, &bytes).unwrap();
-    let error = tiercel_proto::error::Chain(&Store::open(directory.path(), FOREVER).unwrap_err())
-        .to_string();
-    assert!(
-        error
-            .ends_with("it has format 7, but this release reads format 6; install a newer release"),
-        "{error}"
-    );
-    assert_eq!(fs::read(&path).unwrap(), bytes);
+fn other_format_is_an_error_and_not_damage() {
+    for (format, hint) in [
+        (7, "install a newer release"),
+        (5, "move the directory away to start without these alerts"),
+    ] {
+        let (directory, path) = three_blocks();
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[16] = format;
+        let length = u32::from_le_bytes(bytes[8..12].try_into().unwrap()) as usize;
+        let checksum = crc32fast::hash(&bytes[16..16 + length]);
+        bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
+        fs::write(&path, &bytes).unwrap();
+        let error = Store::open(directory.path(), FOREVER).unwrap_err();
+        let error = tiercel_proto::error::Chain(&error).to_string();
+        let reason = format!("it has format {format}, but this release reads format 6; {hint}");
+        assert!(
+            error.contains(path.to_str().unwrap()) && error.ends_with(&reason),
+            "{error}"
+        );
+        assert_eq!(fs::read(&path).unwrap(), bytes);
+    }
 }
 
 #[test]
@@ -296,7 +301,7 @@ fn unpack(format: u32) -> tempfile::TempDir {
 /// Each archive has the `data_dir/history*` of an aggregator that wrote this format, and its export of all alerts.
 #[test]
 fn histories_of_all_formats_are_read() {
-    for format in [5, 6] {
+    for format in 6..=crate::block::FORMAT {
         let directory = unpack(format);
         let exported = fs::read_to_string(directory.path().join("export.ndjson")).unwrap();
         for _ in 0..2 {
@@ -340,66 +345,36 @@ fn histories_of_all_formats_are_read() {
 }
 
 #[test]
-fn damaged_database_of_an_earlier_release_is_an_error() {
-    let directory = tempfile::tempdir().unwrap();
-    fs::write(directory.path().join("history.redb"), [0x55; 9_000]).unwrap();
-    let error = Store::open(directory.path(), FOREVER)
-        .unwrap_err()
-        .to_string();
-    assert!(
-        error.starts_with("failed to convert history") && error.contains("move the file away"),
-        "{error}"
-    );
-}
-
-/// The old history is more than half full, so alerts that it lacks without a reason count as evicted.
-#[test]
-fn damage_in_a_history_of_an_earlier_release_is_a_gap() {
-    let retention = Retention {
-        bytes_max: 8 << 20,
-        ..FOREVER
-    };
-    let whole = lock(&Store::open(unpack(5).path(), retention).unwrap().stats).totals;
-    type Damage = fn(&mut Vec<u8>);
-    let damages: [Damage; 4] = [
-        |bytes| bytes.truncate(1_000_000),
-        |bytes| bytes[700_000..710_000].fill(0),
-        |bytes| bytes[700_000..710_000].fill(0xff),
-        |bytes| bytes.copy_within(..500_000, 1_000_000),
-    ];
-    for damage in damages {
-        let directory = unpack(5);
-        let path = directory.path().join("history/1.segment");
-        let mut bytes = fs::read(&path).unwrap();
-        damage(&mut bytes);
-        fs::write(path, bytes).unwrap();
-        let totals = lock(&Store::open(directory.path(), retention).unwrap().stats).totals;
-        assert!(
-            totals.missing > 0 && totals.records + totals.missing == whole.records,
-            "{totals:?} of {whole:?}"
-        );
+fn database_of_a_development_build_is_an_error_and_is_not_touched() {
+    let old = tempfile::tempdir().unwrap();
+    let new = tempfile::tempdir().unwrap();
+    let files = ["history.redb", "history/1.segment", "history/2.partial"];
+    let files = files.map(|name| old.path().join(name));
+    fs::create_dir(old.path().join("history")).unwrap();
+    for path in &files {
+        fs::write(path, "old").unwrap();
     }
-}
 
-#[test]
-fn database_of_another_format_is_an_error_and_is_kept() {
-    let directory = unpack(5);
-    let path = directory.path().join("history.redb");
-    let database = redb::Database::open(&path).unwrap();
-    let transaction = database.begin_write().unwrap();
-    transaction
-        .open_table(redb::TableDefinition::<&str, u64>::new("meta"))
-        .unwrap()
-        .insert("format", 4)
-        .unwrap();
-    transaction.commit().unwrap();
-    drop(database);
-    let error = Store::open(directory.path(), FOREVER)
-        .unwrap_err()
-        .to_string();
-    assert!(
-        error.contains("it has format 4, but this release reads format 5 and later")
-            && path.exists(),
-        "{error}"
+    let latest = shell(1).cursor;
+    let history = History::open(new.path(), FOREVER).unwrap();
+    let errors = [
+        History::open(old.path(), FOREVER).unwrap_err(),
+        History::prepare_for_new_log(old.path(), FOREVER, latest.received_at).unwrap_err(),
+        History::restore(old.path(), latest, new.path(), FOREVER).unwrap_err(),
+        history.back_up(old.path(), || {}).unwrap_err(),
+    ];
+
+    let expected = format!(
+        "failed to open history {}: it has format 5 or older, which only development builds wrote, \
+         but this release reads format 6; move the file and the directory `history` away to start \
+         without these alerts",
+        files[0].display()
     );
+    for error in errors {
+        assert_eq!(error.to_string(), expected);
+    }
+    for path in &files {
+        assert_eq!(fs::read(path).unwrap(), b"old");
+    }
+    assert_eq!(fs::read_dir(old.path().join("history")).unwrap().count(), 2);
 }

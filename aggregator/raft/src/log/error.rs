@@ -42,7 +42,7 @@ pub enum LogError {
         /// Node ID in the configuration.
         expected: u64,
     },
-    /// The log contains entries that only a newer release can read.
+    /// The log contains entries in a format that this release does not read.
     #[error("failed to open log {}: {reason}", path.display())]
     UnknownFormat {
         path: PathBuf,

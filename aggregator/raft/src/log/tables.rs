@@ -460,6 +460,31 @@ mod tests {
     }
 
     #[test]
+    fn log_of_a_development_build_is_rejected_and_keeps_its_contents() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("log.redb");
+        let (tables, _) = Tables::open(&path, Some(1)).unwrap();
+        let transaction = tables.begin().unwrap();
+        transaction.append(&[(1, b"old".to_vec())], 4).unwrap();
+        transaction.commit().unwrap();
+        let writes = tables.writes().unwrap();
+        drop(tables);
+
+        let error = Tables::open(&path, Some(1)).unwrap_err().to_string();
+        let start = format!("failed to open log {}: it has format 4, ", path.display());
+        assert!(
+            error.starts_with(&start) && error.ends_with("start with an empty `data_dir`"),
+            "{error}"
+        );
+
+        let tables = Tables::create(&path, |builder| builder.open(&path)).unwrap();
+        assert_eq!(tables.writes().unwrap(), writes);
+        let transaction = tables.database.begin_read().unwrap();
+        let entries = transaction.open_table(ENTRIES).unwrap();
+        assert_eq!(entries.get(1).unwrap().unwrap().value(), b"old");
+    }
+
+    #[test]
     fn log_without_its_latest_writes_and_that_of_another_node_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let (path, copy) = (folder.path().join("log.redb"), folder.path().join("copy"));

@@ -59,7 +59,7 @@ pub enum SnapshotError {
     /// The file is damaged or is not a snapshot.
     #[error("failed to read snapshot {}: {fault}", path.display())]
     Damaged { path: PathBuf, fault: String },
-    /// The file needs a newer release.
+    /// The file has a format that this release does not read.
     #[error("failed to read snapshot {}: {reason}", path.display())]
     UnknownFormat {
         path: PathBuf,
@@ -353,6 +353,31 @@ mod tests {
         let snapshots = SnapshotFolder::open(folder.path()).unwrap();
         assert!(snapshots.load().unwrap().is_none());
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
+
+    /// A backup contains a snapshot, and is read by the same function.
+    #[test]
+    fn snapshot_of_a_development_build_is_rejected_and_is_not_touched() {
+        let folder = tempfile::tempdir().unwrap();
+        let snapshots = SnapshotFolder::open(folder.path()).unwrap();
+        let path = snapshots.store(&contents(5)).unwrap().path().to_owned();
+        let mut old = fs::read(&path).unwrap();
+        old[HEADER_BYTES + 3] = 4;
+        let checksum = crc32fast::hash(&old[HEADER_BYTES..]).to_be_bytes();
+        old[HEADER_BYTES - 4..HEADER_BYTES].copy_from_slice(&checksum);
+        fs::write(&path, &old).unwrap();
+
+        let snapshots = SnapshotFolder::open(folder.path()).unwrap();
+        let error = snapshots.load().unwrap_err().to_string();
+        let start = format!(
+            "failed to read snapshot {}: it has format 4, ",
+            path.display()
+        );
+        assert!(
+            error.starts_with(&start) && error.ends_with("start with an empty `data_dir`"),
+            "{error}"
+        );
+        assert_eq!(fs::read(&path).unwrap(), old);
     }
 
     #[test]

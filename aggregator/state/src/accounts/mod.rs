@@ -8,7 +8,6 @@ use tiercel_alert::Text;
 use tiercel_tls::ClientRole;
 
 use super::{Change, UnixMillis, UserActionError};
-use crate::format::ACCOUNTS_FORMAT;
 
 /// Limit for users. Every member keeps them in memory, with all their sessions.
 const USERS_MAX: usize = 10_000;
@@ -86,8 +85,6 @@ pub enum LoginMethod {
         /// Expiration.
         expires_at: UnixMillis,
     },
-    /// Gives no access any more: format 2 identified people at the provider by their names.
-    OidcByName,
     /// With the OpenID Connect provider.
     Oidc(OidcIdentity),
 }
@@ -115,7 +112,7 @@ impl LoginMethod {
     /// Returns the name used in the REST API.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::None | Self::OidcByName => "none",
+            Self::None => "none",
             Self::Password(_) => "password",
             Self::Link { .. } => "link",
             Self::Oidc(_) => "oidc",
@@ -217,7 +214,7 @@ impl User {
 
     /// Returns the permissions of the session or token with this secret.
     pub fn authenticate(&self, secret: &SecretHash, now: UnixMillis) -> Option<Authenticated> {
-        if self.is_disabled || self.login == LoginMethod::OidcByName {
+        if self.is_disabled {
             return None;
         }
         let is_use_due = |last: Option<UnixMillis>| {
@@ -248,24 +245,22 @@ impl User {
     }
 
     /// Ends the sessions. Tokens lose what the user loses, and do not get it back.
-    fn set_access(&mut self, access: Access, is_old: bool) {
+    fn set_access(&mut self, access: Access) {
         self.sessions.clear();
-        if !is_old {
-            let scope = if access.scope == self.access.scope {
-                "".into()
-            } else {
-                self.access.scope.clone()
-            };
-            let earlier = Access {
-                role: self.access.role,
-                scope,
-            };
-            self.tokens
-                .values_mut()
-                .for_each(|token| token.access = earlier.and(&token.access));
-            self.tokens
-                .retain(|_, token| token.access.scope.len() <= TOKEN_SCOPE_BYTES_MAX);
-        }
+        let scope = if access.scope == self.access.scope {
+            "".into()
+        } else {
+            self.access.scope.clone()
+        };
+        let earlier = Access {
+            role: self.access.role,
+            scope,
+        };
+        self.tokens
+            .values_mut()
+            .for_each(|token| token.access = earlier.and(&token.access));
+        self.tokens
+            .retain(|_, token| token.access.scope.len() <= TOKEN_SCOPE_BYTES_MAX);
         self.access = access;
     }
 
@@ -347,12 +342,6 @@ pub enum AccountChange {
         proved: LoginMethod,
         session: SecretHash,
     },
-    /// The login with OpenID Connect of format 2.
-    LogInByName {
-        user: Text,
-        access: Access,
-        session: SecretHash,
-    },
     /// Ends one or all sessions.
     LogOut {
         user: Text,
@@ -402,16 +391,12 @@ impl Accounts {
         &mut self,
         change: AccountChange,
         now: UnixMillis,
-        format: u32,
     ) -> Result<Option<Change>, UserActionError> {
-        // All members must reach the same state, also those of an earlier release, and those that replay an earlier log.
-        let is_old = format < ACCOUNTS_FORMAT;
         let change = match change {
             AccountChange::AddFirstUser { user, login } => {
                 let can_log_in = |known: &User| match &known.login {
                     LoginMethod::Password(_) | LoginMethod::Oidc(_) => true,
                     LoginMethod::Link { expires_at, .. } => now < *expires_at,
-                    LoginMethod::OidcByName => is_old,
                     LoginMethod::None => false,
                 };
                 if self.0.values().any(can_log_in) {
@@ -436,7 +421,7 @@ impl Accounts {
             } => {
                 let known = self.find(&user)?;
                 let before = known.to_string();
-                known.set_access(access, is_old);
+                known.set_access(access);
                 known.is_disabled = is_disabled;
                 Change::new("update user", user, before, known)
             }
@@ -450,8 +435,7 @@ impl Accounts {
                 login,
             } => {
                 let known = self.find(&user)?;
-                if !is_old && matches!(known.login, LoginMethod::Oidc(_) | LoginMethod::OidcByName)
-                {
+                if known.oidc().is_some() {
                     return Err(UserActionError::UsesOidc);
                 }
                 if proved.is_some_and(|proved| proved != known.login || known.is_disabled) {
@@ -473,15 +457,6 @@ impl Accounts {
                 known.add_session(session, now);
                 Change::new("log in", user, "", "")
             }
-            AccountChange::LogInByName {
-                user,
-                access,
-                session,
-            } => {
-                let known =
-                    self.log_in_with_oidc(&user, LoginMethod::OidcByName, access, session, now)?;
-                Change::new("log in", user, "", &known.access)
-            }
             AccountChange::LogInWithOidc {
                 user,
                 identity,
@@ -495,13 +470,7 @@ impl Accounts {
                 {
                     return Err(UserActionError::Outdated);
                 }
-                let known = self.log_in_with_oidc(
-                    &user,
-                    LoginMethod::Oidc(identity.clone()),
-                    access,
-                    session,
-                    now,
-                )?;
+                let known = self.log_in_with_oidc(&user, &identity, access, session, now)?;
                 Change::new(
                     "log in",
                     user,
@@ -519,7 +488,7 @@ impl Accounts {
             }
             AccountChange::AddToken { user, name, token } => {
                 let User { access, tokens, .. } = self.find(&user)?;
-                if !is_old && token.access.role > access.role {
+                if token.access.role > access.role {
                     return Err(UserActionError::ExceedsRole);
                 }
                 tokens.retain(|_, token| now < token.expires_at);
@@ -587,25 +556,21 @@ impl Accounts {
     fn log_in_with_oidc(
         &mut self,
         user: &Text,
-        login: LoginMethod,
+        identity: &OidcIdentity,
         access: Access,
         session: SecretHash,
         now: UnixMillis,
     ) -> Result<&User, UserActionError> {
+        let login = LoginMethod::Oidc(identity.clone());
         if !self.0.contains_key(user) {
             self.add(user.clone(), User::new(access.clone(), login.clone(), now))?;
         }
         let known = self.find(user)?;
-        let is_same = if let LoginMethod::Oidc(identity) = &login {
-            known.is(identity)
-        } else {
-            known.login == login
-        };
-        if !is_same || known.is_disabled {
+        if !known.is(identity) || known.is_disabled {
             return Err(UserActionError::Outdated);
         }
         if known.access != access {
-            known.set_access(access, login == LoginMethod::OidcByName);
+            known.set_access(access);
         }
         known.login = login;
         known.add_session(session, now);
@@ -664,7 +629,7 @@ mod tests {
             },
         ];
         for change in changes {
-            accounts.apply(change, NOW, ACCOUNTS_FORMAT).unwrap();
+            accounts.apply(change, NOW).unwrap();
         }
         accounts
     }
@@ -701,9 +666,7 @@ mod tests {
                     .authenticate(&SECRET, NOW)
                     .is_some()
             );
-            accounts
-                .apply(change.clone(), NOW, ACCOUNTS_FORMAT)
-                .unwrap();
+            accounts.apply(change.clone(), NOW).unwrap();
             let user = accounts.get("ada").unwrap();
             assert_eq!(user.authenticate(&SECRET, NOW), None, "{change:?}");
             assert!(
@@ -717,7 +680,7 @@ mod tests {
             access: Access::default(),
             is_disabled: true,
         };
-        accounts.apply(disable, NOW, ACCOUNTS_FORMAT).unwrap();
+        accounts.apply(disable, NOW).unwrap();
         assert_eq!(
             accounts.get("ada").unwrap().authenticate(&[2; 32], NOW),
             None
@@ -745,7 +708,6 @@ mod tests {
                         secret: SECRET,
                     },
                     now,
-                    ACCOUNTS_FORMAT,
                 )
                 .unwrap();
             now = now.plus_ms(SESSION_IDLE_MS / 2);
@@ -785,7 +747,6 @@ mod tests {
                         is_disabled: false,
                     },
                     NOW,
-                    ACCOUNTS_FORMAT,
                 )
                 .unwrap();
             accounts
@@ -815,19 +776,6 @@ mod tests {
     }
 
     #[test]
-    fn account_that_was_identified_by_its_name_has_no_access() {
-        let user = accounts().get("ada").unwrap().clone();
-        let by_name = User {
-            login: LoginMethod::OidcByName,
-            ..user.clone()
-        };
-        for secret in [SECRET, [2; 32]] {
-            assert!(user.authenticate(&secret, NOW).is_some());
-            assert_eq!(by_name.authenticate(&secret, NOW), None);
-        }
-    }
-
-    #[test]
     fn proof_of_a_changed_password_is_rejected() {
         let mut accounts = accounts();
         let change = AccountChange::SetLogin {
@@ -835,16 +783,13 @@ mod tests {
             proved: None,
             login: password("second"),
         };
-        accounts.apply(change, NOW, ACCOUNTS_FORMAT).unwrap();
+        accounts.apply(change, NOW).unwrap();
         let log_in = AccountChange::LogIn {
             user: "ada".into(),
             proved: password("first"),
             session: SECRET,
         };
-        assert_eq!(
-            accounts.apply(log_in, NOW, ACCOUNTS_FORMAT),
-            Err(UserActionError::Outdated)
-        );
+        assert_eq!(accounts.apply(log_in, NOW), Err(UserActionError::Outdated));
     }
 
     #[test]
@@ -866,7 +811,6 @@ mod tests {
                         session: SECRET,
                     },
                     NOW,
-                    ACCOUNTS_FORMAT,
                 )
                 .is_ok()
         };
@@ -893,16 +837,12 @@ mod tests {
             },
         };
         let mut accounts = Accounts::default();
-        accounts
-            .apply(add(NOW.plus_ms(1)), NOW, ACCOUNTS_FORMAT)
-            .unwrap();
+        accounts.apply(add(NOW.plus_ms(1)), NOW).unwrap();
         assert_eq!(
-            accounts.apply(add(NOW.plus_ms(9)), NOW, ACCOUNTS_FORMAT),
+            accounts.apply(add(NOW.plus_ms(9)), NOW),
             Err(UserActionError::Exists)
         );
-        accounts
-            .apply(add(NOW.plus_ms(9)), NOW.plus_ms(1), ACCOUNTS_FORMAT)
-            .unwrap();
+        accounts.apply(add(NOW.plus_ms(9)), NOW.plus_ms(1)).unwrap();
         assert_eq!(accounts.iter().count(), 1);
     }
 

@@ -8,7 +8,6 @@ use uuid::Uuid;
 
 use crate::delivery::groups::{Group, GroupContent, GroupResult};
 use crate::delivery::outbox::PendingContent;
-use crate::format::{FURTHER_NODES_FORMAT, INCIDENTS_FORMAT};
 use crate::policy::OTHER_RULES;
 use crate::suppress::deduplication::Occurrence;
 use crate::suppress::spreads;
@@ -55,13 +54,9 @@ impl State {
         }
         let is_partial =
             matches!(outcome, AlertOutcome::Silenced { by, .. } if self.is_for_some_hosts(by));
-        self.counters.tracked_findings_evicted += self.tracked_findings.count(
-            id,
-            &alert,
-            &outcome,
-            is_partial,
-            (self.now, self.membership.format()),
-        );
+        self.counters.tracked_findings_evicted += self
+            .tracked_findings
+            .count(id, &alert, &outcome, is_partial, self.now);
         let number = self.counters.accepted;
         alert.processes = processes;
         let incident = record.map(|record| record.id);
@@ -77,11 +72,9 @@ impl State {
     }
 
     pub(super) fn is_for_some_hosts(&self, silence: Uuid) -> bool {
-        self.format() >= INCIDENTS_FORMAT
-            && self
-                .silences
-                .get(silence)
-                .is_some_and(|it| !it.matchers.include_all_hosts())
+        self.silences
+            .get(silence)
+            .is_some_and(|it| !it.matchers.include_all_hosts())
     }
 
     fn add_to_record(
@@ -91,9 +84,6 @@ impl State {
         labels: Arc<IncidentLabels>,
         suppressed: Option<&AlertOutcome>,
     ) -> Option<Membership> {
-        if self.format() < INCIDENTS_FORMAT {
-            return None;
-        }
         if self.incidents.is_full() {
             self.counters.incidents_evicted +=
                 self.incidents.expire(self.now, &self.tracked_findings);
@@ -121,10 +111,7 @@ impl State {
                 author: silence.author.clone(),
             });
         }
-        if let Some(outcome) =
-            self.tracked_findings
-                .suppress(alert, self.now, self.membership.format())
-        {
+        if let Some(outcome) = self.tracked_findings.suppress(alert, self.now) {
             let is_expected = matches!(outcome, AlertOutcome::Expected { .. });
             *if is_expected {
                 &mut self.counters.expected
@@ -192,7 +179,6 @@ impl State {
     fn is_from_further_node(&self, id: AlertId, first: AlertId, alert: &StoredAlert) -> bool {
         id.spool != first.spool
             && alert.sender.kind == SenderKind::Agent
-            && self.format() >= FURTHER_NODES_FORMAT
             && self
                 .producers
                 .owner(first.spool)
@@ -330,11 +316,10 @@ impl State {
         record: Option<&Membership>,
         window_end: UnixMillis,
     ) -> Option<Arc<Grouping>> {
-        let (findings, has_incidents) = (&self.tracked_findings, self.format() >= INCIDENTS_FORMAT);
+        let findings = &self.tracked_findings;
         // An attack that has returned waits only behind a message that is still open.
         let is_over = |first| {
-            has_incidents
-                && findings.get(first).is_some_and(|it| it.decision.is_some())
+            findings.get(first).is_some_and(|it| it.decision.is_some())
                 && findings
                     .get(alert.fingerprint)
                     .is_some_and(|it| it.is_resolved_as_attack())
@@ -398,10 +383,7 @@ impl State {
                 limited.as_ref(),
                 policy.summary_interval_ms,
             );
-            if is_sample
-                && alert.body.len() <= SAMPLE_BYTES_MAX
-                && self.format() >= INCIDENTS_FORMAT
-            {
+            if is_sample && alert.body.len() <= SAMPLE_BYTES_MAX {
                 self.samples.insert(
                     finding.alert_id,
                     self.now.plus_ms(SAMPLES_KEPT_MS),

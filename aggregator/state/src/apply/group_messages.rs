@@ -11,7 +11,6 @@ use uuid::Uuid;
 
 use crate::delivery::groups::GroupContent;
 use crate::delivery::outbox::PendingContent;
-use crate::format::GROUP_MESSAGES_FORMAT;
 use crate::{Decision, Effect, NotificationEvent, State, UnixMillis};
 
 /// Limit for messages; each change of a status searches them. Beyond a limit, the oldest one is not updated any more.
@@ -103,9 +102,6 @@ impl State {
         reference: Text,
         effects: &mut Vec<Effect>,
     ) {
-        if self.format() < GROUP_MESSAGES_FORMAT {
-            return;
-        }
         let is_decided = |fingerprint: &u128| {
             self.decision(*fingerprint)
                 .is_some_and(|it| it.since() >= group.since)

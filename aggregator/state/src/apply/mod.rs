@@ -110,22 +110,13 @@ pub struct State {
     pub(super) agent_tokens: AgentTokens,
     pub(super) config: ConfigVersions,
     rule_bundles: RuleBundles,
-    /// New in format 3, so only the codec stores it.
-    #[serde(skip)]
-    pub(crate) group_messages: group_messages::GroupMessages,
-    /// The same.
-    #[serde(skip)]
-    pub(crate) revocations: Revocations,
-    /// This and the following ones are new in format 4.
-    #[serde(skip)]
+    group_messages: group_messages::GroupMessages,
+    revocations: Revocations,
     pub(crate) incidents: Incidents,
-    #[serde(skip)]
-    pub(crate) threads: threads::Threads,
-    #[serde(skip)]
-    pub(crate) exceptions: Exceptions,
+    threads: threads::Threads,
+    exceptions: Exceptions,
     /// The encoded alerts that rate-limit summaries name.
-    #[serde(skip)]
-    pub(crate) samples: Expiring<AlertId, Bytes>,
+    samples: Expiring<AlertId, Bytes>,
 }
 
 impl State {

@@ -3,7 +3,6 @@
 use tiercel_alert::Text;
 use tiercel_tls::Role;
 
-use crate::format::{ACCOUNTS_FORMAT, RETURNING_ATTACKS_FORMAT};
 use crate::{
     AccountChange, Author, Change, Classification, Effect, NewRevocation, NewStatus, Note,
     Revocation, Silence, State, UserAction, UserActionError, View,
@@ -129,11 +128,10 @@ impl State {
                 } else {
                     None
                 };
-                let format = self.format();
-                let Some(change) = self.accounts.apply(change, now, format)? else {
+                let Some(change) = self.accounts.apply(change, now)? else {
                     return Ok(());
                 };
-                if let Some(user) = removed.filter(|_| format >= ACCOUNTS_FORMAT) {
+                if let Some(user) = removed {
                     self.views.remove_user(&user);
                 }
                 change
@@ -205,9 +203,7 @@ impl State {
             else {
                 continue;
             };
-            if matches!(status, NewStatus::Acknowledged { .. })
-                || (is_attack && self.format() >= RETURNING_ATTACKS_FORMAT)
-            {
+            if matches!(status, NewStatus::Acknowledged { .. }) || is_attack {
                 self.reset_notified(*fingerprint);
             }
             self.status_changed(*fingerprint, effects);

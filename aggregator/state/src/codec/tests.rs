@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde_reflection::{Samples, Tracer, TracerConfig};
+use tiercel_health::Component;
 use tiercel_proto::envelope::Lane;
 use tiercel_tls::ClientRole;
 use uuid::Uuid;
@@ -45,6 +46,8 @@ fn advice() -> String {
 fn samples() -> TracerConfig {
     TracerConfig::default()
         .default_borrowed_bytes_value(&[0; 16])
+        // Some numbers must not be zero.
+        .default_u64_value(1)
         .default_string_value("rule=x".to_owned())
 }
 
@@ -315,128 +318,25 @@ fn commands_of_each_format_lead_to_its_state() {
 }
 
 #[test]
-fn accounts_change_as_before_until_the_upgrade_is_finalized() {
-    let access = |role| Access {
-        role,
-        scope: "".into(),
-    };
-    let user = || "ada".into();
-    let token = ApiToken {
-        hash: [1; 32],
-        access: access(ClientRole::Admin),
-        created_at: UnixMillis(0),
-        expires_at: UnixMillis(u64::MAX),
-        last_used_at: None,
-    };
-    let command = |change| Command::UserAction {
-        at: UnixMillis(0),
-        author: ada(),
-        action: UserAction::ChangeAccount(change),
-    };
-    let set_role = |role| AccountChange::UpdateUser {
-        user: user(),
-        access: access(role),
-        is_disabled: false,
-    };
-    let changes = [
-        AccountChange::AddUser {
-            user: user(),
-            access: access(ClientRole::Viewer),
-            login: LoginMethod::None,
-        },
-        AccountChange::AddToken {
-            user: user(),
-            name: "ci".into(),
-            token,
-        },
-        set_role(ClientRole::Analyst),
-    ];
-    let mut state = replay(2, changes.map(command));
-    let role = |state: &State| {
-        state
-            .users()
-            .next()
-            .unwrap()
-            .1
-            .authenticate(&[1; 32], UnixMillis(0))
-            .unwrap()
-            .access
-            .role
-    };
-    assert_eq!(role(&state), ClientRole::Analyst);
-    let identity = OidcIdentity {
-        issuer: "a".into(),
-        subject: "b".into(),
-        name: "c".into(),
-    };
-    let log_in = command(AccountChange::LogInWithOidc {
-        user: "c~1".into(),
-        identity,
-        access: Access::default(),
-        session: [2; 32],
-    });
-    assert!(matches!(
-        log_in.to_format(2),
-        Err(CodecError::NotFinalized(2))
-    ));
-
-    let change = MembershipChange::RaiseFormat { format: 3 };
-    state.apply(Command::ChangeMembership {
-        at: UnixMillis(0),
-        author: ada(),
-        change,
-    });
-    state.apply(command(set_role(ClientRole::Admin)));
-    assert_eq!(role(&state), ClientRole::Analyst);
-}
-
-#[test]
-fn upgrade_keeps_the_state_and_starts_incidents_when_it_is_finalized() {
-    let stored = fs::read(file(3, "state")).unwrap();
-    let mut state = State::from_format(3, &stored).unwrap();
-    let mut upgraded = State::from_format(4, &state.to_format(4).unwrap()).unwrap();
-    assert!(upgraded.to_format(3).unwrap() == stored);
-
-    let attack = |at| command(UnixMillis(at), "direct", &["ssh/a@pager", "ssh/b@pager"]);
-    let before = state.counters().notifications;
-    // A member of the previous release gets the command without its labels.
-    state.apply(Command::from_format(3, &attack(20_000).to_format(3).unwrap()).unwrap());
-    upgraded.apply(attack(20_000));
-    assert!(upgraded.to_format(3).unwrap() == state.to_format(3).unwrap());
-    assert_eq!(
-        (
-            upgraded.incidents().count(),
-            upgraded.counters().notifications - before
-        ),
-        (0, 2)
-    );
-
-    let change = MembershipChange::RaiseFormat { format: 4 };
-    upgraded.apply(Command::ChangeMembership {
-        at: UnixMillis(0),
-        author: ada(),
-        change,
-    });
-    upgraded.apply(attack(21_000));
-    assert_eq!(upgraded.incidents().count(), 1);
-}
-
-#[test]
-fn format_before_the_first_release_is_rejected() {
-    let encoded = Encoded {
-        format: 1,
-        bytes: state().to_format(FORMAT).unwrap().into(),
-    };
-    let error = encoded.decode::<State>().unwrap_err().to_string();
-    assert!(
-        error.contains("format 1, which only early development builds wrote"),
-        "{error}"
-    );
+fn formats_before_the_first_release_are_rejected() {
+    for format in 0..FIRST_FORMAT {
+        let encoded = Encoded {
+            format,
+            bytes: state().to_format(FORMAT).unwrap().into(),
+        };
+        let error = encoded.decode::<State>().unwrap_err().to_string();
+        assert!(
+            error.starts_with(&format!("it has format {format}, "))
+                && error.contains(&format!("needs format {FIRST_FORMAT} or later"))
+                && error.ends_with("start with an empty `data_dir`"),
+            "{error}"
+        );
+    }
 }
 
 /// Describes the bytes of each stored type: names, order and types of its fields and variants.
 fn types() -> String {
-    let (mut tracer, samples) = (Tracer::new(samples().default_u64_value(1)), Samples::new());
+    let (mut tracer, samples) = (Tracer::new(samples()), Samples::new());
     macro_rules! trace {
         ($($stored:ty),* $(,)?) => { $(tracer.trace_type::<$stored>(&samples).unwrap();)* };
     }
@@ -467,7 +367,7 @@ fn types() -> String {
         ExceptionChange,
         UserAction
     );
-    trace!(tiercel_health::State);
+    trace!(tiercel_health::State, std::net::SocketAddr);
     trace!(
         AgentState,
         AgentChange,
@@ -476,9 +376,8 @@ fn types() -> String {
         DeliveryState,
         Command,
         GroupProgress,
-        StateV4,
-        HeartbeatReport,
-        IncidentLabels
+        State,
+        HeartbeatReport
     );
     let registry = tracer.registry().expect("every enum is in the lists above");
     registry.iter().fold(String::new(), |text, (name, format)| {

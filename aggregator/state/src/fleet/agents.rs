@@ -42,8 +42,7 @@ pub struct AgentReport {
     pub dropped_by_class: BTreeMap<Text, u64>,
     /// Alerts raised.
     pub alerts: u64,
-    /// Its components that are not ok. New in format 3, so only the codec stores them.
-    #[serde(skip)]
+    /// The components of the agent that are not ok.
     pub components: Vec<Component>,
 }
 
@@ -57,8 +56,7 @@ pub struct HeartbeatReport {
     pub report: AgentReport,
     /// Whether the agent announced a clean shutdown.
     pub is_stopping: bool,
-    /// Where the connection of the agent comes from. New in format 3, so only the codec stores it.
-    #[serde(skip)]
+    /// Where the connection of the agent comes from.
     pub address: Option<SocketAddr>,
 }
 
@@ -177,10 +175,6 @@ impl Agents {
     /// Iterates over all agents by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Text, &Agent)> {
         self.by_name.iter()
-    }
-
-    pub(crate) fn reports_mut(&mut self) -> impl Iterator<Item = &mut AgentReport> {
-        self.by_name.values_mut().map(|agent| &mut agent.report)
     }
 
     /// Whether the limit for listed agents is reached.

@@ -46,8 +46,7 @@ pub struct Silence {
     pub updated_at: UnixMillis,
     /// Alerts that it suppressed. An accepted alert is counted by one silence at most.
     pub alerts: u64,
-    /// New in format 4, so only the codec stores it.
-    #[serde(skip)]
+    /// `None` if the silence is active all the time from its start to its end.
     pub recurrence: Option<Recurrence>,
 }
 
@@ -407,10 +406,6 @@ impl Silences {
             .values()
             .map(|silence| silence.began_at(now))
             .any(|began_at| before < began_at && began_at <= now)
-    }
-
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Silence> {
-        self.by_id.values_mut()
     }
 
     /// Removes silences that expired long ago, and the oldest beyond the limit.

@@ -686,7 +686,7 @@ fn notification_is_the_same_on_every_attempt_and_member() {
     let cluster_id = "8d9c4b1e-44a2-4b5c-9f0e-0123456789ab".parse().unwrap();
     state.apply(Command::InitCluster {
         cluster_id,
-        format: 2,
+        format: FORMAT,
         link_key: LinkKey([7; 32]),
     });
     state.apply(command(

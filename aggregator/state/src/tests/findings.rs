@@ -147,7 +147,7 @@ fn findings_without_need_for_attention_are_evicted_first() {
                 &alert,
                 &outcome,
                 false,
-                (UnixMillis(1_000), 3),
+                UnixMillis(1_000),
             )
         };
     for number in 0..100_000 {
@@ -264,15 +264,14 @@ fn views_belong_to_their_owner() {
 
 #[test]
 fn attack_that_returns_is_open_and_notified_at_once() {
-    for (format, classification, expected) in [
-        (3, "true_positive", (FindingStatus::Open, 2)),
-        (3, "benign", (FindingStatus::Resolved, 1)),
-        (2, "true_positive", (FindingStatus::Resolved, 1)),
+    for (classification, expected) in [
+        ("true_positive", (FindingStatus::Open, 2)),
+        ("benign", (FindingStatus::Resolved, 1)),
     ] {
         let mut state = State::default();
         state.apply(Command::InitCluster {
             cluster_id: uuid::Uuid::from_u128(1),
-            format,
+            format: FORMAT,
             link_key: LinkKey([7; 32]),
         });
         for line in [
@@ -291,7 +290,7 @@ fn attack_that_returns_is_open_and_notified_at_once() {
         assert_eq!(
             (status, state.counters().notified),
             expected,
-            "{format} {classification}"
+            "{classification}"
         );
     }
 }

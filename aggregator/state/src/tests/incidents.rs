@@ -726,10 +726,6 @@ fn recurring_silence_is_active_only_in_its_periods() {
         author: ada(),
         action,
     };
-    assert!(matches!(
-        set.to_format(3),
-        Err(codec::CodecError::NotFinalized(3))
-    ));
     state.apply(Command::from_format(FORMAT, &set.to_format(FORMAT).unwrap()).unwrap());
     let state = restored(&state);
     let states = [104, 105, 114, 115, 205, 305].map(|at| {

@@ -10,7 +10,6 @@ use tiercel_proto::AlertId;
 use uuid::Uuid;
 
 use crate::collections::persistent_map::PersistentMap;
-use crate::format::{INCIDENTS_FORMAT, RETURNING_ATTACKS_FORMAT};
 use crate::policy::summarises;
 use crate::{AlertOutcome, StoredAlert, UnixMillis};
 
@@ -32,9 +31,6 @@ const CHANGES_MAX: usize = 4_096;
 
 /// Findings need attention from this priority on.
 const OPEN_PRIORITY: Priority = Priority::Warning;
-
-/// Before format 4, a resolved finding reopens when it is this many times as frequent as before.
-const REOPEN_FACTOR: u32 = 10;
 
 const HOUR_MS: u64 = 3_600_000;
 const TREND_HOURS: usize = 24;
@@ -62,9 +58,7 @@ pub struct TrackedFinding {
     pub decision: Option<Decision>,
     /// The last silence that matched. The finding is silenced while that silence is active.
     pub silence: Option<Uuid>,
-    /// The same for the same activity on other resources. New in format 4, so only the codec stores it, and it is 0 until the
-    /// first alert after the upgrade.
-    #[serde(skip)]
+    /// The same for the same activity on other resources.
     pub spread_key: u128,
     /// Alerts per hour, beginning with the hour of `last_at` and going back.
     trend: [u32; TREND_HOURS],
@@ -156,8 +150,6 @@ pub struct Resolution {
     pub since: UnixMillis,
     /// The assessment.
     pub classification: Classification,
-    /// Alerts on the day before.
-    daily_alerts: u32,
 }
 
 /// Whether an alert was right.
@@ -277,7 +269,7 @@ impl TrackedFinding {
             decision: None,
             trend: [0; TREND_HOURS],
             silence: None,
-            spread_key: 0,
+            spread_key: alert.spread_key,
         }
     }
 
@@ -356,7 +348,7 @@ impl TrackedFinding {
         alert: &StoredAlert,
         outcome: &AlertOutcome,
         is_partial: bool,
-        (now, format): (UnixMillis, u32),
+        now: UnixMillis,
     ) -> bool {
         let is_worse = alert.priority < self.priority;
         shift(&mut self.trend, self.last_at, now);
@@ -364,11 +356,6 @@ impl TrackedFinding {
         self.priority = self.priority.min(alert.priority);
         (self.latest, self.last_at) = (id, now);
         self.alerts += 1;
-        self.spread_key = if format >= INCIDENTS_FORMAT {
-            alert.spread_key
-        } else {
-            0
-        };
         if self.hostnames.len() < HOSTNAMES_MAX && !self.hostnames.contains(&alert.hostname) {
             self.hostnames.push(alert.hostname.clone());
         }
@@ -393,12 +380,8 @@ impl TrackedFinding {
             }
             Some(Decision::Resolved(resolution)) => {
                 // The clean-up has failed.
-                let has_returned = resolution.classification == Classification::TruePositive
-                    && format >= RETURNING_ATTACKS_FORMAT;
-                let is_frequent = || {
-                    sum(&self.trend) >= resolution.daily_alerts.max(1).saturating_mul(REOPEN_FACTOR)
-                };
-                has_returned || is_worse || (format < INCIDENTS_FORMAT && is_frequent())
+                let has_returned = resolution.classification == Classification::TruePositive;
+                has_returned || is_worse
             }
             None => false,
         };
@@ -414,12 +397,6 @@ impl TrackedFinding {
         self.silence = silence;
         is_changed
     }
-}
-
-fn sum(trend: &[u32; TREND_HOURS]) -> u32 {
-    trend
-        .iter()
-        .fold(0, |sum, alerts| sum.saturating_add(*alerts))
 }
 
 /// Moves the hours so that the first one is that of `now`.
@@ -490,13 +467,12 @@ impl TrackedFindings {
         &mut self,
         alert: &StoredAlert,
         now: UnixMillis,
-        format: u32,
     ) -> Option<AlertOutcome> {
         let finding = self
             .by_fingerprint
             .get_mut(alert.fingerprint)
             .filter(|it| alert.priority >= it.priority)?;
-        if let Some(resolution) = finding.expectation().filter(|_| format >= INCIDENTS_FORMAT) {
+        if let Some(resolution) = finding.expectation() {
             return Some(AlertOutcome::Expected {
                 by: resolution.owner.clone(),
             });
@@ -513,17 +489,6 @@ impl TrackedFindings {
         })
     }
 
-    /// Sets [`TrackedFinding::spread_key`] of all findings, in the order of their fingerprints.
-    pub(crate) fn set_spread_keys(&mut self, keys: Vec<u128>) {
-        let fingerprints: Vec<u128> = self.iter().map(|(fingerprint, _)| fingerprint).collect();
-        for (fingerprint, key) in fingerprints.into_iter().zip(keys) {
-            self.by_fingerprint
-                .get_mut(fingerprint)
-                .into_iter()
-                .for_each(|it| Arc::make_mut(it).spread_key = key);
-        }
-    }
-
     /// Counts an alert, and returns how many other findings were evicted for it. `is_partial` says that a silence for some hosts
     /// has matched it, which must not hide the finding if it has others.
     pub(crate) fn count(
@@ -532,7 +497,7 @@ impl TrackedFindings {
         alert: &StoredAlert,
         outcome: &AlertOutcome,
         is_partial: bool,
-        (now, format): (UnixMillis, u32),
+        now: UnixMillis,
     ) -> u64 {
         let fingerprint = alert.fingerprint;
         let is_new = self.by_fingerprint.get(fingerprint).is_none();
@@ -545,7 +510,7 @@ impl TrackedFindings {
             .by_fingerprint
             .get_mut(fingerprint)
             .expect("it was inserted");
-        if Arc::make_mut(finding).count(id, alert, outcome, is_partial, (now, format)) || is_new {
+        if Arc::make_mut(finding).count(id, alert, outcome, is_partial, now) || is_new {
             self.record_change(fingerprint);
         }
         evicted
@@ -579,16 +544,12 @@ impl TrackedFindings {
             NewStatus::Resolved {
                 classification,
                 note,
-            } => {
-                let daily_alerts = sum(&before.trend(now));
-                Some(Decision::Resolved(Resolution {
-                    owner,
-                    note,
-                    since,
-                    classification,
-                    daily_alerts,
-                }))
-            }
+            } => Some(Decision::Resolved(Resolution {
+                owner,
+                note,
+                since,
+                classification,
+            })),
         };
         if decision.is_none() && before.decision.is_none() {
             return None;

@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
-use tiercel_state::{INCIDENTS_FORMAT, Incident, NewStatus, UserAction};
+use tiercel_state::{Incident, NewStatus, UserAction};
 
 use self::markdown::Markdown;
 use self::report::Report;
@@ -58,7 +58,7 @@ pub(crate) async fn list(
         principal.scope()?,
     )?;
     let (mut found, complete) = incidents::within(&api, &query).await?;
-    let (mut incidents, mut format) = (Vec::new(), 0);
+    let mut incidents = Vec::new();
     api.view.read(&mut |state| {
         found.retain(|it| {
             status.is_none_or(|status| state.status_of_incident(&it.findings, now) == status)
@@ -70,16 +70,7 @@ pub(crate) async fn list(
                 .take(query.limit)
                 .map(|it| describe(state, it, now)),
         );
-        format = state.format();
     });
-    // An empty list would say that nothing has happened.
-    if (1..INCIDENTS_FORMAT).contains(&format) {
-        let message = format!("the cluster has format {format}, which has no incidents");
-        return Err(ApiError::Rejected {
-            message,
-            hint: "run `tiercelctl cluster finalize-upgrade`".to_owned(),
-        });
-    }
     let end = skipped.saturating_add(incidents.len());
     let next_cursor = (end < found.len()).then(|| end.to_string());
     Ok(web::Json(rest::Incidents {
