@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use prost::Message as _;
 use ring::digest::{SHA256, digest};
-use tiercel_alert::{Alert, Priority, Timestamp};
+use tiercel_alert::{Alert, Fingerprint, Priority, SpreadKey, Timestamp};
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::v1;
 use tiercel_state::{
@@ -151,8 +151,10 @@ fn alert(number: u64) -> StoredAlert {
         },
         resource: alert.hostname.clone(),
         // An odd factor keeps the fingerprints distinct, and the product is distributed like a hash.
-        fingerprint: u128::from(number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
-        spread_key: u128::from(number),
+        fingerprint: Fingerprint(
+            u128::from(number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
+        ),
+        spread_key: SpreadKey(u128::from(number)),
         incident: None,
         targets: [Target::alone("hook")].into(),
         muted_by: None,

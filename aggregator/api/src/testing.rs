@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
 use prost::Message as _;
-use tiercel_alert::Alert;
+use tiercel_alert::{Alert, Fingerprint, SpreadKey};
 use tiercel_config::{Document, Section};
 use tiercel_history::{History, Retention};
 use tiercel_notify::Receivers;
@@ -313,8 +313,8 @@ pub fn records(count: u64) -> Vec<Record> {
                 hostname: alert.hostname.clone(),
                 sender: agent("web-1"),
                 resource: alert.hostname.clone(),
-                fingerprint: 0xfeed,
-                spread_key: 0xfeed,
+                fingerprint: Fingerprint(0xfeed),
+                spread_key: SpreadKey(0xfeed),
                 targets: Arc::from([Target::alone("audit")]),
                 muted_by: None,
                 inhibitions: Arc::from([]),

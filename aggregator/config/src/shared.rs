@@ -138,7 +138,7 @@ impl SharedConfig {
         Ok(StoredAlert {
             sender,
             resource,
-            fingerprint: fingerprint.0,
+            fingerprint,
             spread_key,
             targets: receivers.into(),
             muted_by,

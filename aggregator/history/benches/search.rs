@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use prost::Message as _;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
-use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
+use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, SpreadKey, Timestamp};
 use tiercel_detection::search::SearchCondition;
 use tiercel_history::{FacetQuery, Filter, History, Query, Retention};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
@@ -248,8 +248,8 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
                 name: alert.hostname.clone(),
             },
             resource: alert.hostname.clone(),
-            fingerprint: (rule * 1_000 + host) as u128,
-            spread_key: 0,
+            fingerprint: Fingerprint((rule * 1_000 + host) as u128),
+            spread_key: SpreadKey(0),
             incident: None,
             targets: Arc::from([]),
             muted_by: None,

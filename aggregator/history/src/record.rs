@@ -27,7 +27,7 @@ pub struct Position {
 pub(crate) struct Row {
     pub(crate) cursor: ArchiveCursor,
     pub(crate) alert_id: AlertId,
-    pub(crate) fingerprint: u128,
+    pub(crate) fingerprint: Fingerprint,
     pub(crate) incident: Option<AlertId>,
     pub(crate) seen: u64,
     pub(crate) sender: Sender,
@@ -72,7 +72,7 @@ impl Row {
     pub(crate) fn of_alert(cursor: ArchiveCursor, alert: ArchiveAlert) -> Self {
         let ArchiveAlert {
             alert_id,
-            fingerprint: Fingerprint(fingerprint),
+            fingerprint,
             incident,
             seen,
             outcome,

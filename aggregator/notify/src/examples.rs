@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tiercel_alert::{Alert, Fingerprint, Priority, Text};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId};
 use tiercel_state::{
-    Content, Finding, FindingGroup, FindingSpread, HostAlerts, Notification, NotificationEvent,
-    NotificationId, RateLimitSummary, Sender, SenderKind, UnixMillis,
+    Content, Finding, FindingGroup, FindingSpread, GroupKey, HostAlerts, Notification,
+    NotificationEvent, NotificationId, RateLimitSummary, Sender, SenderKind, UnixMillis,
 };
 use uuid::Uuid;
 
@@ -67,7 +67,7 @@ fn found(sequence: u64) -> Finding {
 
 pub(super) fn group() -> Notification {
     notification(Content::Group(FindingGroup {
-        key: 0xbeef,
+        key: GroupKey(0xbeef),
         labels: vec![("hostname".into(), "web-1".into())],
         priority: Priority::Warning,
         since: UnixMillis(1_795_430_033_500),
@@ -78,7 +78,7 @@ pub(super) fn group() -> Notification {
             resources: [("web-1".into(), 1), ("web-2".into(), 1)].into(),
             example: Some(found(1)),
         }],
-        fingerprints: vec![0xfeed, 0xf00d],
+        fingerprints: vec![Fingerprint(0xfeed), Fingerprint(0xf00d)],
         omitted: 7,
     }))
 }

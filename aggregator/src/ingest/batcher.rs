@@ -425,7 +425,7 @@ mod tests {
     #[test]
     fn estimated_size_is_at_least_the_encoded_size() {
         let group = Grouping {
-            key: u128::MAX,
+            key: tiercel_state::GroupKey(u128::MAX),
             labels: vec![
                 ("hostname".into(), "web-1".into()),
                 ("rule".into(), "x".repeat(200).into()),
@@ -452,13 +452,13 @@ mod tests {
                 name: "h".repeat(1024).into(),
             },
             resource: "h".repeat(1024).into(),
-            fingerprint: u128::MAX,
-            spread_key: u128::MAX,
+            fingerprint: tiercel_alert::Fingerprint(u128::MAX),
+            spread_key: tiercel_alert::SpreadKey(u128::MAX),
             incident: None,
             targets: (0..200).map(target).collect(),
             muted_by: None,
             inhibitions: [Inhibition {
-                key: u128::MAX,
+                key: tiercel_state::InhibitionKey(u128::MAX),
                 source_for_ms: Some(300_000),
                 is_target: true,
             }; 9]

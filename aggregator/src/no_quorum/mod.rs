@@ -137,7 +137,7 @@ fn key(cluster_id: Uuid, alert: &StoredAlert, receiver: &str) -> Uuid {
     Uuid::new_v5(
         &cluster_id,
         &[
-            &alert.fingerprint.to_be_bytes(),
+            &alert.fingerprint.0.to_be_bytes(),
             &priority[..],
             receiver.as_bytes(),
         ]

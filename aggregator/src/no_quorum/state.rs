@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tiercel_aggregator_config::NoQuorum;
-use tiercel_alert::{Priority, Text, Timestamp, TokenBucket};
+use tiercel_alert::{Fingerprint, Priority, Text, Timestamp, TokenBucket};
 use tiercel_proto::{AlertId, Sequence};
 use tiercel_state::{Batch, Item, Origin, StoredAlert, direct_id};
 
@@ -35,7 +35,7 @@ pub(super) struct NoQuorumState {
     /// Deliveries by finding, priority and receiver: each receiver is notified once about a finding, however long the
     /// outage lasts, and again if its priority changes. The rate limit bounds the size: a day without a quorum adds at
     /// most 14,400 entries.
-    notifications: BTreeMap<(u128, Priority, Text), NotificationState>,
+    notifications: BTreeMap<(Fingerprint, Priority, Text), NotificationState>,
     token_bucket: TokenBucket,
     /// Time zero of the bucket.
     started_at: Instant,

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Alert, Fingerprint, Priority, Scope, Tactics, Text, Timestamp};
+use tiercel_alert::{Alert, Fingerprint, Priority, Scope, SpreadKey, Tactics, Text, Timestamp};
 use tiercel_proto::{AlertId, ConvertError, v1};
 
-use crate::{UnixMillis, rfc3339};
+use crate::{GroupKey, InhibitionKey, UnixMillis, rfc3339};
 
 /// Who delivered an alert to the cluster, as the cluster itself knows it. The alert can claim anything.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -66,10 +66,10 @@ pub struct StoredAlert {
     pub sender: Sender,
     /// Where it happened: a Kubernetes workload, a container image on a host, or a host.
     pub resource: Text,
-    /// Identity of the finding ([`Fingerprint`]).
-    pub fingerprint: u128,
+    /// Identity of the finding.
+    pub fingerprint: Fingerprint,
     /// Identity of the finding without its resource: the same act on another resource has the same key.
-    pub spread_key: u128,
+    pub spread_key: SpreadKey,
     /// Receivers selected by the route tree, in its order, each once.
     pub targets: Arc<[Target]>,
     /// Time interval that mutes the selected routes, if the alert has no receiver for this reason.
@@ -119,7 +119,7 @@ impl Target {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grouping {
     /// Hash of receiver, route and label values.
-    pub key: u128,
+    pub key: GroupKey,
     /// Labels shared by all findings of the group, for display.
     pub labels: Vec<(Text, Text)>,
     /// `group_wait`: delay between the first finding and the first notification.
@@ -144,7 +144,7 @@ pub(super) struct PendingFinding {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inhibition {
     /// Hash of the rule and the values of its `equal` labels.
-    pub key: u128,
+    pub key: InhibitionKey,
     /// How long the alert inhibits targets, if it is a source.
     pub source_for_ms: Option<u64>,
     /// Whether the alert is suppressed while a source is active.
@@ -154,7 +154,7 @@ pub struct Inhibition {
 /// A finding without its alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct OtherFinding {
-    pub(super) spread_key: u128,
+    pub(super) spread_key: SpreadKey,
     pub(super) rule: Text,
     pub(super) priority: Priority,
     pub(super) hostname: Text,
@@ -174,11 +174,6 @@ impl PendingFinding {
 }
 
 impl StoredAlert {
-    /// Returns the fingerprint of the finding.
-    pub fn fingerprint(&self) -> Fingerprint {
-        Fingerprint(self.fingerprint)
-    }
-
     /// Returns whose share of the limits the alert uses: that of its sender or, if the cluster sent it, of the node that it is
     /// about.
     pub(super) fn originator(&self) -> Sender {

@@ -18,6 +18,7 @@ mod effect;
 mod error;
 mod fleet;
 mod format;
+mod keys;
 mod notification;
 mod policy;
 mod routing;
@@ -61,6 +62,7 @@ pub use fleet::rule_bundles::{
     Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage,
 };
 pub use fleet::rule_sets::{RuleSet, RuleSets};
+pub use keys::{GroupKey, InhibitionKey};
 pub use notification::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, LinkKey,
     Notification, NotificationEvent, NotificationId, RateLimitSummary,
@@ -69,6 +71,7 @@ pub use policy::{PendingPolicy, PendingPolicyError, Policy};
 pub use routing::route::{GroupBy, InhibitRule, Route, RouteResult, Targets};
 pub use routing::time_interval::{Period, TimeInterval};
 pub use suppress::silences::{Matchers, Recurrence, Silence, SilenceState};
+pub use tiercel_alert::{Fingerprint, SpreadKey};
 pub use time::{UnixMillis, rfc3339};
 pub use triage::exceptions::{Exception, ExceptionChange, ExceptionField};
 pub use triage::findings::{

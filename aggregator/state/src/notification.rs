@@ -9,7 +9,7 @@ use tiercel_alert::{Alert, Fingerprint, Priority, Text};
 use tiercel_proto::AlertId;
 use uuid::Uuid;
 
-use super::{DecodeAlertError, Incident, Sender, StoredAlert, UnixMillis};
+use super::{DecodeAlertError, GroupKey, Incident, Sender, StoredAlert, UnixMillis};
 
 /// Number of a notification, assigned in the order of creation and never reused.
 #[derive(
@@ -61,7 +61,7 @@ pub struct IncidentThread {
     /// As it is now. It may not be an incident yet.
     pub record: Arc<Incident>,
     /// Fingerprint of the finding whose message began the thread.
-    pub root: u128,
+    pub root: Fingerprint,
     /// For a reply, priority and rule of that message, as long as its finding is tracked.
     pub subject: Option<(Priority, Text)>,
     /// Whether the notification adds findings to that message.
@@ -112,7 +112,7 @@ impl Notification {
     ) -> Result<Self, DecodeAlertError> {
         let finding = Finding {
             alert_id,
-            fingerprint: alert.fingerprint(),
+            fingerprint: alert.fingerprint,
             resource: alert.resource.clone(),
             received_at: now,
             last_at: now,
@@ -186,7 +186,7 @@ impl Content {
 #[derive(Debug, Clone, PartialEq)]
 pub struct FindingGroup {
     /// The same for the notifications of a group with the same findings and priority, and for their updates.
-    pub key: u128,
+    pub key: GroupKey,
     /// Labels shared by the findings, from `group_by` of the route.
     pub labels: Vec<(Text, Text)>,
     /// The most severe priority.
@@ -197,7 +197,7 @@ pub struct FindingGroup {
     pub until: UnixMillis,
     pub spreads: Vec<FindingSpread>,
     /// Those of the findings in `spreads`.
-    pub fingerprints: Vec<u128>,
+    pub fingerprints: Vec<Fingerprint>,
     /// Number of further findings.
     pub omitted: u64,
 }

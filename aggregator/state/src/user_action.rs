@@ -1,7 +1,7 @@
 //! Actions of users. Like all changes they reach the state through the log.
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::Text;
+use tiercel_alert::{Fingerprint, Text};
 use uuid::Uuid;
 
 use super::{
@@ -21,12 +21,12 @@ pub enum UserAction {
     /// Marks findings as silenced, because a new silence matches their latest alerts.
     SilenceFindings {
         silence: Uuid,
-        fingerprints: Vec<u128>,
+        fingerprints: Vec<Fingerprint>,
     },
     /// Acknowledges, resolves or reopens findings.
     SetStatus {
         /// Fingerprints of the findings; unknown ones are ignored.
-        fingerprints: Vec<u128>,
+        fingerprints: Vec<Fingerprint>,
         status: NewStatus,
     },
     AddNote(Note),

@@ -71,7 +71,7 @@ fn resolve(finding: &Finding) -> UserAction {
         note,
     };
     UserAction::SetStatus {
-        fingerprints: vec![finding.fingerprint.0],
+        fingerprints: vec![finding.fingerprint],
         status,
     }
 }
@@ -85,7 +85,7 @@ pub(super) fn acknowledge(finding: &Finding) -> UserAction {
         idle_timeout_ms,
     };
     UserAction::SetStatus {
-        fingerprints: vec![finding.fingerprint.0],
+        fingerprints: vec![finding.fingerprint],
         status,
     }
 }

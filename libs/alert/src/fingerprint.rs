@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use rustc_hash::FxHashSet;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::field_name::{FieldName, Meaning};
@@ -29,7 +30,8 @@ const EVENT_KIND_MAX: u64 = 99_999;
 const DEPTH_MAX: usize = 4;
 
 /// Identity of a finding: all its alerts have the same fingerprint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Fingerprint(pub u128);
 
 impl std::fmt::Display for Fingerprint {
@@ -38,6 +40,19 @@ impl std::fmt::Display for Fingerprint {
     }
 }
 
+impl std::str::FromStr for Fingerprint {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        u128::from_str_radix(text, 16).map(Self)
+    }
+}
+
+/// Identity of a finding without its resource: the same activity has the same key on all resources.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct SpreadKey(pub u128);
+
 /// What tells the finding of an alert apart from others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
@@ -45,7 +60,7 @@ pub struct Identity {
     pub resource: Text,
     pub fingerprint: Fingerprint,
     /// Identity of the finding without its resource: the same on all resources.
-    pub spread_key: u128,
+    pub spread_key: SpreadKey,
 }
 
 impl Alert {
@@ -78,7 +93,7 @@ impl Alert {
         Identity {
             resource: resource.into(),
             fingerprint: Fingerprint(place.hash()),
-            spread_key,
+            spread_key: SpreadKey(spread_key),
         }
     }
 }

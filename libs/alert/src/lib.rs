@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use fingerprint::{Fingerprint, Identity};
+pub use fingerprint::{Fingerprint, Identity, SpreadKey};
 pub use json::{AlertParseError, JsonKeys, LIST_DEPTH_MAX};
-pub use scope::{Scope, Tactics};
+pub use scope::{Scope, ScopeKey, Tactics};
 pub use token_bucket::TokenBucket;
 
 /// Text shared between the process table, events and alerts.

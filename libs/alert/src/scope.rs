@@ -27,10 +27,15 @@ const TACTICS: [&str; 14] = [
     "impact",
 ];
 
+/// Identity of a [`Scope`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ScopeKey(pub u128);
+
 /// Alerts with the same scope at about the same time are one incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
-    pub key: u128,
+    pub key: ScopeKey,
     /// For people: `shop/checkout`, `web-3, service nginx`, `db-2, login of carol from 192.0.2.7`.
     pub name: Text,
     /// The pod within a workload; otherwise empty.
@@ -88,7 +93,11 @@ impl Alert {
             let key = xxh3_128_with_seed([sender_kind, kind, id].join("\0").as_bytes(), 1);
             let [name, pod] =
                 [name, pod].map(|text| text[..text.floor_char_boundary(NAME_BYTES_MAX)].into());
-            Some(Scope { key, name, pod })
+            Some(Scope {
+                key: ScopeKey(key),
+                name,
+                pod,
+            })
         };
         let is_audit = match &*self.source {
             "k8s_audit" => true,

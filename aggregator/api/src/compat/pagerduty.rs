@@ -4,9 +4,12 @@
 use actix_web::{HttpRequest, web};
 use ring::hmac;
 use serde_json::Value;
+use tiercel_alert::Fingerprint;
 use tiercel_notify::{GROUP_KEY_PREFIX, Notifier as _};
 use tiercel_rest as rest;
-use tiercel_state::{Author, AuthorKind, Classification, NewStatus, UserAction, UserActionError};
+use tiercel_state::{
+    Author, AuthorKind, Classification, GroupKey, NewStatus, UserAction, UserActionError,
+};
 
 use crate::resources::findings::{UNTIL_RESOLVED_MS, parse_fingerprint, unresolved};
 use crate::server::body::bounded_text;
@@ -83,8 +86,8 @@ pub(crate) async fn report(
     Ok(web::Json(rest::Empty {}))
 }
 
-fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<u128> {
-    let Some(Ok(key)) = incident_key
+fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<Fingerprint> {
+    let Some(Ok(Fingerprint(key))) = incident_key
         .strip_prefix(GROUP_KEY_PREFIX)
         .map(parse_fingerprint)
     else {
@@ -98,7 +101,7 @@ fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<u128> {
     };
     let mut fingerprints = Vec::new();
     api.view
-        .read(&mut |state| fingerprints = state.findings_in_message(receiver, key));
+        .read(&mut |state| fingerprints = state.findings_in_message(receiver, GroupKey(key)));
     if fingerprints.is_empty() {
         // An error would make PagerDuty disable the subscription.
         tracing::warn!(

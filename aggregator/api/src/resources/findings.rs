@@ -30,7 +30,7 @@ pub(crate) enum Order {
 }
 
 /// A finding with its fingerprint and status.
-pub(crate) type Entry = (u128, Arc<TrackedFinding>, Option<FindingStatus>);
+pub(crate) type Entry = (Fingerprint, Arc<TrackedFinding>, Option<FindingStatus>);
 
 /// Marks the findings that a new silence matches, so that they are not open until their next alert.
 pub(crate) async fn silence(api: &web::Data<Api>, author: &Author, silence: &Silence) {
@@ -60,7 +60,7 @@ async fn try_silence(
     api.view.read(&mut |state| {
         found.retain(|fingerprint| state.tracked_finding(*fingerprint).is_some())
     });
-    let mut fingerprints: Vec<u128> = found.into_iter().collect();
+    let mut fingerprints: Vec<Fingerprint> = found.into_iter().collect();
     fingerprints.sort_unstable();
     if fingerprints.is_empty() {
         return Ok(());
@@ -73,7 +73,7 @@ async fn try_silence(
 }
 
 /// Positions of the latest alerts of findings.
-pub(crate) type Latest = HashMap<u128, Cursor>;
+pub(crate) type Latest = HashMap<Fingerprint, Cursor>;
 
 /// Replaces the numbers, times and hosts of findings by those of their alerts within a search, and removes findings without
 /// such an alert. Returns the latest alerts of those that have changed, and whether all alerts were counted.
@@ -115,7 +115,7 @@ pub(crate) async fn count_within(
 /// Returns the findings whose status is wanted.
 pub(crate) fn select(
     api: &Api,
-    is_wanted: impl Fn(u128, Option<FindingStatus>) -> bool,
+    is_wanted: impl Fn(Fingerprint, Option<FindingStatus>) -> bool,
 ) -> Vec<Entry> {
     let (now, mut found) = (api.view.now(), Vec::new());
     api.view.read(&mut |state| {
@@ -133,7 +133,7 @@ pub(crate) fn read_latest<'a>(
     api: &Api,
     findings: impl Iterator<Item = &'a Entry>,
     latest: &Latest,
-) -> HashMap<u128, HistoryAlert> {
+) -> HashMap<Fingerprint, HistoryAlert> {
     let (mut ids, mut positions, mut found) = (Vec::new(), Vec::new(), Vec::new());
     for (fingerprint, finding, _) in findings {
         match latest.get(fingerprint) {
@@ -152,13 +152,13 @@ pub(crate) fn read_latest<'a>(
     }
     found
         .into_iter()
-        .map(|alert| (alert.fingerprint.0, alert))
+        .map(|alert| (alert.fingerprint, alert))
         .collect()
 }
 
 /// Returns for each finding the receivers that still lack a notification about it.
-pub(crate) fn undelivered(api: &Api) -> HashMap<u128, BTreeSet<String>> {
-    let mut found: HashMap<u128, BTreeSet<String>> = HashMap::new();
+pub(crate) fn undelivered(api: &Api) -> HashMap<Fingerprint, BTreeSet<String>> {
+    let mut found: HashMap<Fingerprint, BTreeSet<String>> = HashMap::new();
     api.view.read(&mut |state| {
         state.undelivered().for_each(|(key, receiver)| {
             found.entry(key).or_default().extend([receiver.to_string()])
@@ -216,7 +216,7 @@ pub(crate) fn new_status(
 pub(crate) async fn check_reach(
     api: &Api,
     filter: Filter,
-    fingerprints: &[u128],
+    fingerprints: &[Fingerprint],
     status: &NewStatus,
 ) -> Result<(), ApiError> {
     let is_expected = matches!(status, NewStatus::Resolved { classification, .. } if *classification != Classification::TruePositive);
@@ -244,7 +244,7 @@ pub(crate) async fn check_reach(
         },
     );
     let [(all, _), (visible, _)] = counted.await?;
-    let alerts = |counts: &HashMap<u128, FindingCounts>, fingerprint| {
+    let alerts = |counts: &HashMap<Fingerprint, FindingCounts>, fingerprint| {
         counts.get(fingerprint).map(|it| it.alerts)
     };
     let Some(shared) = fingerprints
@@ -253,10 +253,7 @@ pub(crate) async fn check_reach(
     else {
         return Ok(());
     };
-    let message = format!(
-        "finding {} also has alerts outside of your scope",
-        Fingerprint(*shared)
-    );
+    let message = format!("finding {} also has alerts outside of your scope", shared);
     Err(ApiError::Rejected {
         message,
         hint: "a user who sees all of them can resolve it as expected".to_owned(),
@@ -264,7 +261,7 @@ pub(crate) async fn check_reach(
 }
 
 /// Leaves out the findings of a group that somebody has resolved: a decision about the group must not replace that.
-pub(crate) fn unresolved(api: &Api, mut fingerprints: Vec<u128>) -> Vec<u128> {
+pub(crate) fn unresolved(api: &Api, mut fingerprints: Vec<Fingerprint>) -> Vec<Fingerprint> {
     let is_resolved =
         |finding: &Arc<TrackedFinding>| matches!(finding.decision, Some(Decision::Resolved(_)));
     api.view.read(&mut |state| {
@@ -285,7 +282,7 @@ pub(crate) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) 
         None => (None, None),
     };
     rest::Finding {
-        fingerprint: Fingerprint(*fingerprint).to_string(),
+        fingerprint: fingerprint.to_string(),
         rule: finding.rule.to_string(),
         priority: finding.priority.name().to_owned(),
         resource: finding.resource.to_string(),
@@ -315,9 +312,9 @@ pub(crate) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) 
     }
 }
 
-pub(crate) fn parse_fingerprint(text: &str) -> Result<u128, ApiError> {
+pub(crate) fn parse_fingerprint(text: &str) -> Result<Fingerprint, ApiError> {
     let hint = "32 hexadecimal digits, as in GET /api/v1/findings";
-    u128::from_str_radix(text, 16).map_err(|_| {
+    text.parse().map_err(|_| {
         ApiError::parameter(
             "fingerprint",
             format!("`{text}` is not a fingerprint"),

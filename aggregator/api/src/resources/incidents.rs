@@ -108,7 +108,7 @@ pub(crate) async fn fingerprints(
     api: &Api,
     record: &Incident,
     filter: Filter,
-) -> Result<Vec<u128>, ApiError> {
+) -> Result<Vec<Fingerprint>, ApiError> {
     let mut findings = Vec::from_iter(
         record
             .findings
@@ -149,7 +149,7 @@ pub(crate) fn describe(state: &State, record: &Incident, now: UnixMillis) -> res
             .filter_map(|it| Some((it, state.tracked_finding(it.fingerprint)?)))
     };
     let findings = tracked().map(|(it, finding)| rest::IncidentFinding {
-        fingerprint: Fingerprint(it.fingerprint).to_string(),
+        fingerprint: it.fingerprint.to_string(),
         rule: finding.rule.to_string(),
         priority: it.priority.name().to_owned(),
         status: state

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix_web::web;
-use tiercel_alert::Fingerprint;
 use tiercel_history::{Backend, FindingState, FindingStates, HistoryError, Query};
 use tiercel_state::{Decision, FindingStatus, UnixMillis};
 
@@ -37,10 +36,7 @@ pub(crate) fn add_findings(api: &Api, query: &mut Query, counted: &[String]) {
         findings = HashMap::from_iter(state.tracked_findings().map(|(fingerprint, finding)| {
             let owner = finding.decision.as_ref().map(Decision::owner).cloned();
             let status = state.status_of(finding, now).map(FindingStatus::name);
-            (
-                Fingerprint(fingerprint).to_string(),
-                FindingState { status, owner },
-            )
+            (fingerprint.to_string(), FindingState { status, owner })
         }));
     });
     query.filter.findings = Arc::new(findings);

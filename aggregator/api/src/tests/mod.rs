@@ -11,7 +11,7 @@ use expect_test::expect_file;
 use reqwest::{Client, Method, RequestBuilder, StatusCode};
 use serde_json::{Value, json};
 use tiercel_aggregator_config::{ApiProxy, CurrentConfig, SharedConfig};
-use tiercel_alert::Text;
+use tiercel_alert::{Fingerprint, Text};
 use tiercel_certs::{Ca, Request, SigningRequest, Validity, split_token};
 use tiercel_notify::{ActionLink, LinkAction};
 use tiercel_raft::ProposeError;
@@ -887,7 +887,7 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
     };
     server.cluster.admit(1);
     let acknowledge = LinkAction::Acknowledge {
-        fingerprint: 0xfeed,
+        fingerprint: Fingerprint(0xfeed),
         rule: "<b>shell".into(),
         resource: "web".into(),
     };
@@ -1018,7 +1018,7 @@ async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
     server.cluster.state.lock().unwrap().apply(init);
     server.cluster.admit(1);
     let action = LinkAction::AcknowledgeGroup {
-        fingerprints: vec![0xfeed, 0xdead],
+        fingerprints: vec![Fingerprint(0xfeed), Fingerprint(0xdead)],
     };
     let link = ActionLink {
         receiver: "chat".into(),

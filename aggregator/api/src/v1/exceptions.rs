@@ -185,7 +185,7 @@ async fn change(
 async fn derive(
     api: &Api,
     request: &rest::NewException,
-) -> Result<(Exception, Vec<rest::ExceptionField>, Vec<u128>), ApiError> {
+) -> Result<(Exception, Vec<rest::ExceptionField>, Vec<Fingerprint>), ApiError> {
     let own = request
         .fingerprints
         .iter()
@@ -199,7 +199,7 @@ async fn derive(
         ));
     }
     api.operations.catch_up().await?;
-    let texts: Vec<String> = own.iter().map(|it| Fingerprint(*it).to_string()).collect();
+    let texts: Vec<String> = own.iter().map(Fingerprint::to_string).collect();
     let fields = ["rule", STEPS]
         .into_iter()
         .chain(SUBJECTS)
@@ -297,7 +297,7 @@ fn common(facet: &rest::Facet, alerts: u64) -> Option<ExceptionField> {
 async fn test(
     api: &Api,
     exception: &Exception,
-    own: &[u128],
+    own: &[Fingerprint],
 ) -> Result<rest::ExceptionPreview, ApiError> {
     let rule = exception.rule.to_string();
     // All of /etc/ or /tmp/ is no object.

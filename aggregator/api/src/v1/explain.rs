@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use tiercel_aggregator_config::SharedConfig;
-use tiercel_alert::{Alert, Fingerprint};
+use tiercel_alert::Alert;
 use tiercel_history::{Backend, HistoryError, Query};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
@@ -188,7 +188,7 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<web::Json<rest::Rout
     }
     Ok(web::Json(rest::RouteTest {
         rule: alert.rule.to_string(),
-        fingerprint: Fingerprint(stored.fingerprint).to_string(),
+        fingerprint: stored.fingerprint.to_string(),
         resource: stored.resource.to_string(),
         outcome: explanation.outcome.name().to_owned(),
         routes,

@@ -155,7 +155,7 @@ pub(crate) async fn set_status(
 async fn check_findings(
     api: &Api,
     principal: &Sender,
-    fingerprints: &[u128],
+    fingerprints: &[Fingerprint],
 ) -> Result<(), ApiError> {
     api.operations.catch_up().await?;
     let mut unknown = None;
@@ -179,7 +179,7 @@ async fn check_findings(
     let Some(unknown) = unknown else {
         return Ok(());
     };
-    let message = format!("no finding {}", Fingerprint(*unknown));
+    let message = format!("no finding {unknown}");
     Err(ApiError::NotFound {
         message,
         hint: "nothing has changed; list your findings with GET /api/v1/findings",

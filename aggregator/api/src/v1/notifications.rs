@@ -106,7 +106,7 @@ pub(crate) async fn about(
     };
     let mut notifications = Vec::new();
     api.view.read(&mut |state| {
-        let found = state.notifications_about(&alert.rule, alert.fingerprint.0, since.received_at);
+        let found = state.notifications_about(&alert.rule, alert.fingerprint, since.received_at);
         notifications = found
             .iter()
             .map(|(id, it)| logged(*id, it, state.receiver_of(*id).is_some()))

@@ -60,7 +60,7 @@ pub(crate) async fn show(
             .map(|it| (Arc::clone(it), state.status_of_incident(&it.findings, now)));
         waiting.extend(statuses.filter(|(_, status)| *status <= Acknowledged));
     });
-    let members: FxHashSet<u128> = waiting
+    let members: FxHashSet<Fingerprint> = waiting
         .iter()
         .flat_map(|(it, _)| &it.findings)
         .map(|it| it.fingerprint)
@@ -108,9 +108,9 @@ pub(crate) async fn show(
 fn items<'a>(
     incidents: &'a [(Arc<Incident>, FindingStatus)],
     entries: &'a [Entry],
-    members: &FxHashSet<u128>,
+    members: &FxHashSet<Fingerprint>,
 ) -> Vec<Item<'a>> {
-    let by_fingerprint: FxHashMap<u128, &Entry> =
+    let by_fingerprint: FxHashMap<Fingerprint, &Entry> =
         entries.iter().map(|entry| (entry.0, entry)).collect();
     let incidents = incidents.iter().map(|(incident, status)| Item {
         incident: Some(incident),
@@ -147,13 +147,10 @@ fn rows(mut items: Vec<Item<'_>>) -> Vec<Row<'_>> {
     items.sort_by_key(|item| (Reverse(item.last_at), item.findings[0].0));
     let mut rows: FxHashMap<_, Row<'_>> = FxHashMap::default();
     for item in items {
-        let keys = item.findings.iter().map(|(fingerprint, it, _)| {
-            if it.spread_key == 0 {
-                *fingerprint
-            } else {
-                it.spread_key
-            }
-        });
+        let keys = item
+            .findings
+            .iter()
+            .map(|(_, finding, _)| finding.spread_key);
         rows.entry((
             item.status,
             item.incident.is_some(),
@@ -194,8 +191,8 @@ fn tactics(row: &Row<'_>) -> Tactics {
 
 fn describe(
     row: &Row<'_>,
-    latest: &HashMap<u128, HistoryAlert>,
-    undelivered: &HashMap<u128, BTreeSet<String>>,
+    latest: &HashMap<Fingerprint, HistoryAlert>,
+    undelivered: &HashMap<Fingerprint, BTreeSet<String>>,
 ) -> rest::QueueRow {
     let (newest, findings) = (&row[0], || row.iter().flat_map(|item| &item.findings));
     let mut rules = Vec::from_iter(
@@ -207,7 +204,7 @@ fn describe(
     let mut known = HashSet::new();
     rules.retain(|rule| known.insert(rule.clone()));
     let describe_finding = |(fingerprint, finding, status): &&Entry| rest::IncidentFinding {
-        fingerprint: Fingerprint(*fingerprint).to_string(),
+        fingerprint: fingerprint.to_string(),
         rule: finding.rule.to_string(),
         priority: finding.priority.name().to_owned(),
         status: status.map(|status| status.name().to_owned()),
@@ -248,10 +245,9 @@ fn describe(
         .flatten()
         .collect();
     rest::QueueRow {
-        key: oldest.incident.map_or_else(
-            || Fingerprint(oldest.findings[0].0).to_string(),
-            |it| it.id.to_string(),
-        ),
+        key: oldest
+            .incident
+            .map_or_else(|| oldest.findings[0].0.to_string(), |it| it.id.to_string()),
         kind: if newest.incident.is_some() {
             "incident"
         } else {

@@ -251,7 +251,7 @@ impl Reader {
             if state.last_finding_change() > position.finding_change {
                 let fingerprints = state.findings_changed_after(position.finding_change);
                 let fingerprints = fingerprints.map(BTreeSet::from_iter);
-                let entry = |fingerprint: u128| {
+                let entry = |fingerprint: Fingerprint| {
                     let finding = state.tracked_finding(fingerprint)?;
                     Some((fingerprint, finding.clone(), state.status_of(finding, now)))
                 };
@@ -279,10 +279,10 @@ impl Reader {
 
 /// Adds alerts, oldest first. Further alerts of a finding are only counted, so that a noisy rule does not overload the page.
 fn add_alerts(alerts: Vec<HistoryAlert>, batch: &mut Batch) {
-    let mut duplicates: BTreeMap<u128, u64> = BTreeMap::new();
+    let mut duplicates: BTreeMap<Fingerprint, u64> = BTreeMap::new();
     let mut seen = BTreeSet::new();
     for alert in alerts.iter().rev() {
-        let fingerprint = alert.fingerprint.0;
+        let fingerprint = alert.fingerprint;
         let is_duplicate = matches!(alert.outcome, AlertOutcome::Duplicate { .. });
         let is_notified = matches!(alert.outcome, AlertOutcome::Notified { .. });
         if is_notified || (seen.insert(fingerprint) && !is_duplicate) {
@@ -295,7 +295,7 @@ fn add_alerts(alerts: Vec<HistoryAlert>, batch: &mut Batch) {
         batch.add(
             "duplicate",
             &rest::Duplicates {
-                fingerprint: Fingerprint(fingerprint).to_string(),
+                fingerprint: fingerprint.to_string(),
                 alerts,
             },
         );

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use rustc_hash::FxHashMap;
-use tiercel_alert::Priority;
+use tiercel_alert::{Fingerprint, Priority};
 use tiercel_detection::field::Value;
 use tiercel_rest as rest;
 use tiercel_state::{UnixMillis, rfc3339};
@@ -59,7 +59,7 @@ pub struct FacetQuery {
 pub(super) fn fingerprints(
     backend: &(impl Backend + ?Sized),
     query: &Query,
-) -> Result<(HashSet<u128>, bool), HistoryError> {
+) -> Result<(HashSet<Fingerprint>, bool), HistoryError> {
     let mut found = HashSet::new();
     let stopped = backend.count(query, &[FINGERPRINT], None, &mut |part, rows| {
         let column = part.column(FINGERPRINT);
@@ -76,11 +76,11 @@ pub(super) fn fingerprints(
     Ok((found, stopped.is_none()))
 }
 
-pub(super) fn fingerprint(value: &Option<Value<'_>>) -> Option<u128> {
+pub(super) fn fingerprint(value: &Option<Value<'_>>) -> Option<Fingerprint> {
     let Some(Value::Text(text)) = value else {
         return None;
     };
-    u128::from_str_radix(text, 16).ok()
+    text.parse().ok()
 }
 
 /// Counts alerts in at most `steps_max` steps up to `until`.

@@ -6,6 +6,7 @@ pub(crate) mod tallies;
 use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
 
+use tiercel_alert::Fingerprint;
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
 use tiercel_state::UnixMillis;
@@ -69,7 +70,7 @@ pub trait Backend: Debug + Send + Sync {
     ) -> Result<Option<String>, HistoryError>;
 
     /// Returns the fingerprints of matching alerts, and whether all were read.
-    fn fingerprints(&self, query: &Query) -> Result<(HashSet<u128>, bool), HistoryError> {
+    fn fingerprints(&self, query: &Query) -> Result<(HashSet<Fingerprint>, bool), HistoryError> {
         counts::fingerprints(self, query)
     }
 
@@ -78,7 +79,7 @@ pub trait Backend: Debug + Send + Sync {
         &self,
         query: &Query,
         now: UnixMillis,
-    ) -> Result<(HashMap<u128, FindingCounts>, bool), HistoryError> {
+    ) -> Result<(HashMap<Fingerprint, FindingCounts>, bool), HistoryError> {
         tallies::findings(self, query, now)
     }
 

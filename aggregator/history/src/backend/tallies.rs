@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use rustc_hash::FxHashMap;
-use tiercel_alert::{Priority, Scope, Tactics};
+use tiercel_alert::{Fingerprint, Priority, Scope, Tactics};
 use tiercel_detection::field::Value;
 use tiercel_proto::AlertId;
 use tiercel_state::{AlertCounts, UnixMillis};
@@ -43,7 +43,7 @@ pub struct FindingCounts {
 pub struct IncidentCounts {
     pub occurrences: Occurrences,
     /// The most severe priority of each finding.
-    pub findings: HashMap<u128, Priority>,
+    pub findings: HashMap<Fingerprint, Priority>,
     pub tactics: Tactics,
 }
 
@@ -99,7 +99,7 @@ pub(super) fn findings(
     backend: &(impl Backend + ?Sized),
     query: &Query,
     now: UnixMillis,
-) -> Result<(HashMap<u128, FindingCounts>, bool), HistoryError> {
+) -> Result<(HashMap<Fingerprint, FindingCounts>, bool), HistoryError> {
     let mut found = FxHashMap::default();
     // For the trend of a finding.
     let resolution = Some(Resolution {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
-use tiercel_alert::Fingerprint;
 use tiercel_proto::view::{AlertView, ValueView, visit_processes};
 use tiercel_state::{AlertOutcome, ArchiveCursor, Sender};
 
@@ -162,7 +161,7 @@ impl OpenBlock {
             bytes.extend([UNSIGNED, b'0' + alert.priority.number()])
         });
         columns.set(Property::Fingerprint, |bytes| {
-            values::put_display(bytes, TEXT, Fingerprint(row.fingerprint))
+            values::put_display(bytes, TEXT, row.fingerprint)
         });
         columns.set(Property::Tags, |bytes| {
             values::put_texts(bytes, alert.tags.iter().copied())

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Text, Timestamp};
+use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 use tiercel_detection::search::names_ancestor;
 use tiercel_proto::{AlertId, v1};
 use tiercel_state::{ArchiveAlert, ArchiveCursor, Sender, UnixMillis};
@@ -627,14 +627,15 @@ impl Reader {
                 tags: tags.into_iter().map(text).collect(),
                 processes: processes.into_iter().map(Into::into).collect(),
             };
-            let fingerprint = u128::from_str_radix(&text(property(Property::Fingerprint)), 16)
+            let fingerprint = text(property(Property::Fingerprint))
+                .parse()
                 .map_err(invalid)?;
             let alert = ArchiveAlert {
                 alert_id: details.alert_id,
                 received_at: cursor.received_at,
                 log_index: cursor.log_index,
                 log_offset: cursor.offset,
-                fingerprint: Fingerprint(fingerprint),
+                fingerprint,
                 incident: incidents
                     .and_then(|cells| text(values::field_value(cells.get(row))).parse().ok()),
                 seen: details.seen,

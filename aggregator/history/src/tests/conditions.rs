@@ -346,7 +346,10 @@ fn search(condition: &str) -> Query {
 fn find(backend: &dyn Backend, query: &Query) -> Vec<u128> {
     let (found, is_complete) = backend.fingerprints(query).unwrap();
     assert!(is_complete);
-    let mut found: Vec<u128> = found.into_iter().collect();
+    let mut found: Vec<u128> = found
+        .into_iter()
+        .map(|Fingerprint(number)| number)
+        .collect();
     found.sort_unstable();
     found
 }
@@ -579,7 +582,7 @@ fn check_conditions(server: Option<&Server>) {
                 "tags": tags[pick(3)], "output": format!("12:00:00.000000000: {} {rule}", priority.name()),
             });
             let mut record = record(n, 0, n * HOUR_MS, rule, priority, &host);
-            record.fingerprint = n.into();
+            record.fingerprint = Fingerprint(n.into());
             record.body = v1::Alert::from(Alert::from_falco_value(&alert).unwrap()).encode_to_vec().into();
             let process = v1::Process { pid: 7, started_unix_nanos: 5_000_000_000, ..v1::Process::default() };
             let named = |command: &str| v1::Process { command_line: command.to_owned(), ..process.clone() };

@@ -78,7 +78,7 @@ fn record(log_index: u64, offset: u32, at: u64, rule: &str, priority: Priority, 
             number: log_index,
         },
         alert_id: alert_id(log_index, offset),
-        fingerprint: u128::from(log_index % 2),
+        fingerprint: Fingerprint(u128::from(log_index % 2)),
         seen: log_index,
         sender: agent(host),
         outcome,
@@ -1303,7 +1303,7 @@ fn alerts_are_counted_by_value() {
     assert_eq!(facets("rule exists", &["proc.pid"], None, "4").1[0].0, 11);
     assert_eq!(
         store.fingerprints(&search("hostname = db-1")).unwrap(),
-        ([1].into(), true)
+        ([Fingerprint(1)].into(), true)
     );
     assert_eq!(
         facets("rule exists", &["proc.tty"], None, ""),

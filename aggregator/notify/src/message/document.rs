@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Text, Timestamp};
+use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 use tiercel_state::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, Notification,
     RateLimitSummary, Sender, UnixMillis, rfc3339,
@@ -101,7 +101,7 @@ struct Example {
 /// Identifies the thread, finding, group or rule of a notification for its receiver.
 pub(crate) fn key(notification: &Notification) -> String {
     if let Some(thread) = &notification.incident {
-        return Fingerprint(thread.root).to_string();
+        return thread.root.to_string();
     }
     match &notification.content {
         Content::Finding(finding) => finding.fingerprint.to_string(),
@@ -111,7 +111,7 @@ pub(crate) fn key(notification: &Notification) -> String {
             &rfc3339(summary.since)[..13],
             summary.rule
         ),
-        Content::Group(group) => format!("{GROUP_KEY_PREFIX}{}", Fingerprint(group.key)),
+        Content::Group(group) => format!("{GROUP_KEY_PREFIX}{}", group.key),
     }
 }
 

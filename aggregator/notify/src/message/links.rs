@@ -6,7 +6,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tiercel_alert::{Alert, FieldValue, Text};
+use tiercel_alert::{Alert, FieldValue, Fingerprint, Text};
 use tiercel_proto::AlertId;
 use tiercel_state::{
     Content, LinkKey, Notification, NotificationEvent, NotificationId, UnixMillis,
@@ -52,7 +52,7 @@ pub struct ActionLink {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkAction {
     Acknowledge {
-        fingerprint: u128,
+        fingerprint: Fingerprint,
         rule: Text,
         /// Where it happened.
         resource: Text,
@@ -64,9 +64,13 @@ pub enum LinkAction {
         hostname: Text,
     },
     /// The findings of a message about a group. A message with more than about 15 has no room for this link.
-    AcknowledgeGroup { fingerprints: Vec<u128> },
+    AcknowledgeGroup { fingerprints: Vec<Fingerprint> },
     /// The findings that an incident has when the link is used, or else the one that has begun its thread.
-    AcknowledgeIncident { id: AlertId, root: u128, name: Text },
+    AcknowledgeIncident {
+        id: AlertId,
+        root: Fingerprint,
+        name: Text,
+    },
 }
 
 /// Why a signed link is rejected.
@@ -217,7 +221,7 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
         }
         Content::Finding(finding) if is_open => {
             let acknowledge = LinkAction::Acknowledge {
-                fingerprint: finding.fingerprint.0,
+                fingerprint: finding.fingerprint,
                 rule: alert.rule.clone(),
                 resource: finding.resource.clone(),
             };
@@ -280,7 +284,7 @@ mod tests {
         assert!(matches!(
             link.action,
             LinkAction::Acknowledge {
-                fingerprint: 0xfeed,
+                fingerprint: Fingerprint(0xfeed),
                 ..
             }
         ));

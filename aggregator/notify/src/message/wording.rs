@@ -361,7 +361,7 @@ mod tests {
         let record = serde_json::from_value(record).unwrap();
         let subject = Some((finding.alert.priority, finding.alert.rule.clone()));
         let incident = Some(tiercel_state::IncidentThread {
-            root: 0,
+            root: tiercel_alert::Fingerprint(0),
             subject,
             is_reply: true,
             record,

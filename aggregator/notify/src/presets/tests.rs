@@ -120,7 +120,7 @@ async fn messages_about_groups_are_different_alerts_in_alertmanager() {
         let tiercel_state::Content::Group(group) = &mut notification.content else {
             unreachable!("it is a group")
         };
-        group.key = key;
+        group.key = tiercel_state::GroupKey(key);
         labels.push(serde_json::from_str::<Value>(&send(preset, &notification).await.1).unwrap()[0]["labels"].take());
     }
     assert_ne!(labels[0], labels[1]);

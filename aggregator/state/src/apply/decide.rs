@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{Fingerprint, Priority, Text};
 use tiercel_proto::{AlertId, Sequence};
 use uuid::Uuid;
 
@@ -226,7 +226,7 @@ impl State {
     }
 
     /// Removes the finding from all deduplication windows and groups: its next alert triggers a notification.
-    pub(super) fn reset_notified(&mut self, fingerprint: u128) {
+    pub(super) fn reset_notified(&mut self, fingerprint: Fingerprint) {
         self.findings.reset(fingerprint);
         self.groups.reset(fingerprint);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::Text;
+use tiercel_alert::{Fingerprint, SpreadKey, Text};
 use uuid::Uuid;
 
 use crate::delivery::dead_letters::DeadLetter;
@@ -12,7 +12,7 @@ use crate::delivery::groups::GroupContent;
 use crate::delivery::outbox::{DeliveryState, HELD, PendingContent, Row, RowUpdate};
 use crate::{
     AttemptResult, Completion, Content, DecodeAlertError, Effect, FailureReason, Finding,
-    FindingGroup, FindingSpread, Notification, NotificationId, Owner, PendingFinding,
+    FindingGroup, FindingSpread, GroupKey, Notification, NotificationId, Owner, PendingFinding,
     RateLimitSummary, State, StoredAlert, UnixMillis, UserActionError, decode_alert,
 };
 
@@ -280,7 +280,7 @@ impl State {
     }
 
     /// Iterates over the findings in pending and failed notifications, each with the receiver.
-    pub fn undelivered(&self) -> impl Iterator<Item = (u128, &Text)> {
+    pub fn undelivered(&self) -> impl Iterator<Item = (Fingerprint, &Text)> {
         let rows = self
             .outbox
             .iter()
@@ -700,7 +700,7 @@ impl State {
         })
     }
 
-    fn group(&self, group: &GroupContent, key: u128) -> Result<Content, DecodeAlertError> {
+    fn group(&self, group: &GroupContent, key: GroupKey) -> Result<Content, DecodeAlertError> {
         Ok(Content::Group(FindingGroup {
             key,
             labels: group.labels.clone(),
@@ -715,7 +715,7 @@ impl State {
 
     /// Combines findings that differ only in their resources, the most severe first.
     fn spreads(&self, group: &GroupContent) -> Result<Vec<FindingSpread>, DecodeAlertError> {
-        let mut others: BTreeMap<u128, FindingSpread> = BTreeMap::new();
+        let mut others: BTreeMap<SpreadKey, FindingSpread> = BTreeMap::new();
         for other in group.others.values() {
             let spread = others
                 .entry(other.spread_key)
@@ -763,7 +763,7 @@ impl State {
         } = content;
         Ok(Finding {
             alert_id: *alert_id,
-            fingerprint: alert.fingerprint(),
+            fingerprint: alert.fingerprint,
             resource: alert.resource.clone(),
             received_at: *received_at,
             last_at: self

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::Text;
+use tiercel_alert::{Fingerprint, Text};
 
 use crate::collections::persistent_map::PersistentMap;
 use crate::delivery::outbox::{PendingContent, Row};
@@ -63,7 +63,7 @@ pub struct Deliveries {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Subject {
-    Findings(Vec<u128>),
+    Findings(Vec<Fingerprint>),
     /// A rate-limit summary.
     Rule(Text),
 }
@@ -96,7 +96,7 @@ impl LoggedNotification {
     }
 
     /// Whether it reports the finding with an alert received at this time or later.
-    fn covers(&self, rule: &str, fingerprint: u128, received_at: UnixMillis) -> bool {
+    fn covers(&self, rule: &str, fingerprint: Fingerprint, received_at: UnixMillis) -> bool {
         received_at <= self.until
             && match &self.subject {
                 Subject::Findings(fingerprints) => fingerprints.contains(&fingerprint),
@@ -208,7 +208,7 @@ impl State {
     pub fn notifications_about(
         &self,
         rule: &str,
-        fingerprint: u128,
+        fingerprint: Fingerprint,
         received_at: UnixMillis,
     ) -> Vec<(NotificationId, LoggedNotification)> {
         let logged = self

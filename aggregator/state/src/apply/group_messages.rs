@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::Text;
+use tiercel_alert::{Fingerprint, Text};
 use uuid::Uuid;
 
 use crate::delivery::groups::GroupContent;
 use crate::delivery::outbox::PendingContent;
-use crate::{Decision, Effect, NotificationEvent, State, UnixMillis};
+use crate::{Decision, Effect, GroupKey, NotificationEvent, State, UnixMillis};
 
 /// Limit for messages; each change of a status searches them. Beyond a limit, the oldest one is not updated any more.
 const MESSAGES_MAX: usize = 1_000;
@@ -20,7 +20,7 @@ const BYTES_MAX: usize = 16 << 20;
 
 /// By key and receiver.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct GroupMessages(BTreeMap<(u128, Text), GroupMessage>);
+pub(crate) struct GroupMessages(BTreeMap<(GroupKey, Text), GroupMessage>);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct GroupMessage {
@@ -62,24 +62,24 @@ impl GroupMessages {
 }
 
 /// Returns the key by which receivers connect the notifications of a group.
-pub(super) fn message_key(group: &GroupContent) -> u128 {
+pub(super) fn message_key(group: &GroupContent) -> GroupKey {
     let mut name: Vec<u8> = group
         .fingerprints()
         .collect::<BTreeSet<_>>()
         .into_iter()
-        .flat_map(u128::to_be_bytes)
+        .flat_map(|fingerprint| fingerprint.0.to_be_bytes())
         .collect();
     name.extend(group.priority.name().bytes());
     // Findings that are only counted may be new.
     if group.omitted > 0 {
         name.extend(group.until.0.to_be_bytes());
     }
-    Uuid::new_v5(&Uuid::from_u128(group.key), &name).as_u128()
+    GroupKey(Uuid::new_v5(&Uuid::from_u128(group.key.0), &name).as_u128())
 }
 
 impl State {
     /// Returns the fingerprints of the findings in a message about a group, as long as it can be updated.
-    pub fn findings_in_message(&self, receiver: &str, key: u128) -> Vec<u128> {
+    pub fn findings_in_message(&self, receiver: &str, key: GroupKey) -> Vec<Fingerprint> {
         let message = self.group_messages.0.get(&(key, receiver.into()));
         message
             .into_iter()
@@ -102,7 +102,7 @@ impl State {
         reference: Text,
         effects: &mut Vec<Effect>,
     ) {
-        let is_decided = |fingerprint: &u128| {
+        let is_decided = |fingerprint: &Fingerprint| {
             self.decision(*fingerprint)
                 .is_some_and(|it| it.since() >= group.since)
         };
@@ -124,7 +124,11 @@ impl State {
     }
 
     /// Sends the status of the messages with this finding, if it has changed.
-    pub(super) fn update_group_messages(&mut self, fingerprint: u128, effects: &mut Vec<Effect>) {
+    pub(super) fn update_group_messages(
+        &mut self,
+        fingerprint: Fingerprint,
+        effects: &mut Vec<Effect>,
+    ) {
         let messages = self
             .group_messages
             .0
@@ -162,8 +166,8 @@ impl State {
     /// Also returns the finding with this progress. Findings that have expired do not count.
     pub(super) fn progress_of(
         &self,
-        findings: impl Iterator<Item = u128>,
-    ) -> (GroupProgress, Option<u128>) {
+        findings: impl Iterator<Item = Fingerprint>,
+    ) -> (GroupProgress, Option<Fingerprint>) {
         let mut least = None;
         for fingerprint in findings.filter(|it| self.tracked_findings.get(*it).is_some()) {
             let progress = match self.decision(fingerprint) {

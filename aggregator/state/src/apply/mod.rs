@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tiercel_alert::Text;
+use tiercel_alert::{Fingerprint, Text};
 use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence, SpoolId};
 use uuid::Uuid;
 
@@ -272,11 +272,11 @@ impl State {
     }
 
     /// Findings by fingerprint. Clones are cheap.
-    pub fn tracked_findings(&self) -> impl Iterator<Item = (u128, &Arc<TrackedFinding>)> {
+    pub fn tracked_findings(&self) -> impl Iterator<Item = (Fingerprint, &Arc<TrackedFinding>)> {
         self.tracked_findings.iter()
     }
 
-    pub fn tracked_finding(&self, fingerprint: u128) -> Option<&Arc<TrackedFinding>> {
+    pub fn tracked_finding(&self, fingerprint: Fingerprint) -> Option<&Arc<TrackedFinding>> {
         self.tracked_findings.get(fingerprint)
     }
 
@@ -356,7 +356,7 @@ impl State {
     }
 
     /// Findings that changed after this change, the latest first, or `None` if too many did.
-    pub fn findings_changed_after(&self, change: u64) -> Option<impl Iterator<Item = u128>> {
+    pub fn findings_changed_after(&self, change: u64) -> Option<impl Iterator<Item = Fingerprint>> {
         self.tracked_findings.changed_after(change)
     }
 

@@ -2,10 +2,12 @@
 
 use std::fmt::{self, Write as _};
 
+use tiercel_alert::Fingerprint;
+
 use super::State;
 use crate::delivery::outbox::{DeliveryState, PendingContent};
 use crate::fleet::producers::Counted;
-use crate::{Decision, PendingFinding};
+use crate::{Decision, InhibitionKey, PendingFinding};
 
 impl State {
     /// Renders the whole state in a fixed order.
@@ -22,7 +24,7 @@ impl State {
             .map_or_else(|| "-".to_owned(), |id| id.to_string());
         writeln!(text, "cluster {cluster} at {}", self.now)?;
         self.write_producers(text)?;
-        for (fingerprint, window) in self.findings.iter() {
+        for (Fingerprint(fingerprint), window) in self.findings.iter() {
             let duplicates = window.duplicates;
             let ends_at = window.ends_at;
             writeln!(
@@ -99,7 +101,7 @@ impl State {
                 version.number, version.digest, version.author
             )?;
         }
-        for (receiver, reference, fingerprint) in self.sent_messages.iter() {
+        for (receiver, reference, Fingerprint(fingerprint)) in self.sent_messages.iter() {
             writeln!(
                 text,
                 "message `{reference}` to {receiver} about finding {fingerprint:x}"
@@ -127,7 +129,7 @@ impl State {
     }
 
     fn write_decisions(&self, text: &mut String) -> fmt::Result {
-        for (fingerprint, finding) in self.tracked_findings() {
+        for (Fingerprint(fingerprint), finding) in self.tracked_findings() {
             match &finding.decision {
                 Some(Decision::Acknowledged(it)) => {
                     let owner = &it.owner;
@@ -149,7 +151,7 @@ impl State {
                 None => {}
             }
         }
-        for (key, until, source) in self.inhibition_sources.iter() {
+        for (InhibitionKey(key), until, source) in self.inhibition_sources.iter() {
             writeln!(text, "inhibition {key:x} by {source} until {until}")?;
         }
         for group in self.groups.iter() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{Fingerprint, Priority, Text};
 
 use crate::delivery::outbox::{DeliveryState, PendingContent, Row};
 use crate::{
@@ -41,8 +41,8 @@ pub(super) struct SentMessage {
 /// The last message about each finding to each receiver.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct SentMessages {
-    by_finding: BTreeMap<(u128, Text), SentMessage>,
-    by_id: BTreeMap<NotificationId, (u128, Text)>,
+    by_finding: BTreeMap<(Fingerprint, Text), SentMessage>,
+    by_id: BTreeMap<NotificationId, (Fingerprint, Text)>,
     bytes: usize,
 }
 
@@ -67,21 +67,21 @@ impl SentMessages {
         evicted
     }
 
-    fn remove(&mut self, key: &(u128, Text)) -> Option<SentMessage> {
+    fn remove(&mut self, key: &(Fingerprint, Text)) -> Option<SentMessage> {
         let message = self.by_finding.remove(key)?;
         self.bytes -= message.finding.alert.body.len();
         self.by_id.remove(&message.id);
         Some(message)
     }
 
-    fn about(&self, fingerprint: u128) -> impl Iterator<Item = (&Text, &SentMessage)> {
+    fn about(&self, fingerprint: Fingerprint) -> impl Iterator<Item = (&Text, &SentMessage)> {
         let messages = self.by_finding.range((fingerprint, Text::default())..);
         messages
             .take_while(move |((found, _), _)| *found == fingerprint)
             .map(|((_, receiver), it)| (receiver, it))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Text, &Text, u128)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Text, &Text, Fingerprint)> {
         self.by_finding
             .iter()
             .map(|((fingerprint, receiver), message)| (receiver, &message.reference, *fingerprint))
@@ -90,7 +90,7 @@ impl SentMessages {
 
 impl State {
     /// Sends the current status of a finding to the receivers that can update their messages about it.
-    pub(super) fn status_changed(&mut self, fingerprint: u128, effects: &mut Vec<Effect>) {
+    pub(super) fn status_changed(&mut self, fingerprint: Fingerprint, effects: &mut Vec<Effect>) {
         self.update_messages(fingerprint, |_| true, effects);
         self.update_group_messages(fingerprint, effects);
         for (root, receiver) in self.threads_with(fingerprint) {
@@ -105,7 +105,12 @@ impl State {
         }
     }
 
-    pub(super) fn close_thread(&mut self, root: u128, receiver: Text, effects: &mut Vec<Effect>) {
+    pub(super) fn close_thread(
+        &mut self,
+        root: Fingerprint,
+        receiver: Text,
+        effects: &mut Vec<Effect>,
+    ) {
         if self
             .last_message(root, &receiver)
             .is_some_and(|message| !message.is_closed)
@@ -119,7 +124,7 @@ impl State {
     }
 
     /// Sends the number of alerts of a finding that has repeated since its last notification.
-    pub(super) fn alerts_counted(&mut self, fingerprint: u128, effects: &mut Vec<Effect>) {
+    pub(super) fn alerts_counted(&mut self, fingerprint: Fingerprint, effects: &mut Vec<Effect>) {
         self.update_messages(
             fingerprint,
             |message| !message.reference.is_empty(),
@@ -129,7 +134,7 @@ impl State {
 
     fn update_messages(
         &mut self,
-        fingerprint: u128,
+        fingerprint: Fingerprint,
         is_selected: fn(&SentMessage) -> bool,
         effects: &mut Vec<Effect>,
     ) {
@@ -145,7 +150,12 @@ impl State {
         }
     }
 
-    fn update_message(&mut self, fingerprint: u128, receiver: Text, effects: &mut Vec<Effect>) {
+    fn update_message(
+        &mut self,
+        fingerprint: Fingerprint,
+        receiver: Text,
+        effects: &mut Vec<Effect>,
+    ) {
         let is_closed = matches!(
             self.message_decision(fingerprint, &receiver),
             Some(Decision::Resolved(_))
@@ -247,7 +257,11 @@ impl State {
     }
 
     /// Returns the last message to the receiver about the finding.
-    pub(super) fn last_message(&self, fingerprint: u128, receiver: &Text) -> Option<&SentMessage> {
+    pub(super) fn last_message(
+        &self,
+        fingerprint: Fingerprint,
+        receiver: &Text,
+    ) -> Option<&SentMessage> {
         self.sent_messages
             .by_finding
             .get(&(fingerprint, receiver.clone()))
@@ -278,7 +292,7 @@ impl State {
             .saturating_sub(message.earlier_alerts)
     }
 
-    fn alerts_of(&self, fingerprint: u128) -> u64 {
+    fn alerts_of(&self, fingerprint: Fingerprint) -> u64 {
         self.tracked_findings
             .get(fingerprint)
             .map_or(0, |tracked| tracked.alerts)
@@ -297,14 +311,14 @@ impl State {
         }
     }
 
-    pub(super) fn status(&self, fingerprint: u128) -> NotificationEvent {
+    pub(super) fn status(&self, fingerprint: Fingerprint) -> NotificationEvent {
         event_of(self.decision(fingerprint))
     }
 
     /// Returns the least advanced decision about the finding of a message and those of its replies. Notices need none: a message
     /// that began with one is resolved with its incident. A message is not resolved while a finding waits for the next reply.
-    fn message_decision(&self, fingerprint: u128, receiver: &str) -> Option<&Decision> {
-        let needs_decision = |reply: &u128| {
+    fn message_decision(&self, fingerprint: Fingerprint, receiver: &str) -> Option<&Decision> {
+        let needs_decision = |reply: &Fingerprint| {
             self.tracked_findings
                 .get(*reply)
                 .is_some_and(|it| it.priority <= Priority::Warning)
@@ -328,7 +342,7 @@ impl State {
         )
     }
 
-    pub(super) fn decision(&self, fingerprint: u128) -> Option<&Decision> {
+    pub(super) fn decision(&self, fingerprint: Fingerprint) -> Option<&Decision> {
         self.tracked_findings
             .get(fingerprint)?
             .decision_at(self.now)

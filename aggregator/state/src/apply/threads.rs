@@ -9,16 +9,17 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha1::Digest as _;
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{Fingerprint, Priority, Text};
 use tiercel_proto::AlertId;
 
 use crate::collections::expiring::Expiring;
 use crate::delivery::groups::{Group, GroupContent};
 use crate::delivery::outbox::{PendingContent, Row};
-use crate::routing::route::hash;
+use crate::keys::hash;
 use crate::triage::incidents::{LENGTH_MS_MAX, Membership};
 use crate::{
-    Content, Decision, Effect, FindingStatus, Grouping, IncidentThread, State, StoredAlert,
+    Content, Decision, Effect, FindingStatus, GroupKey, Grouping, IncidentThread, State,
+    StoredAlert,
 };
 
 /// Delay of the first reply: most attacks are scripts that take a few seconds.
@@ -38,33 +39,40 @@ const REPLIES_MAX: usize = 128;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Threads {
     /// By the key of root and receiver.
-    by_root: Expiring<u128, Thread>,
+    by_root: Expiring<ThreadKey, Thread>,
     /// The threads that get replies, by the key of record and receiver, which is also that of their group.
-    latest: Expiring<u128, Latest>,
+    latest: Expiring<GroupKey, Latest>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Thread {
-    root: u128,
+    root: Fingerprint,
     receiver: Text,
     incident: AlertId,
     /// The findings of its delivered replies.
-    replies: BTreeSet<u128>,
+    replies: BTreeSet<Fingerprint>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct Latest {
-    root: u128,
+    root: Fingerprint,
     incident: AlertId,
     priority: Priority,
 }
 
-fn root_key(root: u128, receiver: &str) -> u128 {
-    hash(root, |hasher| hasher.update(receiver))
+/// Hash of the root and the receiver of a thread.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+struct ThreadKey(u128);
+
+fn root_key(root: Fingerprint, receiver: &str) -> ThreadKey {
+    ThreadKey(hash(root.0, |hasher| hasher.update(receiver)))
 }
 
-fn group_key(incident: AlertId, receiver: &str) -> u128 {
-    hash(0, |hasher| hasher.update(format!("{incident} {receiver}")))
+fn group_key(incident: AlertId, receiver: &str) -> GroupKey {
+    GroupKey(hash(0, |hasher| {
+        hasher.update(format!("{incident} {receiver}"))
+    }))
 }
 
 impl State {
@@ -171,7 +179,7 @@ impl State {
     }
 
     /// Takes resolved findings out of the groups of receivers with threads, where they would wake somebody. Programs still get them.
-    pub(super) fn cancel_resolved(&mut self, fingerprints: &[u128]) {
+    pub(super) fn cancel_resolved(&mut self, fingerprints: &[Fingerprint]) {
         let receivers = BTreeSet::from_iter(
             self.threads
                 .by_root
@@ -189,7 +197,7 @@ impl State {
 
     /// If somebody has decided about the root while an equally severe finding was waiting, that leaves the reply and begins
     /// another thread, as if it had come after the decision.
-    pub(super) fn split_reply(&mut self, key: u128, effects: &mut Vec<Effect>) {
+    pub(super) fn split_reply(&mut self, key: GroupKey, effects: &mut Vec<Effect>) {
         let latest = self
             .threads
             .latest
@@ -267,7 +275,7 @@ impl State {
     }
 
     /// Adds the findings of a delivered reply to its thread.
-    pub(super) fn add_replies(&mut self, root: u128, row: &Row) {
+    pub(super) fn add_replies(&mut self, root: Fingerprint, row: &Row) {
         let thread = self
             .threads
             .by_root
@@ -287,7 +295,11 @@ impl State {
     }
 
     /// Returns the findings in the replies to a message.
-    pub fn replies_to(&self, root: u128, receiver: &str) -> impl Iterator<Item = u128> {
+    pub fn replies_to(
+        &self,
+        root: Fingerprint,
+        receiver: &str,
+    ) -> impl Iterator<Item = Fingerprint> {
         self.thread(root, receiver)
             .into_iter()
             .flat_map(|thread| thread.replies.iter().copied())
@@ -296,9 +308,9 @@ impl State {
     /// Returns the findings in the undelivered replies to a message.
     pub(super) fn waiting_replies_to(
         &self,
-        root: u128,
+        root: Fingerprint,
         receiver: &str,
-    ) -> impl Iterator<Item = u128> {
+    ) -> impl Iterator<Item = Fingerprint> {
         let key = self
             .thread(root, receiver)
             .map(|thread| group_key(thread.incident, receiver));
@@ -316,7 +328,11 @@ impl State {
     }
 
     /// Returns the last decision about the incident of a thread, if that has resolved it after the latest alert of the root.
-    pub(super) fn resolution_of_incident(&self, root: u128, receiver: &str) -> Option<&Decision> {
+    pub(super) fn resolution_of_incident(
+        &self,
+        root: Fingerprint,
+        receiver: &str,
+    ) -> Option<&Decision> {
         let record = self
             .incidents
             .get(self.thread(root, receiver)?.incident)
@@ -332,7 +348,7 @@ impl State {
     }
 
     /// Returns root and receiver of each thread.
-    pub(super) fn all_threads(&self) -> Vec<(u128, Text)> {
+    pub(super) fn all_threads(&self) -> Vec<(Fingerprint, Text)> {
         self.threads
             .by_root
             .iter()
@@ -341,7 +357,7 @@ impl State {
     }
 
     /// Returns root and receiver of the threads with a reply about the finding.
-    pub(super) fn threads_with(&self, fingerprint: u128) -> Vec<(u128, Text)> {
+    pub(super) fn threads_with(&self, fingerprint: Fingerprint) -> Vec<(Fingerprint, Text)> {
         let threads = self
             .threads
             .by_root
@@ -357,7 +373,7 @@ impl State {
         self.threads.latest.expire(self.now);
     }
 
-    fn thread(&self, root: u128, receiver: &str) -> Option<&Thread> {
+    fn thread(&self, root: Fingerprint, receiver: &str) -> Option<&Thread> {
         self.threads.by_root.get(root_key(root, receiver), self.now)
     }
 }

@@ -1,6 +1,6 @@
 //! Applies the actions of users.
 
-use tiercel_alert::Text;
+use tiercel_alert::{Fingerprint, Text};
 use tiercel_tls::Role;
 
 use crate::{
@@ -181,7 +181,7 @@ impl State {
 
     fn set_status(
         &mut self,
-        fingerprints: &[u128],
+        fingerprints: &[Fingerprint],
         status: &NewStatus,
         author: &Author,
         effects: &mut Vec<Effect>,
@@ -207,7 +207,7 @@ impl State {
                 self.reset_notified(*fingerprint);
             }
             self.status_changed(*fingerprint, effects);
-            changed.push(format!("{fingerprint:032x}"));
+            changed.push(fingerprint.to_string());
             subjects.push(format!("{} on {}", before.rule, before.resource));
         }
         if changed.is_empty() {

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, anyhow};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tiercel_alert::{Alert, Fingerprint, ProcessSummary, Text};
+use tiercel_alert::{Alert, ProcessSummary, Text};
 
 use crate::{AlertOutcome, ArchiveAlert, Sender, SenderKind, UnixMillis, rfc3339};
 
@@ -74,7 +74,7 @@ impl ArchiveAlert {
             received_at: UnixMillis(u64::try_from(received_at)?),
             log_index: envelope.log_index,
             log_offset: envelope.log_offset,
-            fingerprint: Fingerprint(u128::from_str_radix(&envelope.fingerprint, 16)?),
+            fingerprint: envelope.fingerprint.parse()?,
             incident: envelope.incident.map(|id| id.parse()).transpose()?,
             seen: envelope.duplicates + 1,
             outcome: envelope.outcome,

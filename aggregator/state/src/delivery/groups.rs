@@ -9,14 +9,14 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{Fingerprint, Priority, Text};
 use tiercel_proto::AlertId;
 
 use crate::alert::OtherFinding;
 use crate::collections::expiring::Expiring;
 use crate::suppress::silences::Silences;
 use crate::triage::findings::TrackedFindings;
-use crate::{Grouping, PendingFinding, RateLimitSummary, StoredAlert, UnixMillis};
+use crate::{GroupKey, Grouping, PendingFinding, RateLimitSummary, StoredAlert, UnixMillis};
 
 /// Limit for groups. Findings of further groups are sent in notifications of their own.
 const GROUPS_MAX: usize = 4_096;
@@ -40,8 +40,8 @@ const KINDS_PER_MESSAGE_MAX: usize = 20;
 /// Groups, and an index by due time.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Groups {
-    by_key: BTreeMap<u128, Group>,
-    by_due: BTreeSet<(UnixMillis, u128)>,
+    by_key: BTreeMap<GroupKey, Group>,
+    by_due: BTreeSet<(UnixMillis, GroupKey)>,
     gathered_bytes: usize,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Group {
     pub(crate) due: UnixMillis,
     pub(crate) is_resting: bool,
     pub(crate) gathered: Option<GroupContent>,
-    notified: Expiring<u128, Notified>,
+    notified: Expiring<Fingerprint, Notified>,
 }
 
 /// A finding that was sent within its repeat interval.
@@ -69,7 +69,7 @@ struct Notified {
 /// Content of one notification about a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupContent {
-    pub(crate) key: u128,
+    pub(crate) key: GroupKey,
     pub(crate) labels: Vec<(Text, Text)>,
     pub(crate) priority: Priority,
     pub(crate) since: UnixMillis,
@@ -86,11 +86,11 @@ pub(crate) struct GroupContent {
 /// Findings by fingerprint, and their size: each alert of a group needs it. Serialised without the size.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
-    from = "BTreeMap<u128, OtherFinding>",
-    into = "BTreeMap<u128, OtherFinding>"
+    from = "BTreeMap<Fingerprint, OtherFinding>",
+    into = "BTreeMap<Fingerprint, OtherFinding>"
 )]
 pub(crate) struct Others {
-    by_fingerprint: BTreeMap<u128, OtherFinding>,
+    by_fingerprint: BTreeMap<Fingerprint, OtherFinding>,
     bytes: usize,
 }
 
@@ -226,8 +226,8 @@ impl Groups {
     /// and finding.
     pub(crate) fn cancel(
         &mut self,
-        remove: impl Fn(&Text, &mut GroupContent) -> Vec<u128>,
-    ) -> (u64, Vec<(Text, u128)>) {
+        remove: impl Fn(&Text, &mut GroupContent) -> Vec<Fingerprint>,
+    ) -> (u64, Vec<(Text, Fingerprint)>) {
         let mut cancelled = 0;
         let mut suppressed = Vec::new();
         for group in self.by_key.values_mut() {
@@ -250,14 +250,14 @@ impl Groups {
     }
 
     /// Marks a finding as not notified, because the notification was cancelled.
-    pub(crate) fn unmark_notified(&mut self, key: u128, fingerprint: u128) {
+    pub(crate) fn unmark_notified(&mut self, key: GroupKey, fingerprint: Fingerprint) {
         if let Some(group) = self.by_key.get_mut(&key) {
             group.notified.remove(fingerprint);
         }
     }
 
     /// Marks the selected findings as not notified.
-    pub(crate) fn unmark_all(&mut self, is_selected: impl Fn(u128) -> bool) {
+    pub(crate) fn unmark_all(&mut self, is_selected: impl Fn(Fingerprint) -> bool) {
         for group in self.by_key.values_mut() {
             let selected = group
                 .notified
@@ -271,7 +271,7 @@ impl Groups {
     }
 
     /// Marks a finding as not notified in all groups.
-    pub(crate) fn reset(&mut self, fingerprint: u128) {
+    pub(crate) fn reset(&mut self, fingerprint: Fingerprint) {
         for group in self.by_key.values_mut() {
             group.notified.remove(fingerprint);
         }
@@ -282,7 +282,11 @@ impl Groups {
     }
 
     /// Until when the receiver is not notified again about a finding.
-    pub(crate) fn known_until(&self, receiver: &Text, fingerprint: u128) -> Option<UnixMillis> {
+    pub(crate) fn known_until(
+        &self,
+        receiver: &Text,
+        fingerprint: Fingerprint,
+    ) -> Option<UnixMillis> {
         let groups = self.iter().filter(|group| group.receiver == *receiver);
         let mut findings = groups.flat_map(|group| group.notified.iter());
         findings
@@ -294,7 +298,7 @@ impl Groups {
     pub(crate) fn due_for(
         &self,
         receiver: &Text,
-        fingerprint: u128,
+        fingerprint: Fingerprint,
         before: &Self,
     ) -> Option<UnixMillis> {
         let gathered = |group: &Group| {
@@ -312,7 +316,7 @@ impl Groups {
     }
 
     /// Returns the keys of the groups that are due.
-    pub(crate) fn due(&self, now: UnixMillis) -> Vec<u128> {
+    pub(crate) fn due(&self, now: UnixMillis) -> Vec<GroupKey> {
         self.by_due
             .iter()
             .take_while(|(due, _)| *due <= now)
@@ -321,7 +325,7 @@ impl Groups {
     }
 
     /// Takes a finding out of a group because it is sent alone. The others wait again, so that they arrive after it.
-    pub(crate) fn split(&mut self, key: u128, fingerprint: u128, now: UnixMillis) {
+    pub(crate) fn split(&mut self, key: GroupKey, fingerprint: Fingerprint, now: UnixMillis) {
         let Some(group) = self.by_key.get_mut(&key) else {
             return;
         };
@@ -339,7 +343,7 @@ impl Groups {
         self.by_due.insert((group.due, key));
     }
 
-    pub(crate) fn get(&self, key: u128) -> Option<&Group> {
+    pub(crate) fn get(&self, key: GroupKey) -> Option<&Group> {
         self.by_key.get(&key)
     }
 
@@ -466,7 +470,7 @@ impl GroupContent {
         is_new
     }
 
-    fn add_other(&mut self, fingerprint: u128, other: OtherFinding, has_room: bool) {
+    fn add_other(&mut self, fingerprint: Fingerprint, other: OtherFinding, has_room: bool) {
         const HALF: usize = OTHERS_PER_MESSAGE_MAX / 2;
         const THREE_QUARTERS: usize = HALF + HALF / 2;
         let is_listed = |same: fn(&OtherFinding, &OtherFinding) -> bool| {
@@ -524,11 +528,11 @@ impl GroupContent {
         silences: &Silences,
         known: &TrackedFindings,
         now: UnixMillis,
-    ) -> Vec<u128> {
+    ) -> Vec<Fingerprint> {
         let cancelled = self
             .findings
             .extract_if(.., |finding| silences.covers(&finding.alert, known, now));
-        let mut fingerprints: Vec<u128> =
+        let mut fingerprints: Vec<Fingerprint> =
             cancelled.map(|finding| finding.alert.fingerprint).collect();
         fingerprints.extend(
             self.others
@@ -553,7 +557,7 @@ impl GroupContent {
     }
 
     /// Removes the selected findings, and returns their fingerprints.
-    pub(crate) fn remove(&mut self, is_selected: impl Fn(u128) -> bool) -> Vec<u128> {
+    pub(crate) fn remove(&mut self, is_selected: impl Fn(Fingerprint) -> bool) -> Vec<Fingerprint> {
         let shown = self
             .findings
             .extract_if(.., |finding| is_selected(finding.alert.fingerprint));
@@ -584,7 +588,7 @@ impl GroupContent {
                 .any(|(fingerprint, it)| silences.covers_other(*fingerprint, it, known, now))
     }
 
-    pub(crate) fn contains(&self, fingerprint: u128) -> bool {
+    pub(crate) fn contains(&self, fingerprint: Fingerprint) -> bool {
         self.others.contains_key(&fingerprint)
             || self
                 .findings
@@ -593,7 +597,7 @@ impl GroupContent {
     }
 
     /// Returns the findings, except for those that are only counted.
-    pub(crate) fn fingerprints(&self) -> impl Iterator<Item = u128> {
+    pub(crate) fn fingerprints(&self) -> impl Iterator<Item = Fingerprint> {
         self.findings
             .iter()
             .map(|finding| finding.alert.fingerprint)
@@ -637,7 +641,7 @@ impl GroupContent {
 }
 
 impl Others {
-    fn insert(&mut self, fingerprint: u128, other: OtherFinding) {
+    fn insert(&mut self, fingerprint: Fingerprint, other: OtherFinding) {
         self.bytes += other.bytes();
         self.bytes -= self
             .by_fingerprint
@@ -645,14 +649,17 @@ impl Others {
             .map_or(0, |replaced| replaced.bytes());
     }
 
-    fn remove(&mut self, fingerprint: u128) -> Option<OtherFinding> {
+    fn remove(&mut self, fingerprint: Fingerprint) -> Option<OtherFinding> {
         self.by_fingerprint
             .remove(&fingerprint)
             .inspect(|removed| self.bytes -= removed.bytes())
     }
 
     /// Removes the selected findings, and returns their fingerprints.
-    fn remove_if(&mut self, is_selected: impl Fn(u128, &OtherFinding) -> bool) -> Vec<u128> {
+    fn remove_if(
+        &mut self,
+        is_selected: impl Fn(Fingerprint, &OtherFinding) -> bool,
+    ) -> Vec<Fingerprint> {
         let removed = self
             .by_fingerprint
             .extract_if(.., |fingerprint, other| is_selected(*fingerprint, other));
@@ -664,15 +671,15 @@ impl Others {
 }
 
 impl Deref for Others {
-    type Target = BTreeMap<u128, OtherFinding>;
+    type Target = BTreeMap<Fingerprint, OtherFinding>;
 
     fn deref(&self) -> &Self::Target {
         &self.by_fingerprint
     }
 }
 
-impl From<BTreeMap<u128, OtherFinding>> for Others {
-    fn from(by_fingerprint: BTreeMap<u128, OtherFinding>) -> Self {
+impl From<BTreeMap<Fingerprint, OtherFinding>> for Others {
+    fn from(by_fingerprint: BTreeMap<Fingerprint, OtherFinding>) -> Self {
         Self {
             bytes: by_fingerprint.values().map(OtherFinding::bytes).sum(),
             by_fingerprint,
@@ -680,7 +687,7 @@ impl From<BTreeMap<u128, OtherFinding>> for Others {
     }
 }
 
-impl From<Others> for BTreeMap<u128, OtherFinding> {
+impl From<Others> for BTreeMap<Fingerprint, OtherFinding> {
     fn from(others: Others) -> Self {
         others.by_fingerprint
     }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{Fingerprint, Priority, Text};
 
 use super::groups::{GroupContent, labels_text};
 use crate::policy::summarises;
-use crate::{NotificationId, Owner, PendingFinding, RateLimitSummary, UnixMillis};
+use crate::{GroupKey, NotificationId, Owner, PendingFinding, RateLimitSummary, UnixMillis};
 
 /// Limit for undelivered findings of a receiver. Beyond it the receiver gets summaries, for example after hours of
 /// downtime.
@@ -39,7 +39,7 @@ pub(crate) struct Outbox {
     /// refer to the previous one.
     claimed_topics: BTreeSet<(Text, Topic, NotificationId)>,
     /// All rows of groups, by the key of the group.
-    of_groups: BTreeSet<(u128, NotificationId)>,
+    of_groups: BTreeSet<(GroupKey, NotificationId)>,
     loads: BTreeMap<Text, Load>,
 }
 
@@ -87,9 +87,9 @@ pub(crate) enum PendingContent {
 /// Subject of a notification. While a receiver is down, one row for each topic is pending, with the latest state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
-    Finding(u128),
+    Finding(Fingerprint),
     RateLimitSummary(Text),
-    Group(u128),
+    Group(GroupKey),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,7 +132,7 @@ impl PendingContent {
     }
 
     /// Whether it reports the finding of an alert.
-    pub(crate) fn covers(&self, rule: &str, fingerprint: u128) -> bool {
+    pub(crate) fn covers(&self, rule: &str, fingerprint: Fingerprint) -> bool {
         match self {
             Self::Finding(finding) | Self::Update(finding) => {
                 finding.alert.fingerprint == fingerprint
@@ -331,7 +331,7 @@ impl Outbox {
     }
 
     /// The undelivered notifications of a group.
-    pub(crate) fn of_group(&self, key: u128) -> impl Iterator<Item = &GroupContent> {
+    pub(crate) fn of_group(&self, key: GroupKey) -> impl Iterator<Item = &GroupContent> {
         let ids = self
             .of_groups
             .range((key, NotificationId(0))..=(key, NotificationId(u64::MAX)));

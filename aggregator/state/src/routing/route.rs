@@ -5,12 +5,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use sha1::{Digest as _, Sha1};
 use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_detection::search::SearchCondition;
 use tiercel_detection::search::matcher::Matcher;
 
-use crate::{Grouping, Inhibition, SenderKind, Target, TimeInterval, UnixMillis};
+use crate::keys::hash_texts;
+use crate::{
+    GroupKey, Grouping, Inhibition, InhibitionKey, SenderKind, Target, TimeInterval, UnixMillis,
+};
 
 /// Limit for label values in notifications. The group is identified by the complete values.
 const LABEL_BYTES_MAX: usize = 256;
@@ -243,7 +245,9 @@ impl Route {
             .iter()
             .flat_map(|(name, value)| [name, value])
             .map(AsRef::as_ref);
-        let key = key([&*self.receiver, &conditions].into_iter().chain(texts));
+        let key = GroupKey(hash_texts(
+            [&*self.receiver, &conditions].into_iter().chain(texts),
+        ));
         let shown = |text: Text| text[..text.floor_char_boundary(LABEL_BYTES_MAX)].into();
         Grouping {
             key,
@@ -303,9 +307,11 @@ impl InhibitRule {
             return None;
         }
         let texts: Vec<String> = conditions.chain(values).collect();
-        let key = key([sender.name()]
-            .into_iter()
-            .chain(texts.iter().map(String::as_str)));
+        let key = InhibitionKey(hash_texts(
+            [sender.name()]
+                .into_iter()
+                .chain(texts.iter().map(String::as_str)),
+        ));
         Some(Inhibition {
             key,
             source_for_ms: is_source.then_some(self.for_ms),
@@ -329,28 +335,6 @@ fn label(alert: &Alert, name: &str) -> Text {
             Some(value) => value.to_string().into(),
         },
     }
-}
-
-/// Hash of texts in their order.
-pub(crate) fn key<'a>(texts: impl IntoIterator<Item = &'a str>) -> u128 {
-    hash(0, |hasher| {
-        for text in texts {
-            hasher.update(text.len().to_be_bytes());
-            hasher.update(text);
-        }
-    })
-}
-
-/// Returns the UUID of version 5 for the name that `write` writes. The state stores such keys. Each alert needs five, and
-/// `Uuid::new_v5` does not use the instructions that processors have for SHA-1.
-pub(crate) fn hash(namespace: u128, write: impl FnOnce(&mut Sha1)) -> u128 {
-    let mut hasher = Sha1::new_with_prefix(namespace.to_be_bytes());
-    write(&mut hasher);
-    let bytes = *hasher
-        .finalize()
-        .first_chunk()
-        .expect("the hash has 20 bytes");
-    uuid::Builder::from_sha1_bytes(bytes).into_uuid().as_u128()
 }
 
 #[cfg(test)]
@@ -594,21 +578,6 @@ mod tests {
         assert_ne!(evaluate("B", "other").unwrap().key, source.key);
         assert_ne!(by(SenderKind::HttpInput, "A", "h").unwrap().key, target.key);
         assert_eq!(evaluate("C", "h"), None);
-    }
-
-    #[test]
-    fn keys_are_those_that_earlier_releases_have_stored() {
-        let namespace = uuid::Uuid::from_u128(7 << 100);
-        let expected = uuid::Uuid::new_v5(&namespace, b"pager").as_u128();
-        assert_eq!(
-            hash(namespace.as_u128(), |hasher| hasher.update("pager")),
-            expected
-        );
-        assert_eq!(
-            key(["a", ""]),
-            uuid::Uuid::new_v5(&uuid::Uuid::nil(), b"\0\0\0\0\0\0\0\x01a\0\0\0\0\0\0\0\0")
-                .as_u128()
-        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! only counted.
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{Fingerprint, Priority, Text};
 use tiercel_proto::AlertId;
 
 use super::receiver_sets::{ReceiverSet, ReceiverSets};
@@ -17,16 +17,16 @@ const FINDINGS_MAX: usize = 1_000_000;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(from = "Windows", into = "Windows")]
 pub(crate) struct Findings {
-    by_fingerprint: PersistentMap<u128, Window>,
+    by_fingerprint: PersistentMap<Fingerprint, Window>,
     receiver_sets: ReceiverSets,
     /// Index by `kept_until`, for expiry.
-    by_end: PersistentMap<(UnixMillis, u128), ()>,
+    by_end: PersistentMap<(UnixMillis, Fingerprint), ()>,
 }
 
 /// Serialised form of [`Findings`]; the index is rebuilt from it.
 #[derive(Debug, Serialize, Deserialize)]
 struct Windows {
-    by_fingerprint: PersistentMap<u128, Window>,
+    by_fingerprint: PersistentMap<Fingerprint, Window>,
     receiver_sets: ReceiverSets,
 }
 
@@ -120,7 +120,7 @@ impl Findings {
     }
 
     /// Alerts after `alert` opened the current window; 0 if the window has ended.
-    pub(crate) fn duplicates_since(&self, fingerprint: u128, alert: AlertId) -> u64 {
+    pub(crate) fn duplicates_since(&self, fingerprint: Fingerprint, alert: AlertId) -> u64 {
         self.by_fingerprint
             .get(fingerprint)
             .filter(|window| window.first_alert == alert)
@@ -128,21 +128,21 @@ impl Findings {
     }
 
     /// When the deduplication window ends.
-    pub(crate) fn window_end(&self, fingerprint: u128) -> Option<UnixMillis> {
+    pub(crate) fn window_end(&self, fingerprint: Fingerprint) -> Option<UnixMillis> {
         self.by_fingerprint
             .get(fingerprint)
             .map(|window| window.ends_at)
     }
 
     /// Marks the receiver as not notified, because the notification was cancelled.
-    pub(crate) fn unmark_notified(&mut self, fingerprint: u128, receiver: &Text) {
+    pub(crate) fn unmark_notified(&mut self, fingerprint: Fingerprint, receiver: &Text) {
         if let Some(window) = self.by_fingerprint.get_mut(fingerprint) {
             window.notified = self.receiver_sets.without(window.notified, receiver);
         }
     }
 
     /// Marks the selected findings as not notified, for all receivers.
-    pub(crate) fn unmark_all(&mut self, is_selected: impl Fn(u128) -> bool) {
+    pub(crate) fn unmark_all(&mut self, is_selected: impl Fn(Fingerprint) -> bool) {
         let nobody = self.receiver_sets.of(&[]);
         let selected = self
             .by_fingerprint
@@ -157,7 +157,7 @@ impl Findings {
     }
 
     /// Removes the finding: its next alert opens a new window.
-    pub(crate) fn reset(&mut self, fingerprint: u128) {
+    pub(crate) fn reset(&mut self, fingerprint: Fingerprint) {
         self.remove(fingerprint);
     }
 
@@ -167,7 +167,7 @@ impl Findings {
     }
 
     /// Removes findings whose count is no longer needed, and returns those with duplicates.
-    pub(crate) fn expire(&mut self, now: UnixMillis) -> Vec<u128> {
+    pub(crate) fn expire(&mut self, now: UnixMillis) -> Vec<Fingerprint> {
         let mut repeated = Vec::new();
         while let Some((kept_until, fingerprint)) = self.by_end.first() {
             if kept_until > now {
@@ -184,11 +184,11 @@ impl Findings {
     }
 
     #[cfg(test)]
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&u128, &Window)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Fingerprint, &Window)> {
         self.by_fingerprint.iter()
     }
 
-    fn remove(&mut self, fingerprint: u128) -> Option<Window> {
+    fn remove(&mut self, fingerprint: Fingerprint) -> Option<Window> {
         let window = self.by_fingerprint.remove(fingerprint)?;
         self.by_end.remove((window.kept_until, fingerprint));
         Some(window)

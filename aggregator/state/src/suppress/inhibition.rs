@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_proto::AlertId;
 
 use crate::collections::expiring::Expiring;
-use crate::{Inhibition, StoredAlert, UnixMillis};
+use crate::{Inhibition, InhibitionKey, StoredAlert, UnixMillis};
 
 /// Limit for source alerts. Beyond it the one that expires first is evicted, and its targets trigger notifications
 /// again.
@@ -21,7 +21,7 @@ impl Inhibition {
 /// Active source alerts, by key and whether they are targets too.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct InhibitionSources {
-    sources: Expiring<(u128, bool), AlertId>,
+    sources: Expiring<(InhibitionKey, bool), AlertId>,
 }
 
 impl InhibitionSources {
@@ -61,7 +61,7 @@ impl InhibitionSources {
     }
 
     #[cfg(test)]
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u128, UnixMillis, AlertId)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (InhibitionKey, UnixMillis, AlertId)> {
         self.sources
             .iter()
             .map(|((key, _), ends_at, id)| (*key, ends_at, *id))

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Priority, Text};
 
 use crate::collections::expiring::Expiring;
+use crate::keys::hash_texts;
 use crate::policy::OTHER_RULES;
-use crate::routing::route::key;
 use crate::{Policy, StoredAlert, UnixMillis};
 
 /// One sender gets at most half of the limit of a rule.
@@ -28,8 +28,19 @@ const BUCKETS_MAX: usize = 65_536;
 /// Buckets that are not full. A full bucket contains no information and is removed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct RateLimits {
-    /// When each bucket is full again, in microseconds. Keys are hashes of rule, sender and resource.
-    full_at: Expiring<(u128, Pool), u64>,
+    /// When each bucket is full again, in microseconds.
+    full_at: Expiring<(BucketKey, Pool), u64>,
+}
+
+/// Hash of the rule, sender and resource that a bucket limits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+struct BucketKey(u128);
+
+impl BucketKey {
+    fn of<'a>(texts: impl IntoIterator<Item = &'a str>) -> Self {
+        Self(hash_texts(texts))
+    }
 }
 
 /// What the tokens of a bucket are for.
@@ -72,13 +83,13 @@ impl RateLimits {
         let originator = alert.originator();
         let kind = originator.kind.name();
         let name = &*originator.name;
-        let rule = key([&*alert.rule, kind]);
-        let sender = key([&*alert.rule, kind, name]);
-        let resource = key([&*alert.rule, kind, name, &*alert.resource]);
+        let rule = BucketKey::of([&*alert.rule, kind]);
+        let sender = BucketKey::of([&*alert.rule, kind, name]);
+        let resource = BucketKey::of([&*alert.rule, kind, name, &*alert.resource]);
         let is_critical = alert.priority <= Priority::Critical;
 
         let all_rules = (
-            (key(["", kind, name]), Pool::Limit),
+            (BucketKey::of(["", kind, name]), Pool::Limit),
             token / RULES_PER_SENDER,
         );
         let recent = (
@@ -106,7 +117,7 @@ impl RateLimits {
         ];
 
         // The bucket after the notification, unless it has too few tokens.
-        let pay = |(bucket, price): ((u128, Pool), u64)| {
+        let pay = |(bucket, price): ((BucketKey, Pool), u64)| {
             // A bucket that needs longer than an empty one is from an earlier, lower limit.
             let full_at = self
                 .full_at

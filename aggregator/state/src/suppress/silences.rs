@@ -5,7 +5,7 @@ use std::fmt;
 use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{Fingerprint, Priority, Text};
 use tiercel_detection::search::matcher::{Matcher, MatcherError};
 use uuid::Uuid;
 
@@ -346,7 +346,7 @@ impl Silences {
     /// The same for a finding of which a group keeps no alert.
     pub(crate) fn covers_other(
         &self,
-        fingerprint: u128,
+        fingerprint: Fingerprint,
         other: &OtherFinding,
         findings: &TrackedFindings,
         now: UnixMillis,

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha1::Digest as _;
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{Fingerprint, Priority, Text};
 
 use crate::collections::expiring::Expiring;
-use crate::routing::route::hash;
-use crate::{Grouping, StoredAlert, UnixMillis};
+use crate::keys::hash;
+use crate::{GroupKey, Grouping, StoredAlert, UnixMillis};
 
 /// Limit for entries. One is created with a notification, so the rate limits of the rules bound them too. Beyond the limit
 /// the one that expires first is evicted, and the next resource triggers a notification at once.
@@ -28,13 +28,13 @@ const FURTHER_NODE_REPEAT_MS: u64 = 3_600_000;
 /// What receivers were notified about, by the key of the group for further resources.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Spreads {
-    by_group: Expiring<u128, Spread>,
+    by_group: Expiring<GroupKey, Spread>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Spread {
     /// Fingerprint on the first resource.
-    first: u128,
+    first: Fingerprint,
     priority: Priority,
 }
 
@@ -63,7 +63,7 @@ impl Spreads {
         alert: &StoredAlert,
         now: UnixMillis,
         ends_at: UnixMillis,
-        is_over: impl FnOnce(u128) -> bool,
+        is_over: impl FnOnce(Fingerprint) -> bool,
     ) -> Option<Arc<Grouping>> {
         let key = group_key(receiver, alert);
         let spread = *self.by_group.get(key, now)?;
@@ -93,7 +93,7 @@ impl Spreads {
 /// Returns the group for an alert that repeats that of another node.
 pub(crate) fn further_node(receiver: &Text, alert: &StoredAlert) -> Arc<Grouping> {
     Arc::new(Grouping {
-        key: !group_key(receiver, alert),
+        key: GroupKey(!group_key(receiver, alert).0),
         labels: vec![("rule".into(), alert.rule.clone())],
         wait_ms: WAIT_MS,
         interval_ms: INTERVAL_MS,
@@ -101,8 +101,8 @@ pub(crate) fn further_node(receiver: &Text, alert: &StoredAlert) -> Arc<Grouping
     })
 }
 
-fn group_key(receiver: &Text, alert: &StoredAlert) -> u128 {
-    hash(alert.spread_key, |hasher| {
+fn group_key(receiver: &Text, alert: &StoredAlert) -> GroupKey {
+    GroupKey(hash(alert.spread_key.0, |hasher| {
         hasher.update(receiver.as_bytes())
-    })
+    }))
 }

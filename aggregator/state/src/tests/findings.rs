@@ -138,7 +138,7 @@ fn findings_without_need_for_attention_are_evicted_first() {
     let count =
         |findings: &mut crate::triage::findings::TrackedFindings, fingerprint: u128, priority| {
             let alert = StoredAlert {
-                fingerprint,
+                fingerprint: Fingerprint(fingerprint),
                 priority,
                 ..alert("a", "none")
             };
@@ -169,7 +169,7 @@ fn findings_without_need_for_attention_are_evicted_first() {
             .changed_after(findings.last_change() - 1)
             .unwrap()
             .collect::<Vec<_>>(),
-        [100_000]
+        [Fingerprint(100_000)]
     );
 }
 

@@ -346,8 +346,8 @@ fn flood_in_one_thread_does_not_evict_what_spreads_elsewhere() {
     state.apply(command(UnixMillis(0), "direct", &["h1/a+h1@pager"]));
     let flooded = alert("s/x", "pager");
     let items = (1 << 64..).take(70_000).map(|key| StoredAlert {
-        fingerprint: key,
-        spread_key: key,
+        fingerprint: Fingerprint(key),
+        spread_key: SpreadKey(key),
         ..flooded.clone()
     });
     state.apply(admit(
@@ -387,13 +387,16 @@ fn message_whose_own_finding_was_evicted_is_resolved_with_its_replies() {
         run(&mut state, 30, line);
     }
     let noise = alert("n_", "none");
-    let items = (1 << 64..).take(100_000).map(|fingerprint| {
-        Item::Alert(StoredAlert {
-            fingerprint,
-            priority: Priority::Warning,
-            ..noise.clone()
-        })
-    });
+    let items = (1 << 64..)
+        .take(100_000)
+        .map(Fingerprint)
+        .map(|fingerprint| {
+            Item::Alert(StoredAlert {
+                fingerprint,
+                priority: Priority::Warning,
+                ..noise.clone()
+            })
+        });
     run(&mut state, 31, "direct s/b^@none");
     state.apply(admit(
         UnixMillis(32_000),
@@ -685,7 +688,7 @@ fn sender_that_floods_scopes_loses_its_own_records() {
     let flooded = alert("s/x", "none");
     let items = (0..70_000).map(|key| {
         let mut labels = IncidentLabels::clone(flooded.incident.as_ref().unwrap());
-        labels.scope.key = key;
+        labels.scope.key = ScopeKey(key);
         Item::Alert(StoredAlert {
             incident: Some(labels.into()),
             ..flooded.clone()

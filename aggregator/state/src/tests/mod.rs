@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use expect_test::Expect;
 use prost::Message as _;
-use tiercel_alert::{Alert, Priority, Scope, Tactics, Timestamp};
+use tiercel_alert::{Alert, Fingerprint, Priority, Scope, ScopeKey, SpreadKey, Tactics, Timestamp};
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::v1;
 
@@ -315,9 +315,11 @@ fn set_status(at: UnixMillis, rule: &str, status: NewStatus) -> Command {
     }
 }
 
-fn fingerprint(rule: &str) -> u128 {
-    rule.bytes()
-        .fold(0, |sum, byte| (sum << 8) | u128::from(byte))
+fn fingerprint(rule: &str) -> Fingerprint {
+    Fingerprint(
+        rule.bytes()
+            .fold(0, |sum, byte| (sum << 8) | u128::from(byte)),
+    )
 }
 
 fn silence_id(number: &str) -> uuid::Uuid {
@@ -390,7 +392,7 @@ fn alert(rule: &str, receivers: &str) -> StoredAlert {
         .map_or((None, rule), |(scope, rule)| (Some(scope), rule));
     let incident = scope.map(|name| IncidentLabels {
         scope: Scope {
-            key: fingerprint(name),
+            key: ScopeKey(fingerprint(name).0),
             name: name.into(),
             pod: "".into(),
         },
@@ -432,7 +434,7 @@ fn alert(rule: &str, receivers: &str) -> StoredAlert {
         },
         resource: alert.hostname.clone(),
         fingerprint: fingerprint(finding),
-        spread_key: fingerprint(spread),
+        spread_key: SpreadKey(fingerprint(spread).0),
         incident: incident.map(Arc::new),
         targets: receivers
             .split(',')
@@ -476,7 +478,7 @@ fn target(receiver: &str) -> Target {
         "desk" => 0,
         _ => return Target::alone(receiver),
     };
-    let key = if receiver == "chat" { 1 } else { 2 };
+    let key = GroupKey(if receiver == "chat" { 1 } else { 2 });
     let labels = vec![("source".into(), "syscall".into())];
     let group = Grouping {
         key,
@@ -496,7 +498,7 @@ fn target(receiver: &str) -> Target {
 fn inhibitions(rule: &str) -> Vec<Inhibition> {
     let inhibition = |source_for_ms, is_target| {
         vec![Inhibition {
-            key: 7,
+            key: InhibitionKey(7),
             source_for_ms,
             is_target,
         }]

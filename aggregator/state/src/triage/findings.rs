@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{Fingerprint, Priority, SpreadKey, Text};
 use tiercel_proto::AlertId;
 use uuid::Uuid;
 
@@ -59,7 +59,7 @@ pub struct TrackedFinding {
     /// The last silence that matched. The finding is silenced while that silence is active.
     pub silence: Option<Uuid>,
     /// The same for the same activity on other resources.
-    pub spread_key: u128,
+    pub spread_key: SpreadKey,
     /// Alerts per hour, beginning with the hour of `last_at` and going back.
     trend: [u32; TREND_HOURS],
 }
@@ -411,19 +411,19 @@ fn shift(trend: &mut [u32; TREND_HOURS], last_at: UnixMillis, now: UnixMillis) {
 /// All findings, and which of them changed their status last.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct TrackedFindings {
-    by_fingerprint: PersistentMap<u128, Arc<TrackedFinding>>,
+    by_fingerprint: PersistentMap<Fingerprint, Arc<TrackedFinding>>,
     /// Number and fingerprint of the latest changes.
-    changes: VecDeque<(u64, u128)>,
+    changes: VecDeque<(u64, Fingerprint)>,
     last_change: u64,
 }
 
 impl TrackedFindings {
-    pub(crate) fn get(&self, fingerprint: u128) -> Option<&Arc<TrackedFinding>> {
+    pub(crate) fn get(&self, fingerprint: Fingerprint) -> Option<&Arc<TrackedFinding>> {
         self.by_fingerprint.get(fingerprint)
     }
 
     /// Whether several hosts may have the finding, for example because its workload runs on them.
-    pub(crate) fn is_on_several_hosts(&self, fingerprint: u128) -> bool {
+    pub(crate) fn is_on_several_hosts(&self, fingerprint: Fingerprint) -> bool {
         self.get(fingerprint)
             .is_none_or(|finding| finding.hostnames.len() > 1)
     }
@@ -436,7 +436,7 @@ impl TrackedFindings {
         })
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u128, &Arc<TrackedFinding>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Fingerprint, &Arc<TrackedFinding>)> {
         self.by_fingerprint
             .iter()
             .map(|(fingerprint, finding)| (*fingerprint, finding))
@@ -448,7 +448,7 @@ impl TrackedFindings {
     }
 
     /// Findings that changed after this change, or `None` if too many did.
-    pub(crate) fn changed_after(&self, change: u64) -> Option<impl Iterator<Item = u128>> {
+    pub(crate) fn changed_after(&self, change: u64) -> Option<impl Iterator<Item = Fingerprint>> {
         let oldest = self
             .changes
             .front()
@@ -519,7 +519,7 @@ impl TrackedFindings {
     /// Sets the status. Returns the finding before the change, or `None` if nothing changes.
     pub(crate) fn set(
         &mut self,
-        fingerprint: u128,
+        fingerprint: Fingerprint,
         status: &NewStatus,
         owner: &Text,
         now: UnixMillis,
@@ -560,7 +560,7 @@ impl TrackedFindings {
     }
 
     /// Marks findings as silenced, because the silence matches their latest alerts.
-    pub(crate) fn silence(&mut self, silence: Uuid, fingerprints: &[u128]) {
+    pub(crate) fn silence(&mut self, silence: Uuid, fingerprints: &[Fingerprint]) {
         for fingerprint in fingerprints {
             if let Some(finding) = self.by_fingerprint.get_mut(*fingerprint) {
                 Arc::make_mut(finding).silence = Some(silence);
@@ -571,7 +571,7 @@ impl TrackedFindings {
 
     /// Removes findings that have been inactive for long, and acknowledgements that have expired. Returns the findings of
     /// the latter.
-    pub(crate) fn expire(&mut self, now: UnixMillis) -> Vec<u128> {
+    pub(crate) fn expire(&mut self, now: UnixMillis) -> Vec<Fingerprint> {
         let idle = self
             .iter()
             .filter(|(_, finding)| now.since_ms(finding.last_at) >= IDLE_MAX_MS);
@@ -581,7 +581,7 @@ impl TrackedFindings {
         let is_over = |finding: &TrackedFinding| {
             finding.decision.is_some() && finding.decision_at(now).is_none()
         };
-        let over: Vec<u128> = self
+        let over: Vec<Fingerprint> = self
             .iter()
             .filter(|(_, it)| is_over(it))
             .map(|(fingerprint, _)| fingerprint)
@@ -610,7 +610,7 @@ impl TrackedFindings {
         EVICTED_AT_ONCE as u64
     }
 
-    fn record_change(&mut self, fingerprint: u128) {
+    fn record_change(&mut self, fingerprint: Fingerprint) {
         self.last_change += 1;
         if self.changes.len() >= CHANGES_MAX {
             self.changes.pop_front();
@@ -621,7 +621,10 @@ impl TrackedFindings {
 
 impl TrackedFinding {
     /// Findings are evicted in this order.
-    fn eviction_order(&self, fingerprint: u128) -> (bool, Reverse<Priority>, UnixMillis, u128) {
+    fn eviction_order(
+        &self,
+        fingerprint: Fingerprint,
+    ) -> (bool, Reverse<Priority>, UnixMillis, Fingerprint) {
         let is_resolved = matches!(self.decision, Some(Decision::Resolved(_)));
         (
             !is_resolved && self.priority <= OPEN_PRIORITY,

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Priority, Tactics, Text};
+use tiercel_alert::{Fingerprint, Priority, ScopeKey, Tactics, Text};
 use tiercel_proto::AlertId;
 
 use super::findings::TrackedFindings;
@@ -58,7 +58,7 @@ pub struct Incident {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentFinding {
-    pub fingerprint: u128,
+    pub fingerprint: Fingerprint,
     /// The most severe priority within the incident.
     pub priority: Priority,
     /// When its first alert within the incident was received.
@@ -150,7 +150,7 @@ impl Incident {
 pub(crate) struct Incidents {
     by_id: PersistentMap<AlertId, Arc<Incident>>,
     /// By the key of their scope. A record stays here for up to an hour after its end.
-    running: PersistentMap<u128, AlertId>,
+    running: PersistentMap<ScopeKey, AlertId>,
 }
 
 impl Incidents {
@@ -229,7 +229,7 @@ impl Incidents {
         evicted.len() as u64 + self.remove_ended(now, findings)
     }
 
-    fn end(&mut self, scope: u128) {
+    fn end(&mut self, scope: ScopeKey) {
         if let Some(id) = self
             .running
             .remove(scope)
@@ -275,7 +275,7 @@ impl Incidents {
 }
 
 /// Returns the scopes of `count` records: each is the oldest one of the sender that has the most.
-fn unfair(mut records: Vec<(u128, &Arc<Incident>)>, count: usize) -> Vec<u128> {
+fn unfair(mut records: Vec<(ScopeKey, &Arc<Incident>)>, count: usize) -> Vec<ScopeKey> {
     records
         .sort_unstable_by_key(|(scope, record)| (&record.sender, Reverse(record.last_at), *scope));
     let by_sender = records.chunk_by(|(_, left), (_, right)| left.sender == right.sender);

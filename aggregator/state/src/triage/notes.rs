@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::Text;
+use tiercel_alert::{Fingerprint, Text};
 use tiercel_proto::AlertId;
 
 use crate::UnixMillis;
@@ -27,7 +27,7 @@ pub struct Note {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoteSubject {
     /// The finding with this fingerprint.
-    Finding(u128),
+    Finding(Fingerprint),
     Alert(AlertId),
     Host(Text),
     Shift,
@@ -49,7 +49,7 @@ impl fmt::Display for NoteSubject {
     /// Writes the fingerprint, ID or name.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Finding(fingerprint) => write!(formatter, "{fingerprint:032x}"),
+            Self::Finding(fingerprint) => fingerprint.fmt(formatter),
             Self::Alert(id) => id.fmt(formatter),
             Self::Host(hostname) => formatter.write_str(hostname),
             Self::Shift => Ok(()),

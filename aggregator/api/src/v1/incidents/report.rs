@@ -98,7 +98,7 @@ impl Report {
         record.alerts = stored;
         let entry = |stored: &HistoryAlert| {
             let counts = counted
-                .get(&stored.fingerprint.0)
+                .get(&stored.fingerprint)
                 .filter(|it| it.oldest == stored.cursor)?
                 .clone();
             let latest = alerts
@@ -169,14 +169,14 @@ impl Report {
                 activity: alert.activity(),
                 user: alert.actor(),
                 status: state
-                    .tracked_finding(stored.fingerprint.0)
+                    .tracked_finding(stored.fingerprint)
                     .and_then(|it| state.status_of(it, now))
                     .map(|it| it.name().to_owned()),
                 process: *process,
             };
             let is_about = |(_, note): &(u64, &Note)| {
                 let is_finding =
-                    |it: &Entry| note.subject == NoteSubject::Finding(it.stored.fingerprint.0);
+                    |it: &Entry| note.subject == NoteSubject::Finding(it.stored.fingerprint);
                 note.subject == NoteSubject::Alert(record.id) || entries.iter().any(is_finding)
             };
             details.incident = incidents::describe(state, &record, now);
