@@ -1,5 +1,5 @@
-//! Alerts that were read recently. Reading one decompresses its whole block, and the pages of the web UI ask for the same few
-//! alerts of many blocks at each refresh.
+//! A cache of the alerts that were read recently. Reading one alert decompresses its whole block,
+//! and the pages of the web UI request the same few alerts of many blocks at each refresh.
 
 use rustc_hash::FxHashMap;
 
@@ -9,10 +9,12 @@ use crate::record::Key;
 /// Limit for the cache: some thousand alerts, and a page has up to 600. A full cache is emptied.
 const BYTES_MAX: usize = 8 << 20;
 
-/// More alerts of one block are worth its decompression, and an export must not empty the cache.
+/// More alerts than this from one block are not cached: they are worth the decompression, and an
+/// export must not empty the cache.
 const BLOCK_ALERTS_MAX: usize = 64;
 
-/// Alerts never change. Positions must be from a block, so that nothing is found that the retention has removed.
+/// Alerts by position. They never change, so nothing is invalidated. Callers must take the
+/// positions from a block, otherwise they could find alerts that the retention has removed.
 #[derive(Debug, Default)]
 pub(crate) struct AlertCache {
     alerts: FxHashMap<Key, HistoryAlert>,
@@ -20,7 +22,7 @@ pub(crate) struct AlertCache {
 }
 
 impl AlertCache {
-    /// Returns `None` unless it has all of them.
+    /// Returns the alerts at these positions, or `None` if any of them is not in the cache.
     pub(crate) fn get(&self, positions: impl Iterator<Item = Key>) -> Option<Vec<HistoryAlert>> {
         positions
             .map(|position| self.alerts.get(&position).cloned())
@@ -53,6 +55,6 @@ fn size(alert: &HistoryAlert) -> usize {
     let processes = alert
         .processes
         .iter()
-        .map(|it| size_of_val(it) + it.exe_path.len() + it.command_line.len());
+        .map(|process| size_of_val(process) + process.exe_path.len() + process.command_line.len());
     size_of_val(alert) + alert.alert_json.capacity() + processes.sum::<usize>()
 }

@@ -14,7 +14,7 @@ use super::block::columns::{Column, FindingStates, PROCESSES, Part, names_of};
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
     pub conditions: Vec<SearchCondition>,
-    /// Processes that caused the event, or started the process that did.
+    /// Only alerts that these processes or their descendants have caused.
     pub processes: Option<ProcessFilter>,
     /// Needed by conditions that test the status or the owner of findings.
     pub findings: Arc<FindingStates>,
@@ -40,9 +40,9 @@ impl ProcessFilter {
             let [Value::Unsigned(pid), Value::Unsigned(started_at)] = process else {
                 return false;
             };
-            self.processes
-                .iter()
-                .any(|it| u64::from(it.pid) == *pid && it.started_near(Timestamp(*started_at)))
+            self.processes.iter().any(|wanted| {
+                u64::from(wanted.pid) == *pid && wanted.started_near(Timestamp(*started_at))
+            })
         };
         **agent == *self.sender.name && processes.chunks_exact(2).any(is_wanted)
     }
@@ -70,7 +70,7 @@ impl Filter {
             .chain(self.processes.iter().map(|_| PROCESSES))
     }
 
-    /// Returns those of the rows that match.
+    /// Returns the rows that match the filter, out of `rows`.
     pub(super) fn select(&self, part: &Part, mut rows: Vec<u32>) -> Vec<u32> {
         if let Some(processes) = &self.processes {
             retain(&mut rows, &part.column(PROCESSES), |value| {
@@ -82,23 +82,24 @@ impl Filter {
             .fold(rows, |rows, condition| self.test(part, condition, rows))
     }
 
-    /// Returns those of the rows that match a condition.
+    /// Returns the rows that match a condition, out of `rows`.
     fn test(&self, part: &Part, condition: &SearchCondition, mut rows: Vec<u32>) -> Vec<u32> {
         if rows.is_empty() {
             return rows;
         }
+
         // Parts with different fields are tested separately, because there are far more combinations of values.
         match condition.independent_parts() {
-            Some(Parts::All(parts)) => {
-                return parts
+            Some(Parts::All(conditions)) => {
+                return conditions
                     .iter()
-                    .fold(rows, |rows, it| self.test(part, it, rows));
+                    .fold(rows, |rows, condition| self.test(part, condition, rows));
             }
-            Some(Parts::Any(parts)) => {
+            Some(Parts::Any(conditions)) => {
                 let mut is_found = vec![false; part.keys.len()];
-                for row in parts
+                for row in conditions
                     .iter()
-                    .flat_map(|it| self.test(part, it, rows.clone()))
+                    .flat_map(|condition| self.test(part, condition, rows.clone()))
                 {
                     is_found[row as usize] = true;
                 }
@@ -107,6 +108,8 @@ impl Filter {
             }
             None => {}
         }
+
+        // The condition is evaluated for one example of each combination of values.
         let columns: Vec<_> = condition
             .fields()
             .iter()
@@ -116,6 +119,7 @@ impl Filter {
         let matches = condition.matches(examples.len(), |alert, field| {
             columns[field].value(examples[alert])
         });
+
         let mut groups = groups.into_iter();
         rows.retain(|_| groups.next().is_some_and(|group| matches[group as usize]));
         rows
@@ -146,6 +150,8 @@ fn group(columns: &[Column<'_>], rows: &[u32]) -> (Vec<u32>, Vec<u32>) {
         }
         return (groups, examples);
     }
+
+    // Each column splits the groups of the previous columns further.
     for column in columns {
         let mut known = FxHashMap::default();
         let mut next = 0_u32;
@@ -158,6 +164,8 @@ fn group(columns: &[Column<'_>], rows: &[u32]) -> (Vec<u32>, Vec<u32>) {
                 });
         }
     }
+
+    // Groups are numbered in the order of their first rows.
     let mut examples = Vec::new();
     for (group, row) in groups.iter().zip(rows) {
         if *group as usize == examples.len() {

@@ -1,7 +1,22 @@
 //! The alert history: stores every accepted alert, limited by age and size, for queries with the newest alert first.
 //!
-//! Each member builds its history from the Raft log, in files of its own. It knows which alerts it lacks, says so in its
-//! answers, and copies them from the other members.
+//! Each member builds its history from the Raft log, in files of its own. It knows which alerts it
+//! lacks, reports such *gaps* with the results of searches, and copies them from the other members.
+//!
+//! # Main types
+//!
+//! - [`History`] is the handle of a node. The state machine gives it accepted alerts, and a
+//!   [`Writer`] thread stores them.
+//! - [`Backend`] runs a [`Query`] or a count, either on the files of the node or on [`ClickHouse`].
+//! - [`Replica`] fills gaps from the other members, and reads alerts for archives.
+//! - [`Retention`] limits age and size.
+//!
+//! # Where to start reading
+//!
+//! Follow an alert: `queue.rs` takes it from the state machine, `writer.rs` adds it to the
+//! `store.rs`, `block/` encodes some thousand alerts as compressed columns, and `segment.rs` writes
+//! blocks to files. `trim.rs` removes alerts again. Searches begin in `search.rs`, and counts in
+//! `backend/`. `record.rs` has the positions and spans of alerts that all of them use.
 
 mod backend;
 mod block;
@@ -9,6 +24,7 @@ mod cache;
 mod clickhouse;
 mod error;
 mod filter;
+mod lock;
 mod query;
 mod queue;
 mod record;
@@ -26,9 +42,9 @@ mod writer;
 
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
 pub use backend::Backend;
 pub use backend::counts::FacetQuery;
@@ -42,48 +58,20 @@ pub use record::{Cursor, HistoryAlert, ParseCursorError, Position};
 pub use replica::{ArchivePage, Check, Members, Repair, Replica};
 pub use retention::Retention;
 pub use series::{OTHER, SeriesCount, SeriesLabels};
-pub use store::Totals;
+pub use store::{DIRECTORY, HistoryStats, Totals};
 pub use writer::Writer;
 
 use bytes::Bytes;
-use tiercel_state::{AlertSink, ArchiveCursor, Record, Sender, UnixMillis};
+use tiercel_state::{AlertSink, ArchiveCursor, Record, UnixMillis};
 
+use lock::lock;
 use queue::{CONGESTED_BYTES, QUEUED_BYTES_MAX};
 use record::{Row, Span};
 use segment::Segments;
 use store::Store;
 
-/// Name of the directory in `data_dir`, and in that of the backups.
-pub const DIRECTORY: &str = "history";
-
 /// Blocks that a backup copies between two reports of its progress.
 const COPIED_BLOCKS_MAX: usize = 1_000;
-
-/// Statistics of the history and its writer.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct HistoryStats {
-    pub totals: Totals,
-    /// Records in the queue of the writer.
-    pub queued_records: usize,
-    /// Records that became a gap, because the disk failed or the node never had their log entries.
-    pub dropped_records: u64,
-    /// Records removed because of their age.
-    pub expired_records: u64,
-    /// Records removed because the history was full.
-    pub evicted_records: u64,
-    /// Alerts removed from the cache of searches because it was full. They are still in the history.
-    pub cache_evictions: u64,
-    /// The sender that had to make most room when the history was last full.
-    pub top_sender: Option<Sender>,
-    /// Failed writes; the writer retries them.
-    pub write_errors: u64,
-    /// Why writes fail, until they succeed again.
-    pub write_error: Option<String>,
-    /// Changes at least every few seconds while the writer works, also without alerts.
-    pub progress_at: Option<Instant>,
-    /// Alerts counted under `other` because there were too many series.
-    pub overflow_series_alerts: u64,
-}
 
 /// What a backup of the history or a restored history contains.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,7 +81,7 @@ pub struct Contents {
     pub missing: Option<String>,
 }
 
-/// Handle to the history of this node. Dropping it writes all queued records.
+/// Handle to the history of this node. Dropping it writes all queued alerts.
 #[derive(Debug)]
 pub struct History {
     store: Arc<Store>,
@@ -133,29 +121,29 @@ impl History {
         ))
     }
 
-    /// Prepares the history in `data_dir` for a new log whose clock begins at `now`. Alerts are ordered by time, so those
-    /// that a wrong clock has dated later would make the alerts of the new log look stored already.
+    /// Prepares the history in `data_dir` for a new log whose clock begins at `now`.
+    ///
+    /// Segments with alerts from after `now`, which a wrong clock can leave, are set aside. Alerts are
+    /// ordered by time, so the alerts of the new log would otherwise look as if they were stored.
     pub fn prepare_for_new_log(
         data_dir: &Path,
         retention: Retention,
         now: UnixMillis,
     ) -> Result<(), HistoryError> {
-        if Store::open(data_dir, retention)?
-            .segments
-            .set_aside_after(now)?
-        {
-            drop(std::fs::remove_file(
-                data_dir.join(DIRECTORY).join(series::FILE_NAME),
-            ));
+        let segments = Store::open(data_dir, retention)?.segments;
+        if segments.set_aside_after(now)? {
+            // The counts of the series also have a position, which would be in the future too.
+            let series = data_dir.join(DIRECTORY).join(series::FILE_NAME);
+            drop(std::fs::remove_file(series));
         }
         Ok(())
     }
 
-    /// Adds the alerts to the directory `history` in `backups` that it lacks or has damaged, and applies the retention
-    /// there. Calls `progress` every few hundred megabytes.
+    /// Updates the backup in the directory `history` in `backups`: copies the alerts that are missing
+    /// or damaged there, and applies the retention. Calls `progress` every few hundred megabytes.
     pub fn back_up(&self, backups: &Path, progress: impl Fn()) -> Result<Contents, HistoryError> {
         let latest = self.store.queue.latest();
-        // What the writer cannot add is missing in the result.
+        // If the writer is stalled, the result reports the queued alerts as missing.
         self.store.queue.flush();
         copy(
             &self.store.blocks(),
@@ -225,7 +213,7 @@ impl History {
         stats
     }
 
-    /// Writes all queued records and stops the writer thread. Later appends are dropped.
+    /// Writes all queued alerts and stops the writer thread. Later alerts are dropped.
     pub fn close(&self) {
         self.store.queue.close();
         let writer = lock(&self.writer).take();
@@ -252,7 +240,8 @@ impl AlertSink for History {
         self.store.queue.exceeds(QUEUED_BYTES_MAX)
     }
 
-    /// Until the queue drops alerts, a restart gets all of them from the log. Waiting longer would let the log grow forever.
+    /// If the alerts cannot be written, the snapshot waits, so that a restart gets them from the log.
+    /// It stops waiting once the queue drops alerts, because the log would otherwise grow forever.
     fn flush(&self) -> bool {
         if self.store.queue.flush() {
             return true;
@@ -281,7 +270,8 @@ impl Drop for History {
     }
 }
 
-/// Inserts blocks into the history in a directory that no node uses, which should then have all alerts up to `latest`.
+/// Copies blocks into the history in `parent`, which no node may be using. The result reports the
+/// alerts up to `latest` that this history still lacks.
 fn copy(
     blocks: &[Arc<block::Block>],
     latest: ArchiveCursor,
@@ -290,16 +280,20 @@ fn copy(
     progress: impl Fn(),
 ) -> Result<Contents, HistoryError> {
     let segments = Segments::open(&parent.join(DIRECTORY), retention)?;
+
+    // Reading a damaged block turns it into a gap, which the copy then fills.
     for block in segments.blocks() {
-        // A damaged block is a gap afterwards.
         block.read(|reader| reader.verify())?;
         progress();
     }
+
     for blocks in blocks.chunks(COPIED_BLOCKS_MAX) {
         segments.insert(blocks, &[])?;
         progress();
     }
     segments.trim(SystemTime::now().into(), 0)?;
+
+    // An empty span at `latest` makes the alerts after the last block a gap too.
     let blocks = segments.blocks();
     let is_behind = blocks
         .last()
@@ -307,16 +301,11 @@ fn copy(
     let gaps = retention.gaps_between(
         blocks
             .iter()
-            .map(|it| it.span())
+            .map(|block| block.span())
             .chain(is_behind.then_some(Span::at(latest))),
     );
     Ok(Contents {
         alerts: blocks.iter().map(|block| block.summary.rows).sum(),
         missing: Span::describe(&gaps),
     })
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic ends the process, except in tests.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -43,7 +43,7 @@ pub struct Page {
 }
 
 impl Query {
-    /// Returns the indexes of those of the ascending positions that are within the query.
+    /// Returns the indexes of the positions that are within the query. `keys` is in ascending order.
     pub(super) fn rows_within(&self, keys: &[Key]) -> Vec<u32> {
         let start = keys.partition_point(|key| self.is_before(Cursor::from_key(*key)));
         let end = keys.partition_point(|key| !self.is_after(Cursor::from_key(*key)));

@@ -11,7 +11,7 @@ use tiercel_state::ArchiveCursor;
 use crate::lock;
 use crate::record::Row;
 
-/// Limit for the memory of the queued alerts; the writer can have as many.
+/// Limit for the memory of the queued alerts. The writer can hold as much again while it works.
 pub(crate) const QUEUED_BYTES_MAX: usize = 32 << 20;
 
 /// From this size on the writer does not pause, and a leader holds back alerts that are not critical.
@@ -31,10 +31,11 @@ pub(crate) struct Queue {
 struct QueueState {
     rows: Vec<Row>,
     bytes: usize,
-    /// How far the state machine has come.
+    /// The position up to which the state machine has applied alerts.
     latest: ArchiveCursor,
-    /// How often it has skipped alerts or waited for a segment, and how much of that the writer has done.
+    /// What the state machine has requested of the writer.
     requested: Requests,
+    /// How many of these requests the writer has handled.
     done: Requests,
     /// Why writes fail, until they succeed again.
     write_error: Option<String>,
@@ -43,7 +44,9 @@ struct QueueState {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Requests {
+    /// How often alerts were left out, so that the writer must leave a gap.
     skips: u64,
+    /// How often all alerts were to be written to disk.
     flushes: u64,
 }
 
@@ -76,6 +79,7 @@ impl Queue {
         let is_dropping = state.is_closed || self.overflows(&state);
         let was_empty = state.rows.is_empty();
         let latest = state.latest;
+
         for row in rows.filter(|row| row.cursor > latest) {
             state.latest = row.cursor;
             if is_dropping {
@@ -85,12 +89,13 @@ impl Queue {
                 state.rows.push(row);
             }
         }
+
         if was_empty || state.bytes >= CONGESTED_BYTES {
             self.changed.notify_all();
         }
     }
 
-    /// Continues after this position.
+    /// Continues after this position. Alerts up to there that were not pushed become a gap.
     pub(crate) fn skip_to(&self, latest: ArchiveCursor) {
         let mut state = lock(&self.state);
         if latest > state.latest {
@@ -100,7 +105,8 @@ impl Queue {
         }
     }
 
-    /// Returns the latest position if searches lack alerts up to there for longer than it takes to add them.
+    /// Returns the latest position if the writer is stalled or has a gap to record. Searches then
+    /// lack alerts up to that position for longer than the usual short delay.
     pub(crate) fn out_of_reach(&self) -> Option<ArchiveCursor> {
         let state = lock(&self.state);
         (state.requested.skips > state.done.skips || self.is_stalled(&state))
@@ -116,9 +122,12 @@ impl Queue {
         let mut state = self.wait(state, timeout, |state| {
             is_urgent(state) || !state.rows.is_empty()
         });
+
         *lock(&self.progress_at) = Instant::now();
         state.bytes = 0;
-        let (latest, requests, is_last) = (state.latest, state.requested, state.is_closed);
+        let latest = state.latest;
+        let requests = state.requested;
+        let is_last = state.is_closed;
         let must_flush = is_last || requests.flushes > state.done.flushes;
         Work {
             rows: std::mem::take(&mut state.rows),
@@ -129,6 +138,7 @@ impl Queue {
         }
     }
 
+    /// Reports that the writer has done this work, and wakes the threads that wait in `flush`.
     pub(crate) fn finish(&self, work: &Work) {
         let flushes = if work.is_last {
             u64::MAX
@@ -152,10 +162,11 @@ impl Queue {
             state = self.wait(state, Duration::from_secs(1), |state| {
                 state.done.flushes >= goal
             });
-            if state.done.flushes >= goal || self.is_stalled(&state) {
-                // The writer gives up when the node stops.
-                return state.done.flushes >= goal
-                    && !(state.is_closed && state.write_error.is_some());
+            let is_done = state.done.flushes >= goal;
+            if is_done || self.is_stalled(&state) {
+                // When the node stops, the writer also reports failed writes as done.
+                let has_failed = state.is_closed && state.write_error.is_some();
+                return is_done && !has_failed;
             }
         }
     }
@@ -165,7 +176,7 @@ impl Queue {
         self.overflows(&lock(&self.state))
     }
 
-    /// Whether the queue has this many bytes although the writer works.
+    /// Whether the queue has at least this many bytes, and the writer is not stalled.
     pub(crate) fn exceeds(&self, bytes: usize) -> bool {
         let state = lock(&self.state);
         state.bytes >= bytes && !self.is_stalled(&state)
@@ -186,7 +197,7 @@ impl Queue {
         (state.rows.len(), state.write_error.clone())
     }
 
-    /// Queued alerts are still written, later ones are dropped.
+    /// Closes the queue. Queued alerts are still written, and later ones are dropped.
     pub(crate) fn close(&self) {
         lock(&self.state).is_closed = true;
         self.changed.notify_all();
@@ -204,6 +215,7 @@ impl Queue {
         state.write_error.is_some() || lock(&self.progress_at).elapsed() > STALL_MAX
     }
 
+    /// Waits until `is_over` returns true, or for at most `timeout`.
     fn wait<'a>(
         &self,
         state: MutexGuard<'a, QueueState>,

@@ -22,7 +22,7 @@ pub struct Position {
     pub offset: u32,
 }
 
-/// An accepted alert on its way into a block. `received_at` never decreases along the log.
+/// An accepted alert on its way into a block.
 #[derive(Debug, Clone)]
 pub(crate) struct Row {
     pub(crate) cursor: ArchiveCursor,
@@ -55,7 +55,8 @@ impl Row {
             offset,
             number,
         };
-        let (fingerprint, sender) = (alert.fingerprint, alert.sender);
+        let fingerprint = alert.fingerprint;
+        let sender = alert.sender;
         Self {
             cursor,
             alert_id,
@@ -69,6 +70,7 @@ impl Row {
         }
     }
 
+    /// Encodes an alert again that was read from a block, so that it can be added to another one.
     pub(crate) fn of_alert(cursor: ArchiveCursor, alert: ArchiveAlert) -> Self {
         let ArchiveAlert {
             alert_id,
@@ -80,12 +82,12 @@ impl Row {
             alert,
             ..
         } = alert;
+
         let mut message = v1::Alert::from(&*alert);
         let processes = v1::AlertProcesses {
             processes: std::mem::take(&mut message.processes),
-        }
-        .encode_to_vec()
-        .into();
+        };
+
         Self {
             cursor,
             alert_id,
@@ -95,7 +97,7 @@ impl Row {
             sender,
             outcome,
             body: message.encode_to_vec().into(),
-            processes,
+            processes: processes.encode_to_vec().into(),
         }
     }
 
@@ -112,6 +114,8 @@ impl Row {
             offset,
             number,
         } = self.cursor;
+
+        // Before the first alert of a log entry comes the highest offset of the previous entry.
         let log_index = log_index.saturating_sub(u64::from(offset == 0));
         ArchiveCursor {
             received_at,
@@ -122,8 +126,9 @@ impl Row {
     }
 }
 
-/// The alerts after one position, up to and including another. A position need not be that of an alert; its number is
-/// that of the last alert up to there.
+/// The alerts after one position, up to and including another.
+///
+/// A position can also lie between two alerts. It then has the number of the alert before it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Span {
     pub(crate) after: ArchiveCursor,
@@ -154,20 +159,21 @@ impl Span {
         }
     }
 
-    /// Returns the spans before and between these that contain alerts, oldest first. Numbers can also decrease, in a
-    /// cluster that was restored from a backup.
+    /// Returns the gaps before and between these spans, oldest first. A gap has alerts if the numbers
+    /// of its ends differ. They can also decrease, in a cluster that was restored from a backup.
     pub(crate) fn between(mut spans: Vec<Self>) -> Vec<Self> {
         spans.sort_unstable();
+
+        let mut gaps = Vec::new();
         let mut after = Self::ALL.after;
-        let before = |span: Self| {
-            let gap = Self {
-                after,
-                through: span.after,
-            };
+        for span in spans {
+            let through = span.after;
+            if after < through && after.number != through.number {
+                gaps.push(Self { after, through });
+            }
             after = after.max(span.through);
-            (gap.after < gap.through && gap.after.number != gap.through.number).then_some(gap)
-        };
-        spans.into_iter().filter_map(before).collect()
+        }
+        gaps
     }
 
     /// Number of alerts that the cluster has accepted in the span.
@@ -183,12 +189,11 @@ impl Span {
         self.after < other.through && other.after < self.through
     }
 
-    /// Returns such as "300 alerts received between … and …" for spans in ascending order; `None` if there are none.
+    /// Describes spans in ascending order, for example as "300 alerts received between … and …".
+    /// Returns `None` if there are no spans.
     pub(crate) fn describe(spans: &[Self]) -> Option<String> {
-        let (from, until) = (
-            spans.first()?.after.received_at,
-            rfc3339(spans.last()?.through.received_at),
-        );
+        let from = spans.first()?.after.received_at;
+        let until = rfc3339(spans.last()?.through.received_at);
         let alerts: u64 = spans.iter().map(|span| span.alerts()).sum();
         Some(match from {
             UnixMillis(0) => format!("up to {alerts} alerts received until {until}"),
@@ -210,7 +215,7 @@ pub struct Cursor {
     pub position: Position,
 }
 
-/// Sortable form of a [`Cursor`].
+/// A [`Cursor`] as plain numbers: time of arrival, log index and offset.
 pub(crate) type Key = (u64, u64, u32);
 
 impl Cursor {
@@ -231,18 +236,8 @@ impl Cursor {
 }
 
 impl From<ArchiveCursor> for Cursor {
-    fn from(
-        ArchiveCursor {
-            received_at,
-            log_index,
-            offset,
-            ..
-        }: ArchiveCursor,
-    ) -> Self {
-        Self {
-            received_at,
-            position: Position { log_index, offset },
-        }
+    fn from(cursor: ArchiveCursor) -> Self {
+        Self::from_key((cursor.received_at.0, cursor.log_index, cursor.offset))
     }
 }
 
@@ -283,7 +278,7 @@ pub struct HistoryAlert {
     /// Position in the history.
     pub cursor: Cursor,
     pub fingerprint: Fingerprint,
-    /// The record of its scope, which may have become an incident.
+    /// The ID of the incident that the alert belongs to, or of a candidate that may become one.
     pub incident: Option<AlertId>,
     /// Who sent the alert.
     pub sender: Sender,
@@ -299,7 +294,7 @@ pub struct HistoryAlert {
 }
 
 impl HistoryAlert {
-    /// Returns `None` if its JSON is damaged.
+    /// Converts the alert for an archive. Returns `None` if its JSON is damaged.
     pub fn into_archive_alert(self) -> Option<ArchiveAlert> {
         let alert = Alert::from_falco_json(&self.alert_json).ok()?;
         Some(ArchiveAlert {

@@ -25,10 +25,11 @@ const ARCHIVE_ALERT_BYTES: usize = 2 << 10;
 
 /// The other members of the cluster.
 pub trait Members: Send + Sync {
-    /// Their node IDs.
+    /// Returns the node IDs of the other members.
     fn others(&self) -> Vec<u64>;
 
-    /// Returns what [`History::respond`](crate::History::respond) of this member returns, or why it has not responded.
+    /// Sends a request to a member. Returns the result of its
+    /// [`History::respond`](crate::History::respond), or why it has not responded.
     fn ask(&self, node: u64, request: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send;
 
     /// Runs work that waits for the disk.
@@ -38,15 +39,35 @@ pub trait Members: Send + Sync {
     ) -> impl Future<Output = T> + Send;
 }
 
-/// New variants must be appended: members of two releases talk to each other.
+/// A request to another member. New variants must be appended, because members of two releases talk
+/// to each other.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum Request {
-    /// The oldest block that overlaps the span. This and the next yield `None` if the member has not applied it yet.
+    /// The oldest block that overlaps the span, or `None` if the member has not applied the span yet.
     OldestBlock(Span),
-    /// The newest blocks that overlap the span, oldest first.
+    /// The newest blocks that overlap the span, oldest first, or `None` if the member has not
+    /// applied the span yet.
     NewestBlocks(Span),
-    /// The [`digest`] of the span; none if alerts of it are missing or were removed.
+    /// The [`Digest`] of the span, or `None` if the member lacks some of its alerts.
     Digest(Span),
+}
+
+/// Sums up the alerts of a span, so that two members can compare them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Digest {
+    alerts: u64,
+    /// A sum of the IDs and positions of the alerts.
+    sum: u64,
+}
+
+/// A block of this node that was verified, and what to compare with the other members.
+struct Verified {
+    /// Where the block ends.
+    through: ArchiveCursor,
+    /// The part of the block that is compared.
+    span: Span,
+    /// `None` if the block is empty or damaged.
+    digest: Option<Digest>,
 }
 
 /// The result of one attempt to fill gaps. The texts say what the history lacks.
@@ -54,19 +75,12 @@ enum Request {
 pub enum Repair {
     /// There is no gap.
     Complete,
-    Copied {
-        missing: String,
-        bytes: u64,
-    },
+    /// Some of the missing alerts were copied from another member.
+    Copied { missing: String, bytes: u64 },
     /// A member that may have the alerts does not respond.
-    Waiting {
-        missing: String,
-        reason: String,
-    },
+    Waiting { missing: String, reason: String },
     /// No member has the alerts.
-    Lost {
-        missing: String,
-    },
+    Lost { missing: String },
 }
 
 /// What a pass over the blocks has found so far.
@@ -80,17 +94,18 @@ pub struct Check {
     pub failures: BTreeMap<u64, String>,
 }
 
+/// The next alerts for an archive.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ArchivePage {
     /// The alerts, oldest first.
     pub alerts: Vec<ArchiveAlert>,
-    /// The last of them.
+    /// The position of the last alert.
     pub through: Option<ArchiveCursor>,
     /// Whether more alerts may follow at once.
     pub is_full: bool,
 }
 
-/// The history of this node, with access to those of the others.
+/// The history of this node, with access to the histories of the other members.
 #[derive(Debug, Clone)]
 pub struct Replica<M> {
     pub(crate) store: Arc<Store>,
@@ -104,93 +119,82 @@ impl<M: Members> Replica<M> {
         let Some(missing) = Span::describe(&gaps) else {
             return Ok(Repair::Complete);
         };
+
         let mut failure = None;
-        // A member that hangs would cost a timeout for each gap.
         let mut others = self.members.others();
         for gap in gaps.into_iter().rev() {
-            let mut found: Vec<Arc<Block>> = Vec::new();
-            for node in others.clone() {
-                match self
-                    .ask_for_blocks(node, Request::NewestBlocks(gap), gap)
-                    .await
-                {
-                    // Another member may have evicted less.
-                    Ok(Some(blocks))
-                        if !blocks.is_empty() && blocks.iter().all(|block| block.is_complete()) =>
-                    {
-                        found = blocks;
-                        break;
-                    }
-                    Ok(Some(blocks)) if found.is_empty() => found = blocks,
-                    Ok(Some(_)) => {}
-                    Ok(None) => failure = Some(not_applied(node)),
-                    Err(reason) => {
-                        others.retain(|other| *other != node);
-                        failure = Some(reason);
-                    }
-                }
-            }
+            let found = self.find_blocks(gap, &mut others, &mut failure).await;
             if !found.is_empty() {
                 let bytes = found.iter().map(|block| block.length).sum();
                 self.on_store(move |store| store.fill_gaps(&found)).await?;
                 return Ok(Repair::Copied { missing, bytes });
             }
         }
+
         Ok(match failure {
             Some(reason) => Repair::Waiting { missing, reason },
             None => Repair::Lost { missing },
         })
     }
 
-    /// Verifies the next block of a pass, and compares it with the other members. Returns false if there is none.
+    /// Asks `others` for the newest blocks of a gap. Prefers blocks from which no alert was evicted.
+    ///
+    /// If a member cannot help yet, `failure` gets the reason. A member that does not respond is
+    /// removed from `others`, because it would cost another timeout for each gap.
+    async fn find_blocks(
+        &self,
+        gap: Span,
+        others: &mut Vec<u64>,
+        failure: &mut Option<String>,
+    ) -> Vec<Arc<Block>> {
+        let mut found = Vec::new();
+        for node in others.clone() {
+            let response = self
+                .ask_for_blocks(node, Request::NewestBlocks(gap), gap)
+                .await;
+            match response {
+                Ok(Some(blocks)) => {
+                    if !blocks.is_empty() && blocks.iter().all(|block| block.is_complete()) {
+                        return blocks;
+                    }
+                    if found.is_empty() {
+                        found = blocks;
+                    }
+                }
+                Ok(None) => *failure = Some(not_applied(node)),
+                Err(reason) => {
+                    others.retain(|other| *other != node);
+                    *failure = Some(reason);
+                }
+            }
+        }
+        found
+    }
+
+    /// Verifies the next block of a pass, and compares it with the other members. Returns false if
+    /// the pass has reached its end.
     pub async fn check_next(&self, check: &mut Check) -> Result<bool, HistoryError> {
         let after = check.through;
-        let verify = move |store: &Store| {
-            // The last block grows, so it is not checked again for its new alerts.
-            let Some(block) = store
-                .blocks()
-                .into_iter()
-                .find(|it| it.span().after >= after && it.span().through > after)
-            else {
-                return Ok(None);
-            };
-            block.read(|reader| reader.verify())?;
-            // The alert that remains after others were removed must be on each member that has removed none.
-            let newest = block
-                .summary
-                .ends
-                .filter(|_| !block.is_complete())
-                .map(|(_, through)| Span {
-                    after: ArchiveCursor {
-                        number: through.number.saturating_sub(1),
-                        ..through
-                    },
-                    through,
-                });
-            let span = newest.unwrap_or(block.span());
-            let own = if block.summary.rows == 0 {
-                None
-            } else {
-                digest(&[&block], span)?
-            };
-            Ok(Some((block.span().through, span, own)))
-        };
-        let Some((through, span, own)) = self.on_store(verify).await? else {
+        let Some(own) = self
+            .on_store(move |store| verify_next(store, after))
+            .await?
+        else {
             return Ok(false);
         };
-        check.through = through;
+        check.through = own.through;
+
         let mut others = self.members.others();
-        others.retain(|node| own.is_some() && !check.failures.contains_key(node));
+        others.retain(|node| own.digest.is_some() && !check.failures.contains_key(node));
         for node in others {
-            match self
-                .ask::<Option<(u64, u64)>>(node, Request::Digest(span))
-                .await
-            {
-                Ok(Some(other)) if Some(other) != own && check.difference.is_none() => {
-                    let alerts = Span::describe(&[span]).unwrap_or_default();
+            let response = self
+                .ask::<Option<Digest>>(node, Request::Digest(own.span))
+                .await;
+            match response {
+                Ok(Some(other)) if Some(other) != own.digest && check.difference.is_none() => {
+                    let alerts = Span::describe(&[own.span]).unwrap_or_default();
                     let difference = format!(
                         "it has {alerts}, but node {node} has {} other ones",
-                        other.0
+                        other.alerts
                     );
                     tracing::warn!(difference, "history differs from that of another member");
                     check.difference = Some(difference);
@@ -202,8 +206,10 @@ impl<M: Members> Replica<M> {
         Ok(true)
     }
 
-    /// Returns the next alerts after a position, also those that only other members have. Fails rather than skipping a gap
-    /// for which a member that does not respond may have alerts.
+    /// Returns the next alerts after a position, including alerts that only other members have.
+    ///
+    /// Fails at a gap if a member does not respond: that member may have the alerts, so they must not
+    /// be skipped.
     pub async fn read_after(
         &self,
         mut after: ArchiveCursor,
@@ -211,8 +217,9 @@ impl<M: Members> Replica<M> {
     ) -> Result<ArchivePage, HistoryError> {
         let (blocks, gaps) = self.on_store(|store| (store.blocks(), store.gaps())).await;
         let head = blocks.last().map_or(after, |block| block.span().through);
+
         while after < head {
-            let mut page = PageBuilder {
+            let page = PageBuilder {
                 span: Span {
                     after,
                     through: head,
@@ -221,26 +228,10 @@ impl<M: Members> Replica<M> {
                 alerts: BTreeMap::new(),
             };
             let blocks = blocks.clone();
-            page = self.members.blocking(move || page.add(&blocks)).await?;
-            let mut failure = None;
-            for node in self.members.others() {
-                if page.is_complete() {
-                    break;
-                }
-                match self
-                    .ask_for_blocks(node, Request::OldestBlock(page.span), page.span)
-                    .await
-                {
-                    Ok(None) => failure = Some(not_applied(node)),
-                    Ok(Some(blocks)) => {
-                        page.span.through = blocks
-                            .iter()
-                            .fold(page.span.through, |end, it| end.min(it.span().through));
-                        page = self.members.blocking(move || page.add(&blocks)).await?;
-                    }
-                    Err(reason) => failure = Some(reason),
-                }
-            }
+            let page = self.members.blocking(move || page.add(&blocks)).await?;
+            let (mut page, failure) = self.complete_page(page).await?;
+
+            // If a member may still have the alerts of a gap, the page ends before that gap.
             let gap = gaps
                 .iter()
                 .find(|gap| gap.overlaps(page.span))
@@ -254,6 +245,7 @@ impl<M: Members> Replica<M> {
                     });
                 }
             }
+
             if let Some(through) = page.alerts.keys().next_back().copied() {
                 let is_full = page.span.through < head || page.alerts.len() >= alerts_max;
                 return Ok(ArchivePage {
@@ -262,9 +254,42 @@ impl<M: Members> Replica<M> {
                     is_full,
                 });
             }
+
+            // No member has alerts in the span of the page, so it is skipped.
             after = page.span.through;
         }
         Ok(ArchivePage::default())
+    }
+
+    /// Adds the alerts of the other members to a page until it is complete. Also returns the reason
+    /// if a member could not help.
+    async fn complete_page(
+        &self,
+        mut page: PageBuilder,
+    ) -> Result<(PageBuilder, Option<String>), HistoryError> {
+        let mut failure = None;
+        for node in self.members.others() {
+            if page.is_complete() {
+                break;
+            }
+
+            let response = self
+                .ask_for_blocks(node, Request::OldestBlock(page.span), page.span)
+                .await;
+            match response {
+                Ok(Some(blocks)) => {
+                    // The member sends only one block. It may have later alerts too, so the page must
+                    // not reach further.
+                    for block in &blocks {
+                        page.span.through = page.span.through.min(block.span().through);
+                    }
+                    page = self.members.blocking(move || page.add(&blocks)).await?;
+                }
+                Ok(None) => failure = Some(not_applied(node)),
+                Err(reason) => failure = Some(reason),
+            }
+        }
+        Ok((page, failure))
     }
 
     async fn on_store<T: Send + 'static>(
@@ -292,10 +317,13 @@ impl<M: Members> Replica<M> {
         let Some(blocks) = self.ask::<Option<Vec<Bytes>>>(node, request).await? else {
             return Ok(None);
         };
-        let blocks = blocks.into_iter().map(|it| Block::decode(it).map(Arc::new));
+        let blocks = blocks
+            .into_iter()
+            .map(|bytes| Block::decode(bytes).map(Arc::new));
         let blocks: Vec<_> = blocks
             .collect::<Result<_, _>>()
-            .map_err(|it| format!("node {node} sent a damaged block: {it}"))?;
+            .map_err(|error| format!("node {node} sent a damaged block: {error}"))?;
+
         let is_valid = blocks.iter().all(|block| block.span().overlaps(span))
             && blocks.is_sorted_by(|left, right| left.span().through <= right.span().after);
         if is_valid {
@@ -306,33 +334,72 @@ impl<M: Members> Replica<M> {
     }
 }
 
+/// Verifies the first block after a position. Returns `None` if there is no such block.
+fn verify_next(store: &Store, after: ArchiveCursor) -> Result<Option<Verified>, HistoryError> {
+    // The last block grows. It is not checked again for its new alerts.
+    let is_next = |block: &Arc<Block>| block.span().after >= after && block.span().through > after;
+    let Some(block) = store.blocks().into_iter().find(is_next) else {
+        return Ok(None);
+    };
+    block.read(|reader| reader.verify())?;
+
+    // If the retention has removed alerts of the block, only its newest alert is compared. Each
+    // member that has removed none must have that alert too.
+    let span = match block.summary.ends {
+        Some((_, newest)) if !block.is_complete() => Span {
+            after: ArchiveCursor {
+                number: newest.number.saturating_sub(1),
+                ..newest
+            },
+            through: newest,
+        },
+        Some(_) | None => block.span(),
+    };
+
+    let digest = if block.summary.rows == 0 {
+        None
+    } else {
+        digest(&[&block], span)?
+    };
+    Ok(Some(Verified {
+        through: block.span().through,
+        span,
+        digest,
+    }))
+}
+
 fn not_applied(node: u64) -> String {
     format!("node {node} has not applied these alerts yet")
 }
 
 /// The first alerts of a span, from the blocks of several members.
 struct PageBuilder {
-    /// It ends where the page has to end.
+    /// The span of the page. Its end moves back when the page is full.
     span: Span,
     alerts_max: usize,
     alerts: BTreeMap<ArchiveCursor, ArchiveAlert>,
 }
 
 impl PageBuilder {
+    /// Adds the alerts of these blocks that are in the span, and shortens the span at the limits.
     fn add(mut self, blocks: &[Arc<Block>]) -> Result<Self, HistoryError> {
         let bytes_max =
             ARCHIVE_PAGE_BYTES_MAX.max(self.alerts_max.saturating_mul(ARCHIVE_ALERT_BYTES)) as u64;
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
+
         for block in blocks {
             if !block.span().overlaps(self.span) {
                 continue;
             }
+
             let alerts = block.read(|reader| {
                 let mut rows = Vec::new();
                 for (row, entry) in (0..).zip(reader.entries()?) {
                     if self.span.contains(entry.cursor) {
                         rows.push(row);
-                        (count, bytes) = (count + 1, bytes + entry.size);
+                        count += 1;
+                        bytes += entry.size;
                         if count >= self.alerts_max || bytes >= bytes_max {
                             self.span.through = entry.cursor;
                         }
@@ -340,18 +407,22 @@ impl PageBuilder {
                 }
                 reader.alerts(&rows)
             })?;
-            // The next attempt knows the gap.
+
+            // The block is now marked as damaged, so the next attempt treats it as a gap.
             let damaged = || HistoryError::Unavailable {
                 reason: "a block of the history is damaged".to_owned(),
             };
             self.alerts.extend(alerts.ok_or_else(damaged)?);
         }
+
+        // Together with the alerts from other members, the page can have too many.
         let last = self.alerts.keys().nth(self.alerts_max.saturating_sub(1));
         self.span.through = last.map_or(self.span.through, |last| self.span.through.min(*last));
         self.alerts.retain(|cursor, _| self.span.contains(*cursor));
         Ok(self)
     }
 
+    /// Whether the page has every alert that the cluster has accepted in its span.
     fn is_complete(&self) -> bool {
         self.alerts.len() as u64 >= self.span.alerts()
     }
@@ -372,22 +443,22 @@ fn whole(blocks: &[Arc<Block>], span: Span) -> Option<Vec<&Block>> {
     is_whole.then_some(blocks)
 }
 
-/// Returns the number of alerts in the span and a sum of their IDs and positions; `None` if a block is damaged.
-fn digest(blocks: &[&Block], span: Span) -> Result<Option<(u64, u64)>, HistoryError> {
-    let (mut count, mut sum) = (0, 0_u64);
+/// Returns the digest of the alerts in the span, or `None` if a block is damaged.
+fn digest(blocks: &[&Block], span: Span) -> Result<Option<Digest>, HistoryError> {
+    let mut digest = Digest::default();
     for block in blocks {
-        let Some(alerts) = block.read(|it| Ok(it.cursors()?.into_iter().zip(it.id_hashes()?)))?
-        else {
+        let alerts =
+            block.read(|reader| Ok(reader.cursors()?.into_iter().zip(reader.id_hashes()?)))?;
+        let Some(alerts) = alerts else {
             return Ok(None);
         };
         for (cursor, id) in alerts.filter(|(cursor, _)| span.contains(*cursor)) {
-            (count, sum) = (
-                count + 1,
-                sum.wrapping_add(cursor.number.wrapping_mul(id.into()) ^ cursor.log_index),
-            );
+            let hash = cursor.number.wrapping_mul(id.into()) ^ cursor.log_index;
+            digest.alerts += 1;
+            digest.sum = digest.sum.wrapping_add(hash);
         }
     }
-    Ok(Some((count, sum)))
+    Ok(Some(digest))
 }
 
 /// Responds to the request of another member.
@@ -399,37 +470,50 @@ pub(crate) fn respond(store: &Store, request: &[u8]) -> Result<Bytes, String> {
         .last()
         .map(|block| block.span().through)
         .unwrap_or_default();
-    let failed = |error: HistoryError| tiercel_proto::error::Chain(&error).to_string();
-    let encoded = |result: postcard::Result<Vec<u8>>| {
-        result.map(Bytes::from).map_err(|error| error.to_string())
-    };
-    let (span, bytes_max) = match request {
+
+    match request {
         Request::Digest(span) => {
-            let digest = whole(&blocks, span).map_or(Ok(None), |blocks| digest(&blocks, span));
-            return encoded(postcard::to_stdvec(&digest.map_err(failed)?));
+            encode_response(whole(&blocks, span).map_or(Ok(None), |blocks| digest(&blocks, span)))
         }
-        Request::OldestBlock(span) => (span, 1),
+        Request::OldestBlock(span) => encode_response(read_blocks(&blocks, span, 0, head)),
         Request::NewestBlocks(span) => {
             blocks.reverse();
-            (span, RESPONSE_BYTES)
+            encode_response(read_blocks(&blocks, span, RESPONSE_BYTES, head))
         }
-    };
-    let (mut found, mut bytes) = (BTreeMap::new(), 0);
-    for block in blocks
+    }
+}
+
+/// Reads the first of `blocks` that overlaps the span, and further ones up to `bytes_max`. Returns
+/// them oldest first, or `None` if there are none because the history only reaches up to `head`.
+fn read_blocks(
+    blocks: &[Arc<Block>],
+    span: Span,
+    bytes_max: u64,
+    head: ArchiveCursor,
+) -> Result<Option<Vec<Bytes>>, HistoryError> {
+    let overlapping = blocks
         .iter()
-        .filter(|block| block.span().overlaps(span) && block.span().after < block.span().through)
-    {
+        .filter(|block| block.span().overlaps(span) && block.span().after < block.span().through);
+    let mut found = BTreeMap::new();
+    let mut bytes = 0;
+    for block in overlapping {
         if bytes > 0 && bytes + block.length > bytes_max {
             break;
         }
-        if let Some(encoded) = block.read(|reader| reader.verify()).map_err(failed)? {
+        if let Some(encoded) = block.read(|reader| reader.verify())? {
             bytes += block.length;
             found.insert(block.span(), encoded);
         }
     }
+
     let is_applied =
         !found.is_empty() || head >= span.through || head.number == span.through.number;
-    encoded(postcard::to_stdvec(
-        &is_applied.then(|| found.into_values().collect::<Vec<_>>()),
-    ))
+    Ok(is_applied.then(|| found.into_values().collect()))
+}
+
+fn encode_response(result: Result<impl Serialize, HistoryError>) -> Result<Bytes, String> {
+    let response = result.map_err(|error| tiercel_proto::error::Chain(&error).to_string())?;
+    postcard::to_stdvec(&response)
+        .map(Bytes::from)
+        .map_err(|error| error.to_string())
 }

@@ -10,10 +10,13 @@ use crate::record::Span;
 /// Number of segments in a full history. More segments follow the limit more closely, but are more files.
 const SEGMENTS: u64 = 64;
 
-/// Smaller segments compress badly; larger ones take too much memory while they are written.
-const SEGMENT_BYTES: (u64, u64) = (64 << 10, 64 << 20);
+/// Smaller segments compress badly.
+const SEGMENT_BYTES_MIN: u64 = 64 << 10;
+/// Larger segments take too much memory while they are written.
+const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 
-/// Alerts expire late by up to this part of `retention_time`, so that a segment is not rewritten for each of them.
+/// Alerts expire late by up to `retention_time` divided by this number, so that a segment is not
+/// rewritten for each of its alerts.
 const EXPIRY_PARTS: u32 = 32;
 
 /// Limits of the history.
@@ -41,7 +44,8 @@ impl Retention {
         UnixMillis(now.0.saturating_sub(age_ms))
     }
 
-    /// Returns the spans before and between these whose alerts have not expired, oldest first.
+    /// Returns the gaps before and between these spans, oldest first, except gaps whose alerts have
+    /// expired anyway.
     pub(crate) fn gaps_between(&self, spans: impl Iterator<Item = Span>) -> Vec<Span> {
         let oldest_kept = self.oldest_kept(SystemTime::now().into());
         Span::between(spans.collect())
@@ -57,7 +61,7 @@ impl Retention {
     }
 
     pub(crate) fn segment_bytes(&self) -> u64 {
-        (self.bytes_max / SEGMENTS).clamp(SEGMENT_BYTES.0, SEGMENT_BYTES.1)
+        (self.bytes_max / SEGMENTS).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
     }
 
     /// Size of a block before compression. It fits into a segment even if it cannot be compressed.

@@ -43,7 +43,8 @@ impl Backend for Store {
         self.page(query, PAGE_TIME_MAX)
     }
 
-    /// IDs without a spool can repeat after a new log has started. The later alert is returned.
+    /// Alerts without a spool can get the same ID again after a new log has started. The later alert
+    /// with that ID is returned.
     fn find(
         &self,
         alert_ids: &[AlertId],
@@ -51,6 +52,7 @@ impl Backend for Store {
     ) -> Result<Vec<HistoryAlert>, HistoryError> {
         let mut wanted: FxHashSet<AlertId> = alert_ids.iter().copied().collect();
         let hashes: FxHashSet<u32> = alert_ids.iter().map(id_hash).collect();
+
         let mut found = Vec::new();
         for block in self.blocks().iter().rev() {
             let alerts = block.read(|reader| {
@@ -64,13 +66,13 @@ impl Backend for Store {
                 let part = reader.part(&filter.columns().collect::<Vec<_>>())?;
                 self.read_rows(reader, &filter.select(&part, rows), part)
             })?;
-            found.extend(
-                alerts
-                    .into_iter()
-                    .flatten()
-                    .rev()
-                    .filter(|alert| wanted.remove(&alert.alert_id)),
-            );
+
+            // Different IDs can have the same hash, so the IDs themselves are compared too.
+            for alert in alerts.into_iter().flatten().rev() {
+                if wanted.remove(&alert.alert_id) {
+                    found.push(alert);
+                }
+            }
             if wanted.is_empty() {
                 break;
             }
@@ -88,6 +90,7 @@ impl Backend for Store {
                 .ends
                 .is_some_and(|ends| wanted.range(keys(ends)).next().is_some())
         });
+
         let mut found = Vec::new();
         for block in blocks {
             let alerts = block.read(|reader| {
@@ -126,30 +129,33 @@ impl Backend for Store {
             visit(&part, rows);
             Ok(ControlFlow::Continue(()))
         })?;
+
         let stopped = stopped_at.map(|at| {
             let limit = COUNT_TIME_MAX.as_secs();
             let at = rfc3339(at.received_at);
             format!("the search was stopped after {limit} s: alerts before {at} are not counted")
         });
-        Ok(self
-            .missing_in(&blocks, query)
-            .into_iter()
-            .chain(stopped)
-            .reduce(|left, right| left + "; " + &right))
+        Ok(match (self.missing_in(&blocks, query), stopped) {
+            (Some(missing), Some(stopped)) => Some(format!("{missing}; {stopped}")),
+            (missing, stopped) => missing.or(stopped),
+        })
     }
 }
 
 impl Store {
+    /// Returns one page of matching alerts. The page is shorter if `time_max` passes first.
     pub(crate) fn page(&self, query: &Query, time_max: Duration) -> Result<Page, HistoryError> {
         let blocks = self.blocks();
         let mut alerts: Vec<HistoryAlert> = Vec::new();
         let stopped_at = search(&blocks, query, &[], time_max, |block, part, rows| {
+            // Rows are in ascending order, so the newest alerts are at the end.
             let count = rows.len().min(query.limit - alerts.len());
             let rows = if query.is_oldest_first {
                 &rows[..count]
             } else {
                 &rows[rows.len() - count..]
             };
+
             let mut found = block
                 .read(|reader| self.read_rows(reader, rows, part))?
                 .unwrap_or_default();
@@ -157,28 +163,29 @@ impl Store {
                 found.reverse();
             }
             alerts.extend(found);
+
             Ok(if alerts.len() < query.limit {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
             })
         })?;
+
         let next_cursor = alerts
             .last()
             .filter(|_| alerts.len() >= query.limit)
-            .map(|it| it.cursor)
+            .map(|alert| alert.cursor)
             .or(stopped_at);
-        let searched = match query.is_oldest_first {
-            true => Query {
-                cursor: next_cursor.or(query.cursor),
-                ..query.clone()
-            },
-            false => Query {
-                after: next_cursor.or(query.after),
-                ..query.clone()
-            },
-        };
+
+        // Only gaps in the period that this page has covered are reported.
+        let mut searched = query.clone();
+        if query.is_oldest_first {
+            searched.cursor = next_cursor.or(query.cursor);
+        } else {
+            searched.after = next_cursor.or(query.after);
+        }
         let missing = self.missing_in(&blocks, &searched);
+
         let head = blocks
             .iter()
             .rev()
@@ -203,29 +210,23 @@ impl Store {
         {
             return Ok(alerts);
         }
-        let alerts = Vec::from_iter(
-            reader
-                .alerts_of(part, rows)?
-                .into_iter()
-                .map(|(_, alert)| alert.into()),
-        );
+
+        let alerts = reader.alerts_of(part, rows)?;
+        let alerts = Vec::from_iter(alerts.into_iter().map(|(_, alert)| alert.into()));
         let evicted = lock(&self.cache).add(&alerts);
         lock(&self.stats).cache_evictions += evicted;
         Ok(alerts)
     }
 
-    /// Describes the alerts that a search in these blocks has lacked, also because it found them damaged.
+    /// Describes the alerts that a search in these blocks could not see, including the alerts of
+    /// blocks that it has found damaged.
     fn missing_in(&self, blocks: &[Arc<Block>], query: &Query) -> Option<String> {
         let intact = blocks
             .iter()
             .filter(|block| !block.is_damaged())
             .map(|block| block.span());
-        describe(
-            self.segments
-                .retention
-                .gaps_between(intact.chain(self.queue.out_of_reach().map(Span::at))),
-            query,
-        )
+        let spans = intact.chain(self.queue.out_of_reach().map(Span::at));
+        describe(self.segments.retention.gaps_between(spans), query)
     }
 }
 
@@ -235,8 +236,10 @@ fn describe(mut gaps: Vec<Span>, query: &Query) -> Option<String> {
     Span::describe(&gaps).map(|alerts| format!("the history of this node lacks {alerts}"))
 }
 
-/// Calls `visit` for each block with matching rows, in the order of the query, until it breaks. Returns where the search stopped
-/// because it was cancelled or took longer than `time_max`. It reads at least one block.
+/// Calls `visit` for each block with matching rows, in the order of the query, until `visit` breaks.
+///
+/// If the search is cancelled or takes longer than `time_max`, it returns the position at which it
+/// has stopped. It always reads at least one block.
 fn search(
     blocks: &[Arc<Block>],
     query: &Query,
@@ -246,42 +249,32 @@ fn search(
 ) -> Result<Option<Cursor>, HistoryError> {
     let started = Instant::now();
     let names: Vec<_> = query.filter.columns().collect();
-    let wanted = blocks.iter().rev().filter_map(|block| {
-        let (oldest, newest) = block.summary.ends?;
-        let last = Cursor::from(if query.is_oldest_first {
-            newest
-        } else {
-            oldest
-        });
-        (!query.is_before(newest.into()) && !query.is_after(oldest.into())).then_some((block, last))
-    });
-    let wanted: &[_] = &if query.is_oldest_first {
-        Vec::from_iter(wanted.rev())
-    } else {
-        Vec::from_iter(wanted)
+    let wanted = blocks_within(blocks, query);
+
+    // Returns the matching rows of a block and its columns, or `None` if no row matches.
+    let select = &|reader: &mut Reader| {
+        let part = reader.part(&names)?;
+        let rows = query.filter.select(&part, query.rows_within(&part.keys));
+        if rows.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some((rows, reader.add_columns(part, columns)?)))
     };
-    let read = &|block: &Block| {
-        block.read(|reader| {
-            let part = reader.part(&names)?;
-            let rows = query.filter.select(&part, query.rows_within(&part.keys));
-            Ok(if rows.is_empty() {
-                None
-            } else {
-                Some((rows, reader.add_columns(part, columns)?))
-            })
-        })
-    };
+
     thread::scope(|scope| {
-        let start = |first| {
+        // The threads take the blocks in turns. Each ends when its channel is closed.
+        let mut channels = Vec::new();
+        for first in 0..THREADS.min(wanted.len()) {
             let (sender, results) = sync_channel(1);
             let mut blocks = wanted.iter().skip(first).step_by(THREADS);
-            scope.spawn(move || blocks.all(|(block, _)| sender.send(read(block)).is_ok()));
-            results
-        };
-        let threads: Vec<_> = (0..THREADS.min(wanted.len())).map(start).collect();
-        for ((block, last), results) in wanted.iter().zip(threads.iter().cycle()) {
-            // A panic of the thread ends the process, see `profile.release`.
-            if let Some((rows, part)) = results.recv().unwrap_or(Ok(None))?.flatten()
+            scope.spawn(move || blocks.all(|(block, _)| sender.send(block.read(select)).is_ok()));
+            channels.push(results);
+        }
+
+        for ((block, last), results) in wanted.iter().zip(channels.iter().cycle()) {
+            // `recv` fails only after a panic, which ends the process: see `profile.release`.
+            let matching = results.recv().unwrap_or(Ok(None))?.flatten();
+            if let Some((rows, part)) = matching
                 && visit(block, part, rows)?.is_break()
             {
                 break;
@@ -292,4 +285,28 @@ fn search(
         }
         Ok(None)
     })
+}
+
+/// Returns the blocks that have alerts in the period of the query, in the order of the query. Each
+/// comes with the position of its last alert in that order.
+fn blocks_within<'a>(blocks: &'a [Arc<Block>], query: &Query) -> Vec<(&'a Block, Cursor)> {
+    let mut wanted = Vec::new();
+    for block in blocks {
+        let Some((oldest, newest)) = block.summary.ends else {
+            continue;
+        };
+        if !query.is_before(newest.into()) && !query.is_after(oldest.into()) {
+            let last = if query.is_oldest_first {
+                newest
+            } else {
+                oldest
+            };
+            wanted.push((&**block, last.into()));
+        }
+    }
+
+    if !query.is_oldest_first {
+        wanted.reverse();
+    }
+    wanted
 }

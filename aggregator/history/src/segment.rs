@@ -1,5 +1,7 @@
-//! Segments: files of consecutive blocks that never change. There is no index that could disagree with them: the history
-//! is what the headers of the blocks say, and each span between two blocks is a gap.
+//! Segments: files of consecutive blocks. A segment never changes; it is replaced by a new file.
+//!
+//! There is no index that could disagree with the files. The headers of the blocks say which alerts
+//! the history has, and each span between two blocks is a gap.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
@@ -8,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
+use bytes::Bytes;
 use tiercel_disk::{DiskError, PacedFile};
 use tiercel_proto::error::Chain;
 use tiercel_state::{ArchiveCursor, UnixMillis};
@@ -25,15 +28,16 @@ const PARTIAL: &str = "partial";
 /// Up to format 5, the history was a database with this name, beside the directory of segments.
 const OLD_DATABASE: &str = "history.redb";
 
-/// Blocks of less size and with few alerts are merged when their segment is rewritten.
+/// A smaller block with few alerts is merged with its neighbours when its segment is rewritten.
 const SMALL_BLOCK_BYTES: u64 = 64 << 10;
 
+/// A file of blocks with no gap between them.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) span: Span,
     pub(crate) blocks: Vec<Arc<Block>>,
     pub(crate) bytes: u64,
-    /// Read when the history is full for the first time.
+    /// The size of the alerts of each sender. It is read when the history is full for the first time.
     pub(crate) usage: OnceLock<Usage>,
     file: Arc<BlockFile>,
     /// Whether the file consisted of nothing but these blocks when it was opened.
@@ -68,15 +72,15 @@ pub(crate) struct Segments {
     list: Mutex<Vec<Arc<Segment>>>,
     /// Held while files are replaced.
     pub(crate) changing: Mutex<()>,
-    /// When the disk has last completed something.
+    /// When an operation on the disk last completed. The queue uses it to detect a stalled writer.
     pub(crate) progress_at: Arc<Mutex<Instant>>,
     /// The locked directory.
     _lock: File,
 }
 
 impl Segments {
-    /// Opens or creates the directory. Keeps what is intact of damaged files, and each alert once if files overlap, as
-    /// after a crash.
+    /// Opens or creates the directory, and keeps the intact blocks of damaged files. If files overlap,
+    /// as after a crash, each alert is kept once.
     pub(crate) fn open(directory: &Path, retention: Retention) -> Result<Self, HistoryError> {
         let old_database = directory.with_file_name(OLD_DATABASE);
         if old_database.exists() {
@@ -94,40 +98,19 @@ impl Segments {
         if let Err(TryLockError::WouldBlock) = locked.try_lock() {
             return Err(HistoryError::file(directory, DiskError::InUse));
         }
-        let mut found = Vec::new();
-        for entry in fs::read_dir(directory).map_err(failed)? {
-            let path = entry.map_err(failed)?.path();
-            match path.extension().and_then(|extension| extension.to_str()) {
-                Some(EXTENSION) => {
-                    found.push(scan(&path).map_err(|error| HistoryError::file(&path, error))?)
-                }
-                // A backup may be read-only.
-                Some(PARTIAL) => drop(fs::remove_file(&path)),
-                Some(_) | None => {}
-            }
-        }
-        found.sort_by_key(|segment| (segment.span.after, std::cmp::Reverse(segment.span.through)));
-        let (mut list, mut others) = (Vec::<Arc<Segment>>::new(), Vec::new());
-        for segment in found {
-            let is_next = list
-                .last()
-                .is_none_or(|last| last.span.through <= segment.span.after);
-            if is_next {
-                list.push(segment)
-            } else {
-                others.push(segment)
-            }
-        }
-        let (list, progress_at) = (Mutex::new(list), Arc::new(Mutex::new(Instant::now())));
+
+        let (list, overlapping) = split_overlapping(scan_directory(directory)?);
         let segments = Self {
             directory: directory.to_owned(),
             retention,
-            list,
+            list: Mutex::new(list),
             changing: Mutex::new(()),
-            progress_at,
+            progress_at: Arc::new(Mutex::new(Instant::now())),
             _lock: locked,
         };
-        for segment in others {
+
+        // Alerts that only an overlapping file has are copied, and then that file is deleted.
+        for segment in overlapping {
             // A full disk must not prevent the start.
             match segments.insert(&segment.blocks, &[]) {
                 Ok(()) => segment.file.is_obsolete.store(true, Ordering::Relaxed),
@@ -147,13 +130,14 @@ impl Segments {
     pub(crate) fn blocks(&self) -> Vec<Arc<Block>> {
         lock(&self.list)
             .iter()
-            .flat_map(|it| &it.blocks)
+            .flat_map(|segment| &segment.blocks)
             .filter(|block| !block.is_damaged())
             .cloned()
             .collect()
     }
 
-    /// Adds those alerts of the blocks that lie neither in a segment nor in one of the `reserved` spans.
+    /// Copies the alerts of these blocks into new segments, except alerts that lie in an existing
+    /// segment or in one of the `reserved` spans.
     pub(crate) fn insert(
         &self,
         blocks: &[Arc<Block>],
@@ -161,6 +145,7 @@ impl Segments {
     ) -> Result<(), HistoryError> {
         let _changing = lock(&self.changing);
         self.remove_damaged_blocks()?;
+
         let end = Span::at(Span::ALL.through);
         let known = self
             .list()
@@ -168,16 +153,16 @@ impl Segments {
             .map(|segment| segment.span)
             .chain(reserved.iter().copied())
             .chain([end]);
+
         for hole in Span::between(known.collect()) {
-            let (mut new, mut bytes) = (Vec::new(), 0);
+            let mut new = Vec::new();
+            let mut bytes = 0;
             for block in blocks.iter().filter(|block| block.span().overlaps(hole)) {
                 new.push(Arc::clone(block));
                 bytes += block.length;
                 if bytes >= self.retention.segment_bytes() {
-                    self.replace(
-                        &[],
-                        &self.rewrite(&std::mem::take(&mut new), hole, |_| true)?,
-                    )?;
+                    self.replace(&[], &self.rewrite(&new, hole, |_| true)?)?;
+                    new.clear();
                     bytes = 0;
                 }
             }
@@ -186,17 +171,18 @@ impl Segments {
         Ok(())
     }
 
-    /// Call it with `changing` locked.
+    /// Rewrites damaged segments with only their intact blocks. Call it with `changing` locked.
     pub(crate) fn remove_damaged_blocks(&self) -> Result<(), HistoryError> {
-        let mut damaged = self
-            .list()
-            .into_iter()
-            .filter(|it| !it.is_intact || it.blocks.iter().any(|it| it.is_damaged()));
-        damaged
-            .try_for_each(|segment| self.replace(std::slice::from_ref(&segment), &segment.blocks))
+        for segment in self.list() {
+            if !segment.is_intact || segment.blocks.iter().any(|block| block.is_damaged()) {
+                self.replace(std::slice::from_ref(&segment), &segment.blocks)?;
+            }
+        }
+        Ok(())
     }
 
-    /// Returns blocks with those alerts of the span that are kept.
+    /// Returns blocks that contain only the alerts which are in the span and pass `is_kept`. Small
+    /// blocks are merged. No file is changed.
     pub(crate) fn rewrite(
         &self,
         blocks: &[Arc<Block>],
@@ -209,6 +195,7 @@ impl Segments {
             let Some(entries) = block.read(|reader| reader.entries())? else {
                 continue;
             };
+
             let kept = (0..)
                 .zip(&entries)
                 .filter(|(_, entry)| span.contains(entry.cursor) && is_kept(entry));
@@ -217,12 +204,16 @@ impl Segments {
                 after: block.span().after.max(span.after),
                 through: block.span().through.min(span.through),
             };
+
+            // A block that loses nothing is reused as it is, unless it is small.
             let is_small = block.length < SMALL_BLOCK_BYTES && rows.len() < ROWS_MAX / 4;
             if rows.len() == entries.len() && part == block.span() && !is_small {
                 writer.jump_to(part.through);
                 writer.blocks.push(Arc::clone(block));
                 continue;
             }
+
+            // The alerts of other blocks are encoded again. A gap before them must remain a gap.
             let Some(alerts) = block.read(|reader| reader.alerts(&rows))? else {
                 continue;
             };
@@ -230,17 +221,18 @@ impl Segments {
             {
                 writer.jump_to(part.after);
             }
-            alerts
-                .into_iter()
-                .for_each(|(cursor, alert)| drop(writer.push(&Row::of_alert(cursor, alert))));
+            for (cursor, alert) in alerts {
+                writer.push(&Row::of_alert(cursor, alert));
+            }
             writer.extend_to(part.through);
         }
+
         writer.finish_block();
         Ok(writer.blocks)
     }
 
-    /// Writes the blocks that are intact, which are in ascending order, and then removes the old segments. Call it with
-    /// `changing` locked.
+    /// Writes the intact ones of `blocks` to new segments, and then removes the `old` segments. The
+    /// blocks must be in ascending order. Call it with `changing` locked.
     pub(crate) fn replace(
         &self,
         old: &[Arc<Segment>],
@@ -248,42 +240,28 @@ impl Segments {
     ) -> Result<(), HistoryError> {
         let mut intact = Vec::new();
         for block in blocks {
-            intact.extend(
-                block
-                    .read(|reader| reader.verify())?
-                    .map(|bytes| (block, bytes)),
-            );
+            if let Some(bytes) = block.read(|reader| reader.verify())? {
+                intact.push((&**block, bytes));
+            }
         }
-        let mut new = Vec::new();
-        for run in intact.chunk_by(|(left, _), (right, _)| {
+
+        // A segment has no gap, so each run of consecutive blocks gets its own file.
+        let runs = intact.chunk_by(|(left, _), (right, _)| {
             left.span().through.number == right.span().after.number
-        }) {
-            let UnixMillis(after) = run[0].0.span().after.received_at;
-            let path = self.directory.join(format!(
-                "{after:013}-{}.{EXTENSION}",
-                uuid::Uuid::new_v4().simple()
-            ));
-            // Until all files are written, an error deletes them.
-            let file = Arc::new(BlockFile {
-                path,
-                is_obsolete: AtomicBool::new(true),
-            });
-            self.write_file(&file.path, run.iter().map(|(_, bytes)| &**bytes))?;
-            let mut end = 0;
-            let blocks = run.iter().map(|(block, _)| {
-                end += block.length;
-                Arc::new(Block::at(
-                    block.summary,
-                    block.length,
-                    Location::File(Arc::clone(&file), end - block.length),
-                ))
-            });
-            new.push(Segment::new(Arc::clone(&file), blocks.collect(), true));
+        });
+        let mut new = Vec::new();
+        for run in runs {
+            new.push(self.write_segment(run)?);
         }
-        new.iter()
-            .for_each(|segment| segment.file.is_obsolete.store(false, Ordering::Relaxed));
-        old.iter()
-            .for_each(|segment| segment.file.is_obsolete.store(true, Ordering::Relaxed));
+
+        // All new files are written, so from now on they are kept instead of the old ones.
+        for segment in &new {
+            segment.file.is_obsolete.store(false, Ordering::Relaxed);
+        }
+        for segment in old {
+            segment.file.is_obsolete.store(true, Ordering::Relaxed);
+        }
+
         let mut list = lock(&self.list);
         list.retain(|segment| !old.iter().any(|old| Arc::ptr_eq(old, segment)));
         list.extend(new);
@@ -291,7 +269,29 @@ impl Segments {
         Ok(())
     }
 
-    /// The file is complete and on disk when it gets its name.
+    /// Writes consecutive blocks, each given with its bytes, to a new file. The file is marked as
+    /// obsolete, so that it is deleted again if the caller fails.
+    fn write_segment(&self, run: &[(&Block, Bytes)]) -> Result<Arc<Segment>, HistoryError> {
+        let (first, _) = run[0];
+        let UnixMillis(after) = first.span().after.received_at;
+        let name = format!("{after:013}-{}.{EXTENSION}", uuid::Uuid::new_v4().simple());
+        let file = Arc::new(BlockFile {
+            path: self.directory.join(name),
+            is_obsolete: AtomicBool::new(true),
+        });
+        self.write_file(&file.path, run.iter().map(|(_, bytes)| &**bytes))?;
+
+        let mut blocks = Vec::with_capacity(run.len());
+        let mut offset = 0;
+        for (block, _) in run {
+            let location = Location::File(Arc::clone(&file), offset);
+            blocks.push(Arc::new(Block::at(block.summary, block.length, location)));
+            offset += block.length;
+        }
+        Ok(Segment::new(file, blocks, true))
+    }
+
+    /// Writes a file under a temporary name, and renames it when it is complete and on disk.
     pub(crate) fn write_file<'a>(
         &self,
         path: &Path,
@@ -299,7 +299,7 @@ impl Segments {
     ) -> Result<(), HistoryError> {
         let partial = path.with_extension(PARTIAL);
         let write = || {
-            // Somebody may have deleted it.
+            // Somebody may have deleted the directory.
             fs::create_dir_all(&self.directory)?;
             let mut file = PacedFile::create(&partial)?;
             for part in parts {
@@ -310,20 +310,23 @@ impl Segments {
             fs::rename(&partial, path)?;
             File::open(&self.directory)?.sync_all()
         };
+
         write().map_err(|error| {
-            // Only frees disk space. The first error is the one to report.
+            // The removal only frees disk space, so its own error is not reported.
             drop(fs::remove_file(&partial));
             HistoryError::file(&self.directory, error)
         })
     }
 
-    /// Renames the segments with alerts of a later time, so that the history ignores them. Returns whether there were any.
+    /// Renames the segments that have alerts from after `now`, so that the history ignores them.
+    /// Returns whether there were any.
     pub(crate) fn set_aside_after(self, now: UnixMillis) -> Result<bool, HistoryError> {
         let later: Vec<_> = self
             .list()
             .into_iter()
-            .filter(|it| it.span.through.received_at > now)
+            .filter(|segment| segment.span.through.received_at > now)
             .collect();
+
         for path in later.iter().map(|segment| &segment.file.path) {
             let aside = path.with_added_extension("later");
             fs::rename(path, &aside).map_err(|error| HistoryError::file(path, error))?;
@@ -333,14 +336,55 @@ impl Segments {
     }
 }
 
-/// Reads the headers in a file.
+/// Reads the headers of all segments in the directory, and deletes the files of interrupted writes.
+fn scan_directory(directory: &Path) -> Result<Vec<Arc<Segment>>, HistoryError> {
+    let failed = |error| HistoryError::file(directory, error);
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory).map_err(failed)? {
+        let path = entry.map_err(failed)?.path();
+        match path.extension().and_then(|extension| extension.to_str()) {
+            Some(EXTENSION) => {
+                found.push(scan(&path).map_err(|error| HistoryError::file(&path, error))?)
+            }
+            // The error is ignored, because a backup may be read-only.
+            Some(PARTIAL) => drop(fs::remove_file(&path)),
+            Some(_) | None => {}
+        }
+    }
+    Ok(found)
+}
+
+/// Splits segments into a list without overlaps, oldest first, and the segments that overlap it.
+fn split_overlapping(mut segments: Vec<Arc<Segment>>) -> (Vec<Arc<Segment>>, Vec<Arc<Segment>>) {
+    segments.sort_by_key(|segment| (segment.span.after, std::cmp::Reverse(segment.span.through)));
+
+    let mut list: Vec<Arc<Segment>> = Vec::new();
+    let mut overlapping = Vec::new();
+    for segment in segments {
+        let is_next = list
+            .last()
+            .is_none_or(|last| last.span.through <= segment.span.after);
+        if is_next {
+            list.push(segment);
+        } else {
+            overlapping.push(segment);
+        }
+    }
+    (list, overlapping)
+}
+
+/// Reads the headers of the blocks in a file, and skips damaged parts.
 fn scan(path: &Path) -> io::Result<Arc<Segment>> {
     let file = Arc::new(BlockFile {
         path: path.to_owned(),
         is_obsolete: AtomicBool::new(false),
     });
     let length = fs::metadata(path)?.len();
-    let (mut blocks, mut offset, mut content) = (Vec::new(), 0, None);
+
+    let mut blocks = Vec::new();
+    let mut offset = 0;
+    // The whole file is read only if it is damaged, to find where the next block begins.
+    let mut content = None;
     while offset < length {
         match Block::open(Location::File(Arc::clone(&file), offset), length - offset) {
             Ok(block) => {
@@ -357,6 +401,7 @@ fn scan(path: &Path) -> io::Result<Arc<Segment>> {
             Err(error) => return Err(error),
         }
     }
+
     let is_intact = content.is_none() && !blocks.is_empty();
     Ok(Segment::new(file, blocks, is_intact))
 }

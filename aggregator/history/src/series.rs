@@ -71,7 +71,8 @@ impl SeriesLabels {
     }
 }
 
-/// Only names are limited when an alert arrives, and all series are written with each segment.
+/// Shortens a text for a label. Field values and tags can be of any length, and all series are
+/// written to disk with each segment.
 fn label(text: &str) -> String {
     text[..text.floor_char_boundary(tiercel_proto::NAME_BYTES_MAX)].to_owned()
 }
@@ -99,11 +100,13 @@ pub(crate) struct SeriesTable {
 }
 
 impl SeriesTable {
-    /// Begins at zero if the file is missing or damaged, because it only affects dashboards.
+    /// Reads the counts from a file. They begin at zero if the file is missing or damaged, because
+    /// they only affect dashboards.
     pub(crate) fn read(path: &Path) -> Self {
         let Ok(bytes) = std::fs::read(path) else {
             return Self::default();
         };
+
         let intact = bytes
             .split_last_chunk()
             .filter(|(rest, checksum)| crc32fast::hash(rest).to_le_bytes() == **checksum);
@@ -111,6 +114,7 @@ impl SeriesTable {
             tracing::warn!(path = %path.display(), "counts of alerts are damaged, and begin at zero");
             Self::default()
         });
+
         Self {
             file_bytes: bytes.len() as u64,
             ..table
@@ -124,12 +128,14 @@ impl SeriesTable {
         bytes
     }
 
-    /// Counts the next alerts, unless that was done before a crash.
+    /// Counts the next alerts, except those that were already counted before a crash.
     pub(crate) fn count(&mut self, alerts: &[(ArchiveCursor, AlertView<'_>)]) {
+        let first_new = alerts.partition_point(|(cursor, _)| *cursor <= self.through);
+
+        // The alerts are first counted by borrowed texts, so that labels are allocated once for each
+        // series and not for each alert.
         let mut counts = FxHashMap::<_, SeriesCount>::default();
-        for (cursor, alert) in
-            &alerts[alerts.partition_point(|(cursor, _)| *cursor <= self.through)..]
-        {
+        for (cursor, alert) in &alerts[first_new..] {
             let texts = [
                 alert.rule,
                 alert.hostname,
@@ -140,12 +146,11 @@ impl SeriesTable {
             let count = counts
                 .entry((texts, alert.priority.number(), &alert.tags))
                 .or_default();
-            *count = SeriesCount {
-                alerts: count.alerts + 1,
-                last_at: cursor.received_at,
-            };
+            count.alerts += 1;
+            count.last_at = cursor.received_at;
             self.through = *cursor;
         }
+
         for ((texts, priority, tags), more) in counts {
             let [rule, hostname, source, k8s_ns_name, k8s_pod_name] = texts.map(label);
             let tags = if tags.is_empty() {
@@ -162,21 +167,22 @@ impl SeriesTable {
                 k8s_pod_name,
                 tags,
             };
+
             let count = match self.counts.get_mut(&labels) {
                 Some(count) => count,
                 None => {
-                    let labels = self.place(labels, more.alerts);
+                    let labels = self.fit_labels(labels, more.alerts);
                     self.counts.entry(labels).or_default()
                 }
             };
-            *count = SeriesCount {
-                alerts: count.alerts + more.alerts,
-                last_at: count.last_at.max(more.last_at),
-            };
+            count.alerts += more.alerts;
+            count.last_at = count.last_at.max(more.last_at);
         }
     }
 
-    fn place(&mut self, labels: SeriesLabels, alerts: u64) -> SeriesLabels {
+    /// Returns the labels under which a new series is counted. Beyond the limits, some values are
+    /// replaced by [`OTHER`], and the alerts are counted as overflow.
+    fn fit_labels(&mut self, labels: SeriesLabels, alerts: u64) -> SeriesLabels {
         if self.has_room_for(&labels, SERIES_MAX) {
             return labels;
         }

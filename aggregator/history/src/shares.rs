@@ -7,7 +7,8 @@ use tiercel_state::Sender;
 
 use super::block::Entry;
 
-/// Size of the alerts of each sender, in the order in which they are evicted: below critical, and critical.
+/// The size of the alerts of each sender, in two classes: first below critical, then critical. The
+/// classes are evicted in this order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Usage(BTreeMap<Sender, [u64; 2]>);
 
@@ -16,7 +17,7 @@ impl Usage {
         self.0.entry(entry.sender.clone()).or_default()[class(entry)] += entry.size;
     }
 
-    /// Subtracts an alert. Returns false if nothing was left of its sender.
+    /// Subtracts an alert. Returns false if nothing was left for its sender and class.
     pub(super) fn take(&mut self, entry: &Entry) -> bool {
         let Some(bytes) = self.0.get_mut(&entry.sender) else {
             return false;
@@ -49,39 +50,52 @@ impl Usage {
     }
 }
 
+/// Returns the index of the class of an alert in [`Usage`].
 fn class(entry: &Entry) -> usize {
     usize::from(entry.priority <= Priority::Critical)
 }
 
-/// Returns what each part of the history, oldest first, has to lose so that `bytes_max` are left: the oldest alerts of
-/// the senders above the largest share that all can have, critical ones last.
+/// Returns what each part of the history has to lose so that `bytes_max` are left. `parts` are
+/// ordered oldest first.
+///
+/// Only senders above their [fair share](fair_share) lose alerts. They lose their oldest alerts, and
+/// critical alerts last.
 pub(super) fn excess(parts: &[&Usage], bytes_max: u64) -> Vec<Usage> {
     let mut total = Usage::default();
-    parts.iter().for_each(|part| total.merge(part));
-    let share = fair_share(
-        total.0.values().map(|bytes| bytes.iter().sum()).collect(),
-        bytes_max,
-    );
-    let mut left = total.0;
-    for bytes in left.values_mut() {
-        let mut excess = bytes.iter().sum::<u64>().saturating_sub(share);
-        for bytes in bytes {
+    for part in parts {
+        total.merge(part);
+    }
+    let by_sender = total.0.values().map(|bytes| bytes.iter().sum()).collect();
+    let share = fair_share(by_sender, bytes_max);
+
+    // What each sender has to lose in each class.
+    let mut to_lose = total.0;
+    for classes in to_lose.values_mut() {
+        let mut excess = classes.iter().sum::<u64>().saturating_sub(share);
+        for bytes in classes {
             *bytes = excess.min(*bytes);
             excess -= *bytes;
         }
     }
-    let mut excess_of = |(sender, bytes): (&Sender, &[u64; 2])| {
-        let left = left.get_mut(sender)?;
-        let taken = [left[0].min(bytes[0]), left[1].min(bytes[1])];
-        left.iter_mut()
-            .zip(taken)
-            .for_each(|(left, taken)| *left -= taken);
-        (taken != [0, 0]).then(|| (sender.clone(), taken))
-    };
-    parts
-        .iter()
-        .map(|part| Usage(part.0.iter().filter_map(&mut excess_of).collect()))
-        .collect()
+
+    // Each part loses as much of that as it has.
+    let mut losses = Vec::with_capacity(parts.len());
+    for part in parts {
+        let mut loss = Usage::default();
+        for (sender, bytes) in &part.0 {
+            let Some(left) = to_lose.get_mut(sender) else {
+                continue;
+            };
+            let taken = [left[0].min(bytes[0]), left[1].min(bytes[1])];
+            left[0] -= taken[0];
+            left[1] -= taken[1];
+            if taken != [0, 0] {
+                loss.0.insert(sender.clone(), taken);
+            }
+        }
+        losses.push(loss);
+    }
+    losses
 }
 
 /// The largest share with which the sum of all usages, each limited to this share, is at most `bytes_max`.

@@ -1,10 +1,13 @@
-//! The history of one node: segments, and the newest alerts in memory. These need no file, because the Raft log has them
-//! until the next snapshot, which waits for a segment.
+//! The history of one node: segments on disk, and the newest alerts in memory.
+//!
+//! The newest alerts need no file, because the Raft log has them until the next snapshot. A snapshot
+//! waits until they are in a segment.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
-use tiercel_state::{ArchiveCursor, UnixMillis};
+use tiercel_state::{ArchiveCursor, Sender, UnixMillis};
 
 use crate::block::{Block, BlockWriter};
 use crate::cache::AlertCache;
@@ -13,7 +16,36 @@ use crate::record::{Cursor, Row, Span};
 use crate::segment::Segments;
 use crate::series::{self, SeriesTable};
 use crate::trim::Removed;
-use crate::{DIRECTORY, HistoryError, HistoryStats, Retention, lock};
+use crate::{HistoryError, Retention, lock};
+
+/// Name of the directory in `data_dir`, and in that of the backups.
+pub const DIRECTORY: &str = "history";
+
+/// Statistics of the history and its writer.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HistoryStats {
+    pub totals: Totals,
+    /// Alerts in the queue of the writer.
+    pub queued_records: usize,
+    /// Alerts that became a gap, because the disk failed or the node never had their log entries.
+    pub dropped_records: u64,
+    /// Alerts removed because of their age.
+    pub expired_records: u64,
+    /// Alerts removed because the history was full.
+    pub evicted_records: u64,
+    /// Alerts removed from the cache of searches because it was full. They are still in the history.
+    pub cache_evictions: u64,
+    /// The sender that lost the most alerts when the history was last full.
+    pub top_sender: Option<Sender>,
+    /// Failed writes; the writer retries them.
+    pub write_errors: u64,
+    /// Why writes fail, until they succeed again.
+    pub write_error: Option<String>,
+    /// Changes at least every few seconds while the writer works, also without alerts.
+    pub progress_at: Option<Instant>,
+    /// Alerts counted under `other` because there were too many series.
+    pub overflow_series_alerts: u64,
+}
 
 /// Totals of the history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -28,6 +60,7 @@ pub struct Totals {
     pub missing: u64,
 }
 
+/// What the writer, the searches and the replica share.
 #[derive(Debug)]
 pub(crate) struct Store {
     pub(crate) segments: Segments,
@@ -61,21 +94,24 @@ impl Store {
         Ok(store)
     }
 
-    /// Adds the next alerts, and returns the number of those that are missing before them.
+    /// Adds the next alerts. Returns the number of alerts that are missing before or between them.
     pub(crate) fn append(&self, rows: &[Row]) -> u64 {
         let mut recent = lock(&self.recent);
         let mut skipped = 0;
-        let alerts = rows.iter().filter_map(|row| {
-            if recent.span() == Span::default()
-                || row.before().number > recent.span().through.number
-            {
-                skipped += row.before().number - recent.span().through.number;
+        let mut alerts = Vec::new();
+        for row in rows {
+            let is_first = recent.span() == Span::default();
+            let last_number = recent.span().through.number;
+            if is_first || row.before().number > last_number {
+                skipped += row.before().number - last_number;
                 recent.jump_to(row.before());
             }
-            Some((row.cursor, recent.push(row)?))
-        });
-        let alerts: Vec<_> = alerts.collect();
+            if let Some(alert) = recent.push(row) {
+                alerts.push((row.cursor, alert));
+            }
+        }
         drop(recent);
+
         lock(&self.series).count(&alerts);
         skipped
     }
@@ -91,6 +127,7 @@ impl Store {
             recent.jump_to(latest);
             return skipped.alerts();
         }
+
         // The cluster was restored from a backup that is older than the history, and uses these numbers again.
         if skipped.after < latest && skipped.after.number > latest.number {
             recent.extend_to(latest);
@@ -109,30 +146,36 @@ impl Store {
             .find_map(|block| block.summary.ends)
             .map(|(oldest, _)| oldest);
         let oldest = oldest.or(recent.cursors().first().copied());
-        if must_flush || oldest.is_some_and(|oldest| retention.is_overdue(oldest.received_at, now))
-        {
+        let is_overdue = oldest.is_some_and(|oldest| retention.is_overdue(oldest.received_at, now));
+        let bytes: u64 = recent.blocks.iter().map(|block| block.length).sum();
+
+        if must_flush || is_overdue {
             recent.finish_block();
-        } else if recent.blocks.iter().map(|block| block.length).sum::<u64>()
-            < retention.segment_bytes()
-        {
+        } else if bytes < retention.segment_bytes() {
             return Ok(());
         }
+
         let blocks = recent.blocks.clone();
         drop(recent);
         if blocks.is_empty() {
             return Ok(());
         }
-        // First the counts: alerts in a segment are not counted again after a crash.
+
+        // The counts of the series are written first: after a crash, alerts that are in a segment are
+        // not counted again.
         let series = lock(&self.series).encode();
         self.segments
             .write_file(&self.segments.directory.join(series::FILE_NAME), [&*series])?;
+
         let _changing = lock(&self.segments.changing);
         self.segments.replace(&[], &blocks)?;
         lock(&self.recent).blocks.clear();
         Ok(())
     }
 
+    /// Applies the retention, and counts what it has removed.
     pub(crate) fn trim(&self, now: UnixMillis) -> Result<Removed, HistoryError> {
+        // While the file of the series is replaced, it exists twice.
         let series_bytes = lock(&self.series).file_bytes;
         let removed = self.segments.trim(now, 2 * series_bytes)?;
         let mut stats = lock(&self.stats);
@@ -144,6 +187,7 @@ impl Store {
 
     /// Adds the alerts of these blocks that lie in gaps.
     pub(crate) fn fill_gaps(&self, blocks: &[Arc<Block>]) -> Result<(), HistoryError> {
+        // The spans of the alerts in memory, and all later ones, are left to the writer.
         let recent = lock(&self.recent);
         let later = Span {
             after: recent.span().after,
@@ -156,13 +200,15 @@ impl Store {
             .chain([later])
             .collect();
         drop(recent);
+
         self.segments.insert(blocks, &reserved)?;
         self.trim(std::time::SystemTime::now().into())?;
         self.update_totals();
         Ok(())
     }
 
-    /// Returns all blocks, oldest first. There is at least one. Their files are not deleted while they are used.
+    /// Returns all blocks, oldest first. The last one is the open block, which may be empty. The file
+    /// of a block is not deleted while the block is in use.
     pub(crate) fn blocks(&self) -> Vec<Arc<Block>> {
         let mut recent = lock(&self.recent);
         let open = recent.open_block();
@@ -202,15 +248,17 @@ impl Store {
         self.segments.retention.gaps_between(spans)
     }
 
+    /// Computes the [`Totals`] in the statistics again.
     pub(crate) fn update_totals(&self) {
-        let bytes = self
+        let segment_bytes: u64 = self
             .segments
             .list()
             .iter()
             .map(|segment| segment.bytes)
-            .sum::<u64>()
-            + lock(&self.series).file_bytes;
+            .sum();
+        let bytes = segment_bytes + lock(&self.series).file_bytes;
         let missing = self.gaps().iter().map(|gap| gap.alerts()).sum();
+
         let recent = lock(&self.recent);
         let blocks = self.finished_blocks(&recent);
         let records = blocks.iter().map(|block| block.summary.rows).sum::<u64>()
@@ -226,6 +274,7 @@ impl Store {
             .copied()
             .or(newest)
             .map(Cursor::from);
+
         lock(&self.stats).totals = Totals {
             records,
             bytes,

@@ -1,4 +1,5 @@
-//! Applies the retention: old alerts expire, and when the history is full, the senders that use most lose theirs.
+//! Applies the retention. Old alerts expire, and when the history is full, the senders that use the
+//! most space lose alerts.
 
 use std::sync::Arc;
 
@@ -9,6 +10,10 @@ use crate::record::Span;
 use crate::segment::{Segment, Segments};
 use crate::shares::{self, Usage};
 use crate::{HistoryError, lock};
+
+/// A segment is not merged with the next one if it is more than this many times as large. Further
+/// small segments will follow, and each merge rewrites both files.
+const MERGE_RATIO_MAX: u64 = 4;
 
 /// What one run has removed.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -25,28 +30,26 @@ impl Segments {
     /// Applies the retention and merges small segments. `other_bytes` is the size of other files of the history.
     pub(crate) fn trim(&self, now: UnixMillis, other_bytes: u64) -> Result<Removed, HistoryError> {
         let mut removed = Removed::default();
-        let is_overdue = |segment: &&Arc<Segment>| {
-            let oldest = segment.blocks.iter().find_map(|block| block.summary.ends);
-            oldest.is_some_and(|(oldest, _)| self.retention.is_overdue(oldest.received_at, now))
-        };
-        // A segment is not rewritten for a much smaller one after it: more of those follow.
-        let is_small = |pair: &&[Arc<Segment>]| {
-            pair[0].span.through.number == pair[1].span.after.number
-                && pair[0].bytes <= 4 * pair[1].bytes
-                && pair[0].bytes + pair[1].bytes <= self.retention.segment_bytes()
-        };
+
+        // Each round makes one change, and then releases the lock for others.
         loop {
             let _changing = lock(&self.changing);
             self.remove_damaged_blocks()?;
             let segments = self.list();
-            if let Some(segment) = segments.iter().find(is_overdue) {
+            if let Some(segment) = segments
+                .iter()
+                .find(|segment| self.is_overdue(segment, now))
+            {
                 let is_kept =
                     |entry: &Entry| entry.cursor.received_at >= self.retention.oldest_kept(now);
                 removed.expired += self.retain(std::slice::from_ref(segment), is_kept)?;
             } else if let Some((at, mut excess)) = self.next_eviction(&segments, other_bytes)? {
                 removed.top_sender = excess.largest_sender().cloned();
                 removed.evicted += self.retain(&segments[at..=at], |entry| !excess.take(entry))?;
-            } else if let Some(pair) = segments.windows(2).find(is_small) {
+            } else if let Some(pair) = segments
+                .windows(2)
+                .find(|pair| self.can_merge(&pair[0], &pair[1]))
+            {
                 self.retain(pair, |_| true)?;
             } else {
                 return Ok(removed);
@@ -54,13 +57,28 @@ impl Segments {
         }
     }
 
-    /// Chooses the segment that loses the largest part, because rewriting it frees most space, and what it loses.
+    /// Whether the oldest alert of the segment must be removed because of its age.
+    fn is_overdue(&self, segment: &Segment, now: UnixMillis) -> bool {
+        let ends = segment.blocks.iter().find_map(|block| block.summary.ends);
+        ends.is_some_and(|(oldest, _)| self.retention.is_overdue(oldest.received_at, now))
+    }
+
+    /// Whether two segments have no gap between them, and are small enough to become one.
+    fn can_merge(&self, first: &Segment, second: &Segment) -> bool {
+        first.span.through.number == second.span.after.number
+            && first.bytes <= MERGE_RATIO_MAX * second.bytes
+            && first.bytes + second.bytes <= self.retention.segment_bytes()
+    }
+
+    /// If the history is full, returns the index of the segment to rewrite next and what it must lose.
+    /// That is the segment that loses the largest part of its alerts, which frees the most space.
     fn next_eviction(
         &self,
         segments: &[Arc<Segment>],
         other_bytes: u64,
     ) -> Result<Option<(usize, Usage)>, HistoryError> {
-        // A new segment exists together with the two that it replaces, and the next one can be twice as large.
+        // Room for four segments stays free: a merged segment exists together with the two that it
+        // replaces, and the next segment of the writer can have twice the usual size.
         let bytes_max = self
             .retention
             .bytes_max
@@ -69,15 +87,20 @@ impl Segments {
         if bytes <= bytes_max {
             return Ok(None);
         }
+
         let usages = segments
             .iter()
             .map(|segment| usage(segment))
             .collect::<Result<Vec<_>, _>>()?;
-        // Shares are measured before compression. With less than the possible share, there are segments that lose much.
+
+        // Shares are measured before compression, so the limit is converted to that scale. The goal is
+        // an eighth below the limit, so that each rewritten segment loses enough to be worth it.
         let total: u64 = usages.iter().map(|usage| usage.total()).sum();
         let total_max =
             u128::from(total) * u128::from(bytes_max - bytes_max / 8) / u128::from(bytes);
         let excess = shares::excess(&usages, total_max.try_into().unwrap_or(u64::MAX));
+
+        // Among segments that lose the same part, in thousandths, the oldest is chosen.
         let losers = excess
             .into_iter()
             .enumerate()
@@ -87,7 +110,7 @@ impl Segments {
             .max_by_key(|(at, excess)| excess.total() * 1000 / usages[*at].total()))
     }
 
-    /// Replaces segments by one without the alerts that are not kept, and returns their number.
+    /// Rewrites segments with only the alerts that pass `is_kept`. Returns how many were removed.
     fn retain(
         &self,
         old: &[Arc<Segment>],
@@ -107,17 +130,16 @@ impl Segments {
     }
 }
 
+/// Returns the size of the alerts of each sender in a segment. It is read from disk only once.
 fn usage(segment: &Segment) -> Result<&Usage, HistoryError> {
     if let Some(usage) = segment.usage.get() {
         return Ok(usage);
     }
     let mut usage = Usage::default();
     for block in &segment.blocks {
-        block
-            .read(|reader| reader.entries())?
-            .iter()
-            .flatten()
-            .for_each(|entry| usage.add(entry));
+        for entry in block.read(|reader| reader.entries())?.unwrap_or_default() {
+            usage.add(&entry);
+        }
     }
     Ok(segment.usage.get_or_init(|| usage))
 }

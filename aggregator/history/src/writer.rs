@@ -11,7 +11,7 @@ use crate::store::Store;
 use crate::trim::Removed;
 use crate::{HistoryError, lock};
 
-/// Alerts that are added at a time, while searches wait.
+/// Number of alerts that are added under one lock. Searches wait for that lock.
 const STEP_ROWS: usize = 256;
 
 /// How often an idle writer applies the retention.
@@ -26,6 +26,7 @@ const RETRY_WAIT: Duration = Duration::from_secs(1);
 /// Minimum time between two log messages about evicted alerts.
 const EVICTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Moves alerts from the queue to the history. It normally runs in a thread of its own.
 #[derive(Debug)]
 pub struct Writer {
     pub(crate) store: Arc<Store>,
@@ -34,11 +35,11 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Returns when the queue is closed.
+    /// Writes queued alerts until the queue is closed.
     pub(crate) fn run(mut self) {
         loop {
             let work = self.store.queue.take(ROUND_PAUSE, IDLE_WAIT);
-            self.round(&work);
+            self.run_round(&work);
             if work.is_last {
                 return;
             }
@@ -49,10 +50,10 @@ impl Writer {
     pub fn catch_up(&mut self, must_flush: bool) {
         let mut work = self.store.queue.take(Duration::ZERO, Duration::ZERO);
         work.must_flush |= must_flush;
-        self.round(&work);
+        self.run_round(&work);
     }
 
-    fn round(&mut self, work: &Work) {
+    fn run_round(&mut self, work: &Work) {
         for rows in work.rows.chunks(STEP_ROWS) {
             let skipped = self.store.append(rows);
             lock(&self.store.stats).dropped_records += skipped;
@@ -60,27 +61,32 @@ impl Writer {
         }
         let skipped = self.store.skip_to(work.latest);
         lock(&self.store.stats).dropped_records += skipped;
+
         // With unlimited retention, series do not expire either.
         if self.store.segments.retention.age_max != Duration::MAX {
             lock(&self.store.series).remove_idle(SystemTime::now().into());
         }
+
         self.write(work.must_flush);
         self.store.update_totals();
         self.store.queue.finish(work);
     }
 
-    /// Retries until the recent alerts are written, if that is due. A broken disk must not block the shutdown, however.
+    /// Writes the recent alerts if that is due, and applies the retention. A failed write is retried
+    /// until it succeeds or the queue is closed: a broken disk must not block the shutdown.
     fn write(&mut self, must_flush: bool) {
         loop {
             let now = UnixMillis::from(SystemTime::now());
             *lock(&self.store.segments.progress_at) = Instant::now();
             let written = self.store.write(must_flush, now);
             let must_retry = written.is_err() && !self.store.queue.is_closed();
+
             let trimmed = self
                 .store
                 .trim(now)
                 .map(|removed| self.log_eviction(removed));
             self.report(written.and(trimmed));
+
             if !must_retry {
                 return;
             }
@@ -89,10 +95,12 @@ impl Writer {
         }
     }
 
+    /// Counts a failed write, and logs its error unless that is the same as before.
     fn report(&self, result: Result<(), HistoryError>) {
         let error = result.err().map(|error| Chain(&error).to_string());
         lock(&self.store.stats).write_errors += u64::from(error.is_some());
-        if let (true, Some(error)) = (self.store.queue.set_write_error(error.clone()), error) {
+        let has_changed = self.store.queue.set_write_error(error.clone());
+        if has_changed && let Some(error) = error {
             tracing::error!(error, "failed to write history, retrying");
         }
     }

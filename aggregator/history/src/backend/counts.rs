@@ -9,7 +9,7 @@ use tiercel_rest as rest;
 use tiercel_state::{UnixMillis, rfc3339};
 
 use super::{Backend, Resolution};
-use crate::block::columns::{Column, FINGERPRINT, Part, column_of};
+use crate::block::columns::{Column, FINGERPRINT, FindingStates, Part, column_of};
 use crate::{HistoryError, Query};
 
 /// Limit for the different values of all fields in one count: about 30 MB.
@@ -40,14 +40,17 @@ const STEPS_MS: [u64; 17] = [
     DAY_MS,
 ];
 
-/// Days before a step whose median is the baseline.
+/// The baseline of a step is the median of the same hour on this many earlier days.
 const BASELINE_DAYS: u64 = 14;
+
+/// The number of each priority is a byte, so it can index an array of this length.
+const PRIORITY_NUMBERS: usize = 256;
 
 /// Selects the fields whose values are counted.
 #[derive(Debug, Clone, Default)]
 pub struct FacetQuery {
     pub fields: Vec<String>,
-    /// Another field whose values are counted for each value.
+    /// A second field. The alerts with each value of `fields` are also counted by its values.
     pub by: Option<String>,
     /// Only values that begin with this text, ignoring case.
     pub prefix: String,
@@ -67,15 +70,14 @@ pub(super) fn fingerprints(
             .iter()
             .map(|row| column.numbers[*row as usize])
             .collect();
-        found.extend(
-            numbers
-                .into_iter()
-                .filter_map(|number| fingerprint(&column.values[number as usize])),
-        );
+        for number in numbers {
+            found.extend(fingerprint(&column.values[number as usize]));
+        }
     })?;
     Ok((found, stopped.is_none()))
 }
 
+/// Parses a value of the column [`FINGERPRINT`].
 pub(super) fn fingerprint(value: &Option<Value<'_>>) -> Option<Fingerprint> {
     let Some(Value::Text(text)) = value else {
         return None;
@@ -96,83 +98,95 @@ pub(super) fn histogram(
     let step_ms = step_ms(until.0 - since, steps_max);
     let from = since - since % step_ms;
     let steps = usize::try_from((until.0 - from).div_ceil(step_ms)).unwrap_or(usize::MAX);
-    let first_hour = from.saturating_sub(BASELINE_DAYS * DAY_MS).max(oldest) / HOUR_MS;
 
-    // By the number of the priority.
-    let mut alerts: [Option<Vec<u64>>; 256] = [const { None }; 256];
-    let mut hours: FxHashMap<u64, u64> = FxHashMap::default();
     let query = Query {
         until: Some(until),
         ..query.clone()
     };
-    // The first step can begin before the range, but has only the alerts within it: the sum is what a search lists.
-    let mut reason = backend.count(
-        &query,
-        &["priority"],
-        Some(Resolution { from, step_ms }),
-        &mut |part, rows| {
-            let priorities = priorities(&part.column("priority"));
-            for &row in &rows {
-                let counts = alerts[usize::from(priorities[row as usize])]
-                    .get_or_insert_with(|| vec![0_u64; steps]);
-                let step = part.keys[row as usize]
-                    .0
-                    .checked_sub(from)
-                    .and_then(|it| usize::try_from(it / step_ms).ok());
-                step.and_then(|step| counts.get_mut(step))
-                    .into_iter()
-                    .for_each(|count| *count += part.alerts(row));
+
+    // For each priority, the alerts in each step. The first step can begin before the range of the
+    // query, but it counts only the alerts within the range: the sum is what a search lists.
+    let mut by_priority = [const { None::<Vec<u64>> }; PRIORITY_NUMBERS];
+    let resolution = Some(Resolution { from, step_ms });
+    let mut reason = backend.count(&query, &["priority"], resolution, &mut |part, rows| {
+        let priorities = priorities(&part.column("priority"));
+        for row in rows {
+            let priority = usize::from(priorities[row as usize]);
+            let counts = by_priority[priority].get_or_insert_with(|| vec![0; steps]);
+            let (received_at, ..) = part.keys[row as usize];
+            if let Some(elapsed_ms) = received_at.checked_sub(from)
+                && let Ok(step) = usize::try_from(elapsed_ms / step_ms)
+                && let Some(count) = counts.get_mut(step)
+            {
+                *count += part.alerts(row);
             }
-        },
-    )?;
-    let has_baseline = with_baseline && first_hour + 24 <= until.0 / HOUR_MS;
-    if has_baseline {
-        let [since, until] =
-            [first_hour, until.0 / HOUR_MS - 23].map(|hour| Some(UnixMillis(hour * HOUR_MS)));
-        let resolution = Some(Resolution {
-            from: 0,
-            step_ms: HOUR_MS,
-        });
-        let stopped = backend.count(
-            &Query {
-                since,
-                until,
-                ..query
-            },
-            &[],
-            resolution,
-            &mut |part, rows| {
-                rows.into_iter().for_each(|row| {
-                    *hours
-                        .entry(part.keys[row as usize].0 / HOUR_MS)
-                        .or_default() += part.alerts(row)
-                });
-            },
-        )?;
+        }
+    })?;
+
+    // A baseline needs at least one day of earlier alerts.
+    let first_hour = from.saturating_sub(BASELINE_DAYS * DAY_MS).max(oldest) / HOUR_MS;
+    let last_hour = until.0 / HOUR_MS;
+    let mut baseline = None;
+    if with_baseline && first_hour + 24 <= last_hour {
+        let earlier = Query {
+            since: Some(UnixMillis(first_hour * HOUR_MS)),
+            until: Some(UnixMillis((last_hour - 23) * HOUR_MS)),
+            ..query
+        };
+        let (hours, stopped) = count_by_hour(backend, &earlier)?;
         reason = reason.or(stopped);
+
+        let usual = (0..steps as u64).map(|step| {
+            let hour = (from + step * step_ms) / HOUR_MS;
+            median_of_earlier_days(&hours, hour, first_hour) as f64 * step_ms as f64
+                / HOUR_MS as f64
+        });
+        baseline = Some(usual.collect());
     }
 
-    let usual = |step: u64| {
-        let hour = (from + step * step_ms) / HOUR_MS;
-        let days = (1..=BASELINE_DAYS)
-            .map_while(|day| hour.checked_sub(24 * day))
-            .filter(|hour| *hour >= first_hour);
-        let mut counts: Vec<u64> = days
-            .map(|hour| hours.get(&hour).copied().unwrap_or_default())
-            .collect();
-        counts.sort_unstable();
-        let median = counts.get(counts.len() / 2).copied().unwrap_or_default();
-        median as f64 * step_ms as f64 / HOUR_MS as f64
-    };
-    let named = |(number, counts): (u8, Option<_>)| Some((priority_name(number), counts?));
+    let alerts = (0..=u8::MAX)
+        .zip(by_priority)
+        .filter_map(|(number, counts)| Some((priority_name(number), counts?)));
     Ok(rest::Histogram {
         from: rfc3339(UnixMillis(from)),
         step_ms,
-        alerts: (0..=u8::MAX).zip(alerts).filter_map(named).collect(),
-        baseline: has_baseline.then(|| (0..steps as u64).map(usual).collect()),
+        alerts: alerts.collect(),
+        baseline,
         complete: reason.is_none(),
         reason,
     })
+}
+
+/// Counts the matching alerts in each hour since 1970. Also returns the reason if some alerts were
+/// not counted.
+fn count_by_hour(
+    backend: &(impl Backend + ?Sized),
+    query: &Query,
+) -> Result<(FxHashMap<u64, u64>, Option<String>), HistoryError> {
+    let resolution = Some(Resolution {
+        from: 0,
+        step_ms: HOUR_MS,
+    });
+    let mut hours = FxHashMap::default();
+    let stopped = backend.count(query, &[], resolution, &mut |part, rows| {
+        for row in rows {
+            let (received_at, ..) = part.keys[row as usize];
+            *hours.entry(received_at / HOUR_MS).or_default() += part.alerts(row);
+        }
+    })?;
+    Ok((hours, stopped))
+}
+
+/// Returns the median number of alerts at the same hour of the days before `hour`. The hours before
+/// `first_hour` were not counted, so they are left out.
+fn median_of_earlier_days(hours: &FxHashMap<u64, u64>, hour: u64, first_hour: u64) -> u64 {
+    let mut counts: Vec<u64> = (1..=BASELINE_DAYS)
+        .map_while(|day| hour.checked_sub(24 * day))
+        .filter(|earlier| *earlier >= first_hour)
+        .map(|earlier| hours.get(&earlier).copied().unwrap_or_default())
+        .collect();
+    counts.sort_unstable();
+    counts.get(counts.len() / 2).copied().unwrap_or_default()
 }
 
 /// Counts alerts by the values of fields.
@@ -181,64 +195,80 @@ pub(crate) fn facets(
     query: &Query,
     wanted: &FacetQuery,
 ) -> Result<rest::Facets, HistoryError> {
-    let prefix = wanted.prefix.to_lowercase();
-    let by = wanted.by.as_deref();
-    let columns = wanted
-        .fields
-        .iter()
-        .map(String::as_str)
-        .chain(by)
-        .chain(["priority"]);
-    let columns: Vec<&str> = columns.map(column_of).collect();
-    let findings = &query.filter.findings;
-    let mut alerts = 0;
-    let mut values: Vec<FxHashMap<String, Count>> = vec![FxHashMap::default(); wanted.fields.len()];
-    let mut values_left = VALUES_MAX;
+    let fields = wanted.fields.iter().map(String::as_str);
+    let columns: Vec<&str> = fields
+        .chain(wanted.by.as_deref())
+        .chain(["priority"])
+        .map(column_of)
+        .collect();
+
+    let mut counter = FacetCounter {
+        wanted,
+        prefix: wanted.prefix.to_lowercase(),
+        alerts: 0,
+        by_field: vec![FxHashMap::default(); wanted.fields.len()],
+        values_left: VALUES_MAX,
+    };
     let stopped = backend.count(query, &columns, None, &mut |part, rows| {
-        alerts += rows.iter().map(|row| part.alerts(*row)).sum::<u64>();
-        let priorities = priorities(&part.column("priority"));
-        let by_column = by.map(|name| part.values_of(name, findings));
-        for (field, values) in wanted.fields.iter().zip(&mut values) {
-            let column = part.values_of(field, findings);
-            for ((value, by_value), (alerts, priority)) in
-                count(part, &column, by_column.as_ref(), &priorities, &rows)
-            {
-                let others = by_column.as_ref().zip(by);
-                let others =
-                    others.map(|(column, name)| texts(name, &column.values[by_value as usize]));
-                for text in texts(field, &column.values[value as usize]) {
-                    if !prefix.is_empty() && !text.to_lowercase().starts_with(&prefix) {
-                        continue;
-                    }
-                    let Some(count) = entry(values, text, &mut values_left) else {
-                        continue;
-                    };
-                    count.alerts += alerts;
-                    count.priority = count.priority.into_iter().chain([priority]).min();
-                    for other in others.iter().flatten() {
-                        if let Some(of_both) = entry(&mut count.by, other.clone(), &mut values_left)
-                        {
-                            *of_both += alerts;
-                        }
-                    }
-                }
-            }
-        }
+        counter.add(part, &rows, &query.filter.findings);
     })?;
+
     let too_many =
         || format!("the fields have more than {VALUES_MAX} different values; narrow the search");
-    let reason = stopped.or_else(|| (values_left == 0).then(too_many));
+    let reason = stopped.or_else(|| (counter.values_left == 0).then(too_many));
     let facets = wanted
         .fields
         .iter()
-        .zip(values)
+        .zip(counter.by_field)
         .map(|(field, values)| facet(field, values, wanted.top));
     Ok(rest::Facets {
-        alerts,
+        alerts: counter.alerts,
         facets: facets.collect(),
         complete: reason.is_none(),
         reason,
     })
+}
+
+/// What [`facets`] has counted so far.
+struct FacetCounter<'a> {
+    wanted: &'a FacetQuery,
+    /// The prefix of the query in lower case.
+    prefix: String,
+    alerts: u64,
+    /// For each field of the query, the count of each value.
+    by_field: Vec<FxHashMap<String, Count>>,
+    /// How many further values may be added, in all fields together.
+    values_left: usize,
+}
+
+impl FacetCounter<'_> {
+    /// Counts the alerts in these rows.
+    fn add(&mut self, part: &Part, rows: &[u32], findings: &FindingStates) {
+        self.alerts += rows.iter().map(|row| part.alerts(*row)).sum::<u64>();
+        let priorities = priorities(&part.column("priority"));
+        let by_field = self.wanted.by.as_deref();
+        let by_column = by_field.map(|name| part.values_of(name, findings));
+
+        for (field, counts) in self.wanted.fields.iter().zip(&mut self.by_field) {
+            let column = part.values_of(field, findings);
+            let pairs = count_pairs(part, &column, by_column.as_ref(), &priorities, rows);
+
+            for ((number, by_number), (alerts, priority)) in pairs {
+                let by_texts = match (by_field, &by_column) {
+                    (Some(name), Some(column)) => texts(name, &column.values[by_number as usize]),
+                    _ => Vec::new(),
+                };
+                for text in texts(field, &column.values[number as usize]) {
+                    if !self.prefix.is_empty() && !text.to_lowercase().starts_with(&self.prefix) {
+                        continue;
+                    }
+                    if let Some(count) = entry(counts, text, &mut self.values_left) {
+                        count.add(alerts, priority, &by_texts, &mut self.values_left);
+                    }
+                }
+            }
+        }
+    }
 }
 
 /// Returns the length of the steps that divide a time range into at most `steps_max`.
@@ -251,14 +281,29 @@ fn step_ms(range_ms: u64, steps_max: u64) -> u64 {
         .unwrap_or_else(|| least.next_multiple_of(DAY_MS))
 }
 
+/// The alerts with one value of a field.
 #[derive(Debug, Clone, Default)]
 struct Count {
     alerts: u64,
+    /// The number of the most severe priority.
     priority: Option<u8>,
+    /// The same alerts by the values of [`FacetQuery::by`].
     by: FxHashMap<String, u64>,
 }
 
-/// Returns the count of a value; `None` for new values beyond the limit.
+impl Count {
+    fn add(&mut self, alerts: u64, priority: u8, by_texts: &[String], values_left: &mut usize) {
+        self.alerts += alerts;
+        self.priority = Some(self.priority.map_or(priority, |known| known.min(priority)));
+        for text in by_texts {
+            if let Some(count) = entry(&mut self.by, text.clone(), values_left) {
+                *count += alerts;
+            }
+        }
+    }
+}
+
+/// Returns the count of a value. A new value uses up one of `left`, and gets `None` if that is 0.
 fn entry<'m, T: Default>(
     counts: &'m mut FxHashMap<String, T>,
     text: String,
@@ -270,6 +315,7 @@ fn entry<'m, T: Default>(
     Some(counts.entry(text).or_default())
 }
 
+/// Returns the number of the priority of each row, or `u8::MAX` if the row has none.
 pub(super) fn priorities(column: &Column<'_>) -> Vec<u8> {
     let number = |value: &Option<Value<'_>>| match value {
         Some(Value::Unsigned(number)) => u8::try_from(*number).unwrap_or(u8::MAX),
@@ -290,8 +336,9 @@ fn priority_name(number: u8) -> String {
         .to_owned()
 }
 
-/// Counts the combinations of two values in these rows, with the highest priority of each.
-fn count(
+/// Counts the alerts in these rows by their pair of values in `column` and `by`. The keys of the
+/// result are the numbers of both values, and each count comes with its most severe priority.
+fn count_pairs(
     part: &Part,
     column: &Column<'_>,
     by: Option<&Column<'_>>,
@@ -325,36 +372,25 @@ pub(super) fn texts(field: &str, value: &Option<Value<'_>>) -> Vec<String> {
     }
 }
 
+/// Returns the `top` most frequent values of a field.
 fn facet(field: &str, values: FxHashMap<String, Count>, top: usize) -> rest::Facet {
     let distinct = values.len() as u64;
     let mut values: Vec<_> = values.into_iter().collect();
-    values.sort_unstable_by(|left, right| {
-        right
-            .1
-            .alerts
-            .cmp(&left.1.alerts)
-            .then_with(|| left.0.cmp(&right.0))
+    values.sort_unstable_by(|(left_value, left), (right_value, right)| {
+        let most_frequent_first = right.alerts.cmp(&left.alerts);
+        most_frequent_first.then_with(|| left_value.cmp(right_value))
     });
     values.truncate(top);
-    let describe = |(
+
+    let values = values.into_iter().map(|(value, count)| rest::FacetValue {
         value,
-        Count {
-            alerts,
-            priority,
-            by,
-        },
-    ): (String, Count)| {
-        let priority = priority_name(priority.unwrap_or(u8::MAX));
-        rest::FacetValue {
-            value,
-            alerts,
-            priority,
-            by: by.into_iter().collect(),
-        }
-    };
+        alerts: count.alerts,
+        priority: priority_name(count.priority.unwrap_or(u8::MAX)),
+        by: count.by.into_iter().collect(),
+    });
     rest::Facet {
         field: field.to_owned(),
         distinct,
-        values: values.into_iter().map(describe).collect(),
+        values: values.collect(),
     }
 }

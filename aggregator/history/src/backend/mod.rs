@@ -16,13 +16,13 @@ use self::tallies::{FindingCounts, IncidentCounts, Occurrences};
 use super::block::columns::Part;
 use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
 
-/// Gets a part of the history and its matching rows.
+/// A callback that gets a part of the history and the indexes of its matching rows.
 pub(super) type Visit<'a> = dyn FnMut(&Part, Vec<u32>) + 'a;
 
 /// The precision of times that a count needs.
 #[derive(Debug, Clone, Copy)]
 pub struct Resolution {
-    /// Steps begin here. Before, hours are enough.
+    /// The start of the first step, in milliseconds since 1970. Earlier alerts need only their hour.
     pub(super) from: u64,
     /// Length of the steps.
     pub(super) step_ms: u64,
@@ -38,10 +38,10 @@ pub trait Backend: Debug + Send + Sync {
         false
     }
 
-    /// Returns one page.
+    /// Returns one page of the alerts that match the query.
     fn query(&self, query: &Query) -> Result<Page, HistoryError>;
 
-    /// Returns those of the alerts that exist and match the filter.
+    /// Returns the alerts with these IDs that exist and match the filter.
     fn find(
         &self,
         alert_ids: &[AlertId],
@@ -69,12 +69,12 @@ pub trait Backend: Debug + Send + Sync {
         visit: &mut Visit<'_>,
     ) -> Result<Option<String>, HistoryError>;
 
-    /// Returns the fingerprints of matching alerts, and whether all were read.
+    /// Returns the fingerprints of matching alerts, and whether all alerts were read.
     fn fingerprints(&self, query: &Query) -> Result<(HashSet<Fingerprint>, bool), HistoryError> {
         counts::fingerprints(self, query)
     }
 
-    /// Counts the matching alerts of each finding. This and the following functions also return whether all were read.
+    /// Counts the matching alerts of each finding. Also returns whether all alerts were read.
     fn findings(
         &self,
         query: &Query,
@@ -83,7 +83,7 @@ pub trait Backend: Debug + Send + Sync {
         tallies::findings(self, query, now)
     }
 
-    /// Counts the matching alerts of each incident.
+    /// Counts the matching alerts of each incident. Also returns whether all alerts were read.
     fn incidents(
         &self,
         query: &Query,
@@ -91,8 +91,11 @@ pub trait Backend: Debug + Send + Sync {
         tallies::incidents(self, query)
     }
 
-    /// Counts the matching alerts in which things occur. `thing` gets one of `fields` and its value, and returns the number of
-    /// what that names.
+    /// Counts the matching alerts in which things occur, such as certain files or addresses. Also
+    /// returns whether all alerts were read.
+    ///
+    /// The caller numbers the things. `thing` is called with one of `fields` and a value of that
+    /// field, and returns the number of the thing that the value names, if any.
     fn occurrences(
         &self,
         query: &Query,

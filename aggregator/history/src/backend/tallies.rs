@@ -10,7 +10,7 @@ use tiercel_state::{AlertCounts, UnixMillis};
 
 use super::counts::{DAY_MS, HOUR_MS, fingerprint, priorities, texts};
 use super::{Backend, Resolution};
-use crate::block::columns::{Column, FINGERPRINT, INCIDENT, TACTIC};
+use crate::block::columns::{Column, FINGERPRINT, INCIDENT, Part, TACTIC};
 use crate::{Cursor, HistoryError, Query};
 
 /// Limit for the findings or incidents of one count, at some hundred bytes each: twice as many as the cluster tracks. Beyond
@@ -20,7 +20,8 @@ const COUNTED_MAX: usize = 200_000;
 /// Limit for the hosts and for the workloads in [`Occurrences`].
 const PLACES_MAX: usize = 10_000;
 
-/// The fields that say where something has occurred: the host, and those of [`tiercel_alert::Alert::pod`].
+/// The fields that say where an alert has occurred: the host, and the fields that
+/// [`tiercel_alert::Alert::pod`] reads.
 const PLACE: [&str; 5] = [
     "hostname",
     "k8s.ns.name",
@@ -29,16 +30,18 @@ const PLACE: [&str; 5] = [
     "k8smeta.pod.name",
 ];
 
+/// The matching alerts of one finding.
 #[derive(Debug, Clone)]
 pub struct FindingCounts {
     pub counts: AlertCounts,
     pub alerts: u64,
-    /// The most severe one.
+    /// The most severe priority of the alerts.
     pub priority: Priority,
     pub oldest: Cursor,
     pub newest: Cursor,
 }
 
+/// The matching alerts of one incident.
 #[derive(Debug, Clone, Default)]
 pub struct IncidentCounts {
     pub occurrences: Occurrences,
@@ -47,13 +50,14 @@ pub struct IncidentCounts {
     pub tactics: Tactics,
 }
 
+/// How often, when and where something has occurred.
 #[derive(Debug, Clone, Default)]
 pub struct Occurrences {
     pub alerts: u64,
     /// When the oldest and the newest alert were received.
     pub times: Option<[UnixMillis; 2]>,
     pub hostnames: BTreeSet<String>,
-    /// Such as `shop/checkout`. Empty for an incident.
+    /// Workloads such as `shop/checkout`. They are not collected for an incident.
     pub workloads: BTreeSet<String>,
 }
 
@@ -61,9 +65,8 @@ impl Occurrences {
     fn add(&mut self, alerts: u64, ends: [Cursor; 2], hostname: &str) {
         let [oldest, newest] = ends.map(|end| end.received_at);
         self.alerts += alerts;
-        self.times = Some(self.times.map_or([oldest, newest], |[first, last]| {
-            [first.min(oldest), last.max(newest)]
-        }));
+        let [first, last] = self.times.unwrap_or([oldest, newest]);
+        self.times = Some([first.min(oldest), last.max(newest)]);
         if self.hostnames.len() < PLACES_MAX && !self.hostnames.contains(hostname) {
             self.hostnames.insert(hostname.to_owned());
         }
@@ -77,16 +80,14 @@ fn by_row<'c, 'v, T: Copy + Default, F: Fn(&'c Option<Value<'v>>) -> T>(
     convert: F,
 ) -> impl Fn(u32) -> T + use<'c, 'v, T, F> {
     let mut converted = vec![None; column.values.len()];
-    for number in rows
-        .iter()
-        .map(|row| column.numbers[*row as usize] as usize)
-    {
+    for row in rows {
+        let number = column.numbers[*row as usize] as usize;
         converted[number].get_or_insert_with(|| convert(&column.values[number]));
     }
     move |row| converted[column.numbers[row as usize] as usize].unwrap_or_default()
 }
 
-/// Empty if the value is no text.
+/// Returns the text of a value, or an empty text if the value is of another type.
 fn text<'v>(value: &'v Option<Value<'_>>) -> &'v str {
     if let Some(Value::Text(text)) = value {
         text
@@ -101,49 +102,48 @@ pub(super) fn findings(
     now: UnixMillis,
 ) -> Result<(HashMap<Fingerprint, FindingCounts>, bool), HistoryError> {
     let mut found = FxHashMap::default();
-    // For the trend of a finding.
+    // The trend of a finding has the alerts of each hour of the last day.
     let resolution = Some(Resolution {
         from: (now.0 - now.0 % HOUR_MS).saturating_sub(DAY_MS),
         step_ms: HOUR_MS,
     });
-    let stopped = backend.count(
-        query,
-        &[FINGERPRINT, "hostname", "priority"],
-        resolution,
-        &mut |part, rows| {
-            let [fingerprints, hosts] = [FINGERPRINT, "hostname"].map(|name| part.column(name));
-            let key_of = by_row(&fingerprints, &rows, fingerprint);
-            let host_of = by_row(&hosts, &rows, text);
-            let priorities = priorities(&part.column("priority"));
-            for row in rows {
-                let key = key_of(row);
-                let Some(key) =
-                    key.filter(|key| found.len() < COUNTED_MAX || found.contains_key(key))
-                else {
-                    continue;
-                };
-                let ([oldest, newest], alerts) = (part.ends(row), part.alerts(row));
-                let priority =
-                    Priority::from_number(priorities[row as usize]).unwrap_or(Priority::Debug);
-                let counts = || AlertCounts::new(newest.received_at, priority);
-                let it = found.entry(key).or_insert_with(|| FindingCounts {
-                    counts: counts(),
-                    alerts: 0,
-                    priority,
-                    oldest,
-                    newest,
-                });
-                it.counts.add(
-                    alerts,
-                    [oldest.received_at, newest.received_at],
-                    priority,
-                    host_of(row),
-                );
-                (it.alerts, it.priority) = (it.alerts + alerts, it.priority.min(priority));
-                (it.oldest, it.newest) = (it.oldest.min(oldest), it.newest.max(newest));
+
+    let names = [FINGERPRINT, "hostname", "priority"];
+    let stopped = backend.count(query, &names, resolution, &mut |part, rows| {
+        let [fingerprints, hosts] = [FINGERPRINT, "hostname"].map(|name| part.column(name));
+        let fingerprint_of = by_row(&fingerprints, &rows, fingerprint);
+        let host_of = by_row(&hosts, &rows, text);
+        let priorities = priorities(&part.column("priority"));
+
+        for row in rows {
+            let Some(fingerprint) = fingerprint_of(row) else {
+                continue;
+            };
+            if found.len() >= COUNTED_MAX && !found.contains_key(&fingerprint) {
+                continue;
             }
-        },
-    )?;
+
+            let [oldest, newest] = part.ends(row);
+            let alerts = part.alerts(row);
+            let priority =
+                Priority::from_number(priorities[row as usize]).unwrap_or(Priority::Debug);
+            let finding = found.entry(fingerprint).or_insert_with(|| FindingCounts {
+                counts: AlertCounts::new(newest.received_at, priority),
+                alerts: 0,
+                priority,
+                oldest,
+                newest,
+            });
+
+            let times = [oldest.received_at, newest.received_at];
+            finding.counts.add(alerts, times, priority, host_of(row));
+            finding.alerts += alerts;
+            finding.priority = finding.priority.min(priority);
+            finding.oldest = finding.oldest.min(oldest);
+            finding.newest = finding.newest.max(newest);
+        }
+    })?;
+
     let is_complete = stopped.is_none() && found.len() < COUNTED_MAX;
     Ok((found.into_iter().collect(), is_complete))
 }
@@ -163,29 +163,30 @@ pub(super) fn incidents(
         let tactics_of = by_row(&tactics, &rows, |names| {
             Tactics::of(texts("", names).iter().map(String::as_str))
         });
-        let key_of = by_row(&fingerprints, &rows, fingerprint);
+        let fingerprint_of = by_row(&fingerprints, &rows, fingerprint);
+
         for row in rows {
-            let Some(id) =
-                id_of(row).filter(|id| found.len() < COUNTED_MAX || found.contains_key(id))
-            else {
+            let Some(id) = id_of(row) else {
                 continue;
             };
+            if found.len() >= COUNTED_MAX && !found.contains_key(&id) {
+                continue;
+            }
+
             let counts = found.entry(id).or_default();
             counts
                 .occurrences
                 .add(part.alerts(row), part.ends(row), host_of(row));
-            if let Some(key) = key_of(row) {
+            if let Some(fingerprint) = fingerprint_of(row) {
                 let priority =
                     Priority::from_number(priorities[row as usize]).unwrap_or(Priority::Debug);
-                counts
-                    .findings
-                    .entry(key)
-                    .and_modify(|it| *it = priority.min(*it))
-                    .or_insert(priority);
+                let most_severe = counts.findings.entry(fingerprint).or_insert(priority);
+                *most_severe = priority.min(*most_severe);
             }
             counts.tactics = counts.tactics.union(tactics_of(row));
         }
     })?;
+
     let is_complete = stopped.is_none() && found.len() < COUNTED_MAX;
     Ok((found.into_iter().collect(), is_complete))
 }
@@ -197,63 +198,101 @@ pub(super) fn occurrences(
     thing: &dyn Fn(&str, &str) -> Option<usize>,
 ) -> Result<(HashMap<usize, Occurrences>, bool), HistoryError> {
     let mut found: FxHashMap<usize, Occurrences> = FxHashMap::default();
-    let stopped = backend.count(
-        query,
-        &[fields, &PLACE].concat(),
-        None,
-        &mut |part, rows| {
-            let places = PLACE.map(|name| part.column(name));
-            // By thing and place: most rows differ in nothing else.
-            let mut counted: FxHashMap<(usize, [u32; PLACE.len()]), (u64, [Cursor; 2])> =
-                FxHashMap::default();
-            let mut earlier_fields: Vec<(Vec<Option<usize>>, Vec<u32>)> = Vec::new();
-            for field in fields {
-                let Column { values, numbers } = part.column(field);
-                let things = Vec::from_iter(values.iter().map(|value| match value {
-                    Some(Value::Text(text)) => thing(field, text),
-                    other => thing(field, &texts(field, other).concat()),
-                }));
-                if things.iter().all(Option::is_none) {
-                    continue;
-                }
-                for &row in &rows {
-                    let Some(thing) = things[numbers[row as usize] as usize] else {
-                        continue;
-                    };
-                    // An alert can name a file in two fields.
-                    if earlier_fields.iter().any(|(things, numbers)| {
-                        things[numbers[row as usize] as usize] == Some(thing)
-                    }) {
-                        continue;
-                    }
-                    let (place, ends) = (
-                        places.each_ref().map(|column| column.numbers[row as usize]),
-                        part.ends(row),
-                    );
-                    let (alerts, [oldest, newest]) =
-                        counted.entry((thing, place)).or_insert((0, ends));
-                    (*alerts, *oldest, *newest) = (
-                        *alerts + part.alerts(row),
-                        ends[0].min(*oldest),
-                        ends[1].max(*newest),
-                    );
-                }
-                earlier_fields.push((things, numbers));
+    let names = [fields, &PLACE].concat();
+    let stopped = backend.count(query, &names, None, &mut |part, rows| {
+        let places = PLACE.map(|name| part.column(name));
+        for ((thing, place), tally) in tally_things(part, &rows, fields, thing, &places) {
+            let [hostname, namespace, meta_namespace, pod, meta_pod] =
+                std::array::from_fn(|at| text(&places[at].values[place[at] as usize]));
+            let occurrences = found.entry(thing).or_default();
+            occurrences.add(tally.alerts, [tally.oldest, tally.newest], hostname);
+
+            if let Some(namespace) = first_known([namespace, meta_namespace])
+                && let Some(pod) = first_known([pod, meta_pod])
+                && occurrences.workloads.len() < PLACES_MAX
+            {
+                occurrences.workloads.insert(Scope::of_pod(namespace, pod));
             }
-            for ((thing, place), (alerts, ends)) in counted {
-                let [hostname, namespace, meta_namespace, pod, meta_pod] =
-                    std::array::from_fn(|at| text(&places[at].values[place[at] as usize]));
-                let occurrences = found.entry(thing).or_default();
-                occurrences.add(alerts, ends, hostname);
-                let known = [[namespace, meta_namespace], [pod, meta_pod]]
-                    .map(|names| names.into_iter().find(|it| !["", "<NA>"].contains(it)));
-                if let [Some(namespace), Some(pod)] = known
-                    && occurrences.workloads.len() < PLACES_MAX
-                {
-                    occurrences.workloads.insert(Scope::of_pod(namespace, pod));
-                }
-            }
-        },
-    )?;
+        }
+    })?;
     Ok((found.into_iter().collect(), stopped.is_none()))
+}
+
+/// The numbers of the values that a row has in the columns of [`PLACE`].
+type Place = [u32; PLACE.len()];
+
+/// The alerts in which one thing occurs at one place.
+struct Tally {
+    alerts: u64,
+    oldest: Cursor,
+    newest: Cursor,
+}
+
+/// The things that one field names in the rows of a part.
+struct NamedThings {
+    /// The thing that each different value of the field names.
+    by_value: Vec<Option<usize>>,
+    /// The index into `by_value` of each row.
+    numbers: Vec<u32>,
+}
+
+impl NamedThings {
+    fn in_row(&self, row: u32) -> Option<usize> {
+        self.by_value[self.numbers[row as usize] as usize]
+    }
+}
+
+/// Counts the rows by thing and place. Most rows differ in nothing else, so the caller has to decode
+/// the names of few places.
+fn tally_things(
+    part: &Part,
+    rows: &[u32],
+    fields: &[&str],
+    thing_of: &dyn Fn(&str, &str) -> Option<usize>,
+    places: &[Column<'_>; PLACE.len()],
+) -> FxHashMap<(usize, Place), Tally> {
+    let mut tallies = FxHashMap::default();
+    let mut earlier_fields: Vec<NamedThings> = Vec::new();
+    for field in fields {
+        let Column { values, numbers } = part.column(field);
+        let by_value = Vec::from_iter(values.iter().map(|value| match value {
+            Some(Value::Text(text)) => thing_of(field, text),
+            other => thing_of(field, &texts(field, other).concat()),
+        }));
+        if by_value.iter().all(Option::is_none) {
+            continue;
+        }
+        let things = NamedThings { by_value, numbers };
+
+        for &row in rows {
+            let Some(thing) = things.in_row(row) else {
+                continue;
+            };
+            // An alert that names the same thing in two fields counts once.
+            if earlier_fields
+                .iter()
+                .any(|earlier| earlier.in_row(row) == Some(thing))
+            {
+                continue;
+            }
+
+            let place = places.each_ref().map(|column| column.numbers[row as usize]);
+            let [oldest, newest] = part.ends(row);
+            let tally = tallies.entry((thing, place)).or_insert(Tally {
+                alerts: 0,
+                oldest,
+                newest,
+            });
+            tally.alerts += part.alerts(row);
+            tally.oldest = tally.oldest.min(oldest);
+            tally.newest = tally.newest.max(newest);
+        }
+        earlier_fields.push(things);
+    }
+    tallies
+}
+
+/// Returns the first name that is not missing. Falco writes `<NA>` for a missing value.
+fn first_known(names: [&str; 2]) -> Option<&str> {
+    names.into_iter().find(|name| !["", "<NA>"].contains(name))
 }

@@ -11,7 +11,8 @@ use super::values::{self, LIST, LIST_END, TEXT, UNSIGNED};
 use super::{Block, Details, Summary, id_hash};
 use crate::record::{Row, Span, StoredOutcome};
 
-/// Larger blocks are smaller for each alert, but reading one alert decompresses a whole block.
+/// Limit for the alerts of a block. A larger block needs fewer bytes for each alert, but reading
+/// one alert decompresses the whole block.
 pub(crate) const ROWS_MAX: usize = 4_096;
 
 /// Limit for the size of the alerts of a block before compression. Tags can be in two columns, and even then a block
@@ -30,10 +31,12 @@ pub(crate) struct BlockWriter {
     bytes_max: usize,
 }
 
+/// The block to which alerts are being added.
 #[derive(Debug, Default)]
 struct OpenBlock {
     span: Span,
     cursors: Vec<ArchiveCursor>,
+    /// The senders of the alerts, each with its index in the order of appearance.
     senders: FxHashMap<Sender, usize>,
     /// Index of the sender, priority and size of each alert.
     usage: Vec<(usize, u8, usize)>,
@@ -41,12 +44,13 @@ struct OpenBlock {
     details: Vec<u8>,
     columns: ColumnsBuilder,
     bytes: usize,
-    /// The alerts so far, while no other one follows.
+    /// The encoded block, kept for searches until the next alert is added.
     encoded: Option<Arc<Block>>,
 }
 
 impl BlockWriter {
-    /// Blocks end at about `bytes_max` before compression.
+    /// Creates a writer for the alerts after a position. A block is complete when its alerts have
+    /// about `bytes_max` before compression.
     pub(crate) fn new(after: ArchiveCursor, bytes_max: usize) -> Self {
         Self {
             blocks: Vec::new(),
@@ -60,12 +64,12 @@ impl BlockWriter {
         self.open.span
     }
 
-    /// The alerts in that block.
+    /// The positions of the alerts in the block that is not complete yet.
     pub(crate) fn cursors(&self) -> &[ArchiveCursor] {
         &self.open.cursors
     }
 
-    /// Returns that block as it is now.
+    /// Encodes the block that is not complete yet, with the alerts that it has now.
     pub(crate) fn open_block(&mut self) -> Arc<Block> {
         let block = self
             .open
@@ -75,7 +79,7 @@ impl BlockWriter {
         Arc::clone(self.open.encoded.insert(block))
     }
 
-    /// Adds the next alert, and returns it decoded. One that cannot be decoded is a gap.
+    /// Adds the next alert, and returns it decoded. An alert that cannot be decoded becomes a gap.
     pub(crate) fn push<'a>(&mut self, row: &'a Row) -> Option<AlertView<'a>> {
         let Some(alert) = AlertView::decode(&row.body) else {
             // The alert was parsed before it was proposed, so this is a bug. It must not block later alerts.
@@ -83,17 +87,20 @@ impl BlockWriter {
             self.jump_to(row.cursor);
             return None;
         };
+
         let rows = self.open.cursors.len();
         let cells = rows * (self.open.columns.columns() + alert.fields.len());
         if rows >= ROWS_MAX || cells > CELLS_MAX || self.open.bytes >= self.bytes_max {
             self.finish_block();
         }
+
         self.open.push(row, &alert);
         self.extend_to(row.cursor);
         Some(alert)
     }
 
-    /// Declares that the retention has removed all further alerts up to this one.
+    /// Extends the span of the open block up to this position. Alerts in the added range that were
+    /// not pushed count as removed by the retention, and not as a gap.
     pub(crate) fn extend_to(&mut self, through: ArchiveCursor) {
         self.open.span.through = through;
         self.open.encoded = None;
@@ -133,6 +140,7 @@ impl OpenBlock {
         self.bytes += row.size();
         self.cursors.push(row.cursor);
         self.ids.extend(id_hash(&row.alert_id).to_le_bytes());
+
         let message = alert.priority.message_of(alert.output);
         let details = Details {
             alert_id: row.alert_id,
@@ -149,6 +157,7 @@ impl OpenBlock {
     fn push_columns(&mut self, row: &Row, alert: &AlertView<'_>, message: &str) {
         let columns = &mut self.columns;
         columns.add_row();
+
         for (property, text) in [
             (Property::Rule, alert.rule),
             (Property::Source, alert.source),
@@ -171,18 +180,21 @@ impl OpenBlock {
             .iter()
             .filter_map(|tag| tag.strip_prefix("mitre_"));
         columns.set(Property::Tactic, |bytes| values::put_texts(bytes, tactics));
+
+        // Only some alerts have the following columns.
         if let AlertOutcome::Notified { receivers } = &row.outcome {
             columns.set(Property::Notified, |bytes| {
-                values::put_texts(bytes, receivers.iter().map(|it| &**it))
+                values::put_texts(bytes, receivers.iter().map(|receiver| &**receiver))
             });
         }
         if !row.processes.is_empty() {
             columns.set(Property::Processes, |bytes| {
                 bytes.push(LIST);
                 values::put_text(bytes, &row.sender.name);
-                visit_processes(&row.processes, |it| {
-                    it.iter()
-                        .for_each(|it| values::put_display(bytes, UNSIGNED, it))
+                visit_processes(&row.processes, |numbers| {
+                    for number in numbers {
+                        values::put_display(bytes, UNSIGNED, number);
+                    }
                 });
                 bytes.push(LIST_END);
             });
@@ -190,12 +202,15 @@ impl OpenBlock {
         if let Some(incident) = row.incident {
             columns.set_field(INCIDENT, |bytes| values::put_display(bytes, TEXT, incident));
         }
+
         for (name, value) in alert.fields.iter().filter(|(name, _)| !is_hidden(name)) {
             columns.set_field(name, |bytes| match value {
                 ValueView::Text(text) => values::put_text(bytes, text),
                 ValueView::Other(value) => values::put(bytes, value),
             });
         }
+
+        // The message comes last, because it refers to the values of the fields.
         columns.set_message(message);
     }
 
@@ -205,6 +220,7 @@ impl OpenBlock {
         let senders: Vec<_> = senders.into_iter().map(|(sender, _)| sender).collect();
         let usage =
             postcard::to_stdvec(&(senders, &self.usage)).expect("lists have a known length");
+
         let ends = self
             .cursors
             .first()

@@ -1,7 +1,8 @@
 //! Columns: the values of many alerts by field. Each different value is stored once, so conditions test it once.
 //!
-//! An encoded column has the low bytes and then the high bytes of a number for each alert, followed by the different
-//! [values](super::values). The first one has the number 1; 0 is for alerts without the field.
+//! A *row* is one alert. An encoded column has a number of 16 bits for each row, first all low
+//! bytes and then all high bytes. The different [values](super::values) follow. The number of a row
+//! selects its value: 1 is the first value, and 0 means that the alert does not have the field.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher as _;
@@ -20,17 +21,20 @@ use crate::record::{Cursor, Key};
 /// Column with the agent, and PID and start time of the process and its ancestors.
 pub(crate) const PROCESSES: &str = "\0processes";
 
-/// Columns of properties. Alerts of other programs can have output fields with the same names, which matchers test.
+// Names of columns that are no output fields. They begin with a zero byte, because alerts of other
+// programs can have output fields with the same names, which matchers test.
 pub(crate) const OUTPUT: &str = "\0output";
 pub(crate) const TACTIC: &str = "\0tactic";
 pub(crate) const OUTCOME: &str = "\0outcome";
 pub(crate) const NOTIFIED: &str = "\0notified";
 pub(crate) const FINGERPRINT: &str = "\0fingerprint";
 
-/// Follows the properties, if an alert of the block has an incident. So the format of blocks has not changed for it.
+/// Column with the ID of the incident. It is stored among the output fields, and only in blocks
+/// where an alert has an incident.
 pub(crate) const INCIDENT: &str = "\0incident";
 
-/// The names of the ancestors in the fields and the processes of an alert. It is not stored, but made for a search.
+/// Column with the names of the ancestors of the process, from the output fields and the processes
+/// of an alert. It is not stored, but computed for a search.
 pub(crate) const ANCESTORS: &str = "\0ancestors";
 
 /// Whether a column after the properties is no output field.
@@ -72,6 +76,9 @@ pub(super) enum Property {
     Tags,
 }
 
+/// A reference in a message has twelve bits for the index of a column.
+const REFERENCED_COLUMNS_MAX: usize = 1 << 12;
+
 /// Limit for the fields of an alert and the places in its message that are compared with each other.
 const REFERENCES_MAX: usize = 128;
 
@@ -89,8 +96,11 @@ pub(crate) struct ColumnsBuilder {
 #[derive(Debug, Default)]
 struct ColumnBuilder {
     name: String,
+    /// The number of the value of each row.
     numbers: Vec<u16>,
+    /// The different values, encoded.
     values: Vec<u8>,
+    /// Number of different values.
     count: u16,
     /// Number and offset of values by their hash. After a collision, a value is stored twice.
     known: FxHashMap<u64, (u16, usize)>,
@@ -122,11 +132,12 @@ impl ColumnsBuilder {
         self.columns.len()
     }
 
+    /// Sets a property of the current alert. `put` appends the encoded value to its argument.
     pub(super) fn set(&mut self, property: Property, put: impl FnOnce(&mut Vec<u8>)) {
         self.columns[property as usize].set(self.rows, put);
     }
 
-    /// Has no effect if the alert already has this field.
+    /// Sets an output field of the current alert, unless the alert already has this field.
     pub(super) fn set_field(&mut self, name: &str, put: impl FnOnce(&mut Vec<u8>)) {
         let index = self.fields.get(name).copied().unwrap_or_else(|| {
             self.fields.insert(name.to_owned(), self.columns.len());
@@ -139,21 +150,27 @@ impl ColumnsBuilder {
         let Some(value) = self.columns[index].set(self.rows, put) else {
             return;
         };
+
+        // Remember where the text is, without its type byte, so that the message can refer to it.
         let is_text = value.len() > 1 && self.columns[index].values[value.start] != LIST;
-        if is_text && !is_hidden(name) && index < 1 << 12 && self.last_fields.len() < REFERENCES_MAX
-        {
+        let has_room = index < REFERENCED_COLUMNS_MAX && self.last_fields.len() < REFERENCES_MAX;
+        if is_text && !is_hidden(name) && has_room {
             self.last_fields.push((index, value.start + 1..value.end));
         }
     }
 
-    /// Sets the message, after the fields. It repeats their values, so these are replaced by references where they follow `=`
-    /// and end before one of [`WORD_SEPARATORS`]. What remains is the same for most alerts of a rule.
+    /// Sets the message of the current alert. Call it after the fields are set.
+    ///
+    /// A message repeats the values of the fields. Where such a value follows `=` and ends before
+    /// one of [`WORD_SEPARATORS`], it is replaced by a reference to its column. What remains is the
+    /// same for most alerts of a rule, and is therefore stored once.
     #[expect(clippy::cast_possible_truncation, reason = "the index has twelve bits")]
     pub(super) fn set_message(&mut self, message: &str) {
         let (properties, fields) = self.columns.split_at_mut(PROPERTIES.len());
         let is_end = |byte: Option<&u8>| {
             byte.is_none_or(|byte| WORD_SEPARATORS.contains(&char::from(*byte)))
         };
+
         properties[Property::Output as usize].set(self.rows, |bytes| {
             bytes.push(TEXT);
             let mut rest = message.as_bytes();
@@ -162,11 +179,13 @@ impl ColumnsBuilder {
                     break;
                 };
                 bytes.extend_from_slice(before);
-                let found = self.last_fields.iter().filter(|(index, text)| {
+
+                // Find the longest value of a field that follows the `=`.
+                let candidates = self.last_fields.iter().filter(|(index, text)| {
                     is_end(rest.get(text.len()))
                         && rest.starts_with(&fields[index - PROPERTIES.len()].values[text.clone()])
                 });
-                if let Some((index, text)) = found.max_by_key(|(_, text)| text.len()) {
+                if let Some((index, text)) = candidates.max_by_key(|(_, text)| text.len()) {
                     bytes.extend([
                         FIELD,
                         0x80 | (index >> 6) as u8,
@@ -181,16 +200,21 @@ impl ColumnsBuilder {
 
     /// Sets a column from a database, which returns each value as a list of texts.
     pub(crate) fn set_texts(&mut self, name: &str, texts: &[String]) {
+        if texts.is_empty() {
+            return;
+        }
+
+        let is_list = texts.len() > 1;
         let put = |bytes: &mut Vec<u8>| {
-            bytes.extend((texts.len() != 1).then_some(LIST));
+            bytes.extend(is_list.then_some(LIST));
             for (at, text) in texts.iter().enumerate() {
                 let is_number = name == "priority" || (name == PROCESSES && at > 0);
                 values::put_display(bytes, if is_number { UNSIGNED } else { TEXT }, text);
             }
-            bytes.extend((texts.len() != 1).then_some(LIST_END));
+            bytes.extend(is_list.then_some(LIST_END));
         };
+
         match PROPERTIES.iter().position(|known| *known == name) {
-            _ if texts.is_empty() => {}
             Some(index) => drop(self.columns[index].set(self.rows, put)),
             None => self.set_field(name, put),
         }
@@ -210,30 +234,35 @@ impl ColumnsBuilder {
 }
 
 impl ColumnBuilder {
-    /// Sets the value of the last of `rows` unless it has one, and returns where the value is.
+    /// Sets the value of the last of `rows` rows, and returns where the value is in `values`.
+    /// Returns `None` if that row already has a value.
     fn set(&mut self, rows: usize, put: impl FnOnce(&mut Vec<u8>)) -> Option<Range<usize>> {
         if self.numbers.len() == rows {
             return None;
         }
-        // Encoded in place, because most values are known and need no allocation.
-        let end = self.values.len();
+
+        // The value is appended first, and removed again if it is known. That needs no allocation.
+        let start = self.values.len();
         put(&mut self.values);
         self.values.push(END);
-        let (old, new) = self.values.split_at(end);
-        let length = new.len();
-        let known = self
+        let (old, new) = self.values.split_at(start);
+        let length = new.len() - 1;
+        let (number, offset) = self
             .known
             .entry(FxBuildHasher.hash_one(new))
-            .or_insert((0, end));
-        if old[known.1..].starts_with(new) {
-            self.values.truncate(end);
+            .or_insert((0, start));
+        if old[*offset..].starts_with(new) {
+            self.values.truncate(start);
         } else {
             self.count += 1;
-            *known = (self.count, end);
+            *number = self.count;
+            *offset = start;
         }
+
+        // Earlier rows without this field get the number 0.
         self.numbers.resize(rows - 1, 0);
-        self.numbers.push(known.0);
-        Some(known.1..known.1 + length - 1)
+        self.numbers.push(*number);
+        Some(*offset..*offset + length)
     }
 }
 
@@ -245,7 +274,7 @@ pub struct FindingState {
     pub owner: Option<Text>,
 }
 
-/// Findings by fingerprint, as conditions see it.
+/// The current state of each finding, by the text of its fingerprint.
 pub type FindingStates = HashMap<String, FindingState>;
 
 /// Returns the column that contains a property or an output field.
@@ -267,30 +296,32 @@ pub(crate) fn names_of(field: &SearchField) -> Vec<&str> {
     if field.text().is_some() {
         return vec![OUTPUT, "hostname", OTHER_TEXT];
     }
-    vec![if field.is_label() {
-        field.name()
+    if field.is_label() {
+        vec![field.name()]
     } else {
-        column_of(field.name())
-    }]
+        vec![column_of(field.name())]
+    }
 }
 
-/// Some columns of a part of the history.
+/// The columns that a search has read of one block, or of one result of a database.
 #[derive(Debug)]
 pub struct Part {
     /// Positions of the alerts. The index is the row in all columns.
     pub(crate) keys: Vec<Key>,
     /// Number of alerts in each row; empty if each row is one.
     pub(crate) alerts: Vec<u64>,
-    /// If a row has several alerts, `keys` has the position of the newest, and this that of the oldest.
+    /// The position of the oldest alert in each row, where `keys` has the newest. Empty if each row
+    /// is one alert.
     pub(crate) oldest: Vec<Key>,
-    /// As from [`ColumnsBuilder::encode`], but those that were not read are empty.
+    /// Names and encoded columns, see [`ColumnsBuilder::encode`]. Columns that were not read are
+    /// empty.
     pub(crate) columns: Vec<(String, Vec<u8>)>,
 }
 
 /// The values of one field.
 #[derive(Debug)]
 pub(crate) struct Column<'a> {
-    /// The different values. The first one is the missing value.
+    /// The different values. Index 0 is `None`, for the rows without the field.
     pub(crate) values: Vec<Option<Value<'a>>>,
     /// The index of the value of each row.
     pub(crate) numbers: Vec<u32>,
@@ -305,26 +336,29 @@ impl Column<'_> {
 /// A column whose values are still encoded.
 #[derive(Debug)]
 pub(super) struct Cells<'a> {
+    /// The low byte of the number of each row.
     low: &'a [u8],
+    /// The high byte of the number of each row.
     high: &'a [u8],
-    /// The first one is empty.
+    /// The different values. Index 0 is empty, for the rows without the field.
     values: Vec<&'a [u8]>,
 }
 
 impl<'a> Cells<'a> {
     fn new(mut bytes: &'a [u8], rows: usize) -> Self {
-        let [low, high] = [(); 2].map(|()| bytes.split_off(..rows).unwrap_or_default());
+        let low = bytes.split_off(..rows).unwrap_or_default();
+        let high = bytes.split_off(..rows).unwrap_or_default();
+
+        let mut values = vec![&bytes[..0]];
         let mut start = 0;
-        let values =
-            memchr_iter(END, bytes).map(|end| &bytes[std::mem::replace(&mut start, end + 1)..end]);
-        Self {
-            low,
-            high,
-            values: std::iter::once(&bytes[..0]).chain(values).collect(),
+        for end in memchr_iter(END, bytes) {
+            values.push(&bytes[start..end]);
+            start = end + 1;
         }
+        Self { low, high, values }
     }
 
-    /// Empty if the alert does not have the field.
+    /// Returns the encoded value of a row, which is empty if the alert does not have the field.
     pub(super) fn get(&self, row: usize) -> &'a [u8] {
         let number = self
             .low
@@ -337,7 +371,7 @@ impl<'a> Cells<'a> {
     }
 }
 
-/// Appends the message of an alert, with the values of its fields.
+/// Appends the message of an alert, with each reference replaced by the value of its field.
 fn put_message(message: &mut Vec<u8>, columns: &[Cells<'_>], row: usize) {
     let mut rest = columns[Property::Output as usize]
         .get(row)
@@ -399,6 +433,7 @@ impl Part {
                 numbers,
             };
         }
+
         let bytes = self
             .columns
             .iter()
@@ -410,6 +445,8 @@ impl Part {
             .iter()
             .map(|value| values::search_value(value))
             .collect();
+
+        // A value that a search takes as missing, such as an empty list, gets the number 0.
         let present = Vec::from_iter(
             values
                 .iter()
@@ -426,10 +463,15 @@ impl Part {
         Column { values, numbers }
     }
 
-    /// Returns the values of a property or an output field.
+    /// Returns the values of a property or an output field. Status and owner are not stored, so they
+    /// are looked up in `findings`.
     pub(crate) fn values_of<'a>(&'a self, name: &str, findings: &'a FindingStates) -> Column<'a> {
-        let Column { values, numbers } = self.column(column_of(name));
-        let of_finding = |fingerprint: Option<Value<'_>>| {
+        let column = self.column(column_of(name));
+        if name != "status" && name != "owner" {
+            return column;
+        }
+
+        let values = column.values.into_iter().map(|fingerprint| {
             let Some(Value::Text(fingerprint)) = fingerprint else {
                 return None;
             };
@@ -439,13 +481,10 @@ impl Part {
             } else {
                 owner.as_deref().map(Value::text)
             }
-        };
-        match name {
-            "status" | "owner" => Column {
-                values: values.into_iter().map(of_finding).collect(),
-                numbers,
-            },
-            _ => Column { values, numbers },
+        });
+        Column {
+            values: values.collect(),
+            numbers: column.numbers,
         }
     }
 
@@ -455,53 +494,50 @@ impl Part {
         field: &SearchField,
         findings: &'a FindingStates,
     ) -> Column<'a> {
-        let Some(text) = field.text() else {
-            let Column { values, numbers } = if field.is_label() {
-                self.column(field.name())
-            } else {
-                self.values_of(field.name(), findings)
-            };
+        // A search for a text is tested like a field that exists in the rows with this text.
+        if let Some(text) = field.text() {
+            let is_found = self.find_text(text, field.words());
             return Column {
-                values: values
-                    .into_iter()
-                    .map(|value| field.convert(value))
-                    .collect(),
-                numbers,
+                values: vec![None, Some(Value::Bool(true))],
+                numbers: is_found.into_iter().map(u32::from).collect(),
             };
+        }
+
+        let Column { values, numbers } = if field.is_label() {
+            self.column(field.name())
+        } else {
+            self.values_of(field.name(), findings)
         };
-        let numbers = self
-            .find_text(text, field.words())
-            .into_iter()
-            .map(u32::from)
-            .collect();
+        let values = values.into_iter().map(|value| field.convert(value));
         Column {
-            values: vec![None, Some(Value::Bool(true))],
+            values: values.collect(),
             numbers,
         }
     }
 
-    /// Returns for each row whether it contains the text. Only a text of several words can reach across a reference in the
-    /// message, and only in rows that contain each of them.
+    /// Returns for each row whether it contains the text. `words` are the words of the text, if it
+    /// has several.
     fn find_text(&self, text: &Regex, words: &[Regex]) -> Vec<bool> {
-        let mut rows: Vec<usize> = (0..self.keys.len()).collect();
+        let mut candidates: Vec<usize> = (0..self.keys.len()).collect();
         for word in words {
             let has_word = self.find_in_values(word);
-            rows.retain(|row| has_word[*row]);
-            if rows.is_empty() {
+            candidates.retain(|row| has_word[*row]);
+            if candidates.is_empty() {
                 return vec![false; self.keys.len()];
             }
         }
+
         let mut is_found = self.find_in_values(text);
-        rows.retain(|row| !words.is_empty() && !is_found[*row]);
-        let (columns, mut message) = (
-            if rows.is_empty() {
-                Vec::new()
-            } else {
-                self.cells()
-            },
-            Vec::new(),
-        );
-        for row in rows {
+        candidates.retain(|row| !words.is_empty() && !is_found[*row]);
+        if candidates.is_empty() {
+            return is_found;
+        }
+
+        // A text of several words can reach across a reference in the message. So the message is put
+        // together for the remaining rows, which have each word but not the whole text.
+        let columns = self.cells();
+        let mut message = Vec::new();
+        for row in candidates {
             message.clear();
             put_message(&mut message, &columns, row);
             is_found[row] = text.is_match(&message);
@@ -512,31 +548,19 @@ impl Part {
     /// Returns for each row whether one of its searchable values contains the text.
     fn find_in_values(&self, text: &Regex) -> Vec<bool> {
         let mut rows = vec![false; self.keys.len()];
-        for (_, bytes) in self.columns[Property::Output as usize..]
+        let searchable = self.columns[Property::Output as usize..]
             .iter()
-            .filter(|(name, _)| !is_hidden(name))
-        {
-            // Searching all values at once takes less time than searching each, and most columns do not have the text.
+            .filter(|(name, _)| !is_hidden(name));
+        for (_, bytes) in searchable {
             let values = bytes.get(2 * rows.len()..).unwrap_or_default();
-            let mut next = text.shortest_match(values);
-            if next.is_none() {
+            let Some(has_text) = values_with_text(values, text) else {
                 continue;
-            }
-            let is_in_value = |end: usize| {
-                let is_found = next.is_some_and(|next| next <= end);
-                next = if is_found {
-                    text.shortest_match_at(values, end + 1)
-                } else {
-                    next
-                };
-                is_found
             };
-            let is_found: Vec<bool> = std::iter::once(false)
-                .chain(memchr_iter(END, values).map(is_in_value))
-                .collect();
+
             let (low, high) = bytes.split_at(rows.len().min(bytes.len()));
-            for (row, (low, high)) in rows.iter_mut().zip(low.iter().zip(high)) {
-                *row |= is_found.get(usize::from(u16::from_le_bytes([*low, *high]))) == Some(&true);
+            for (is_found, (low, high)) in rows.iter_mut().zip(low.iter().zip(high)) {
+                let number = usize::from(u16::from_le_bytes([*low, *high]));
+                *is_found |= has_text.get(number) == Some(&true);
             }
             if !rows.contains(&false) {
                 break;
@@ -544,4 +568,21 @@ impl Part {
         }
         rows
     }
+}
+
+/// Returns by the number of each encoded value whether it contains the text, or `None` if no value
+/// does. The values are searched all at once, which is faster than searching each.
+fn values_with_text(values: &[u8], text: &Regex) -> Option<Vec<bool>> {
+    let mut match_end = Some(text.shortest_match(values)?);
+
+    // Number 0 is the missing value.
+    let mut has_text = vec![false];
+    for value_end in memchr_iter(END, values) {
+        let is_found = match_end.is_some_and(|match_end| match_end <= value_end);
+        if is_found {
+            match_end = text.shortest_match_at(values, value_end + 1);
+        }
+        has_text.push(is_found);
+    }
+    Some(has_text)
 }

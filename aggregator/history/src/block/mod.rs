@@ -25,19 +25,32 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::builder::{BYTES_MAX, BlockWriter, ROWS_MAX};
 use self::columns::{
-    ANCESTORS, ColumnsBuilder, INCIDENT, OUTPUT, PROPERTIES, Part, Property, is_hidden,
+    ANCESTORS, Cells, ColumnsBuilder, INCIDENT, OUTPUT, PROPERTIES, Part, Property, is_hidden,
 };
 use crate::HistoryError;
 use crate::record::{Cursor, Span, StoredOutcome};
 
-/// Begins each block, so that the one after damaged bytes can be found.
+/// Begins each block, so that the next block can be found after damaged bytes.
 pub(crate) const MAGIC: [u8; 8] = *b"\xf5TIERCEL";
 
-/// Increase it when the content of a block changes. Up to format 5, the history was a database.
+/// The format of blocks. Raise it when the content of a block changes.
 pub(crate) const FORMAT: u32 = 6;
 
 /// Higher levels of zstd save little, because the columns have removed most repetitions.
 const COMPRESSION_LEVEL: i32 = 1;
+
+/// Shorter sections are stored without compression.
+const UNCOMPRESSED_BYTES_MAX: usize = 64;
+
+// Indexes into `Header::lists`. Each list has one item for each alert.
+/// The position of the alert.
+const CURSORS: usize = 0;
+/// Its sender, priority and size.
+const USAGE: usize = 1;
+/// The hash of its ID.
+const ID_HASHES: usize = 2;
+/// Its [`Details`].
+const DETAILS: usize = 3;
 
 /// What is kept in memory of each block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,14 +66,15 @@ pub(crate) struct Summary {
 struct Header {
     format: u32,
     summary: Summary,
-    /// For each alert its position; its sender, priority and size; the hash of its ID; its [`Details`].
+    /// The lists [`CURSORS`], [`USAGE`], [`ID_HASHES`] and [`DETAILS`].
     lists: [Section; 4],
     columns: Vec<(String, Section)>,
 }
 
+/// Where a list or a column is in a block.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct Section {
-    /// From the end of the header.
+    /// The offset from the end of the header.
     offset: usize,
     /// The section is compressed if this is less than `raw_length`.
     length: usize,
@@ -68,7 +82,7 @@ struct Section {
     checksum: u32,
 }
 
-/// What no search tests.
+/// The parts of an alert that no search tests, and that therefore have no column.
 #[derive(Debug, Serialize, Deserialize)]
 struct Details<'a> {
     alert_id: AlertId,
@@ -83,12 +97,12 @@ struct Details<'a> {
     processes: &'a [u8],
 }
 
-/// Serde would write each byte of a slice separately.
+/// Writes a slice at once. By default, Serde would write each byte separately.
 fn as_bytes<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }
 
-/// What the retention knows of an alert.
+/// What the retention needs to know of an alert to decide whether it is kept.
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) cursor: ArchiveCursor,
@@ -116,13 +130,15 @@ impl Drop for BlockFile {
     }
 }
 
+/// Where the bytes of a block are.
 #[derive(Debug, Clone)]
 pub(crate) enum Location {
     Memory(Bytes),
-    /// With the offset of the block.
+    /// A file, and the offset of the block in it.
     File(Arc<BlockFile>, u64),
 }
 
+/// A handle to a block. Its alerts are read on demand, with [`Block::read`].
 #[derive(Debug)]
 pub(crate) struct Block {
     pub(crate) summary: Summary,
@@ -137,28 +153,15 @@ impl Block {
         lists: [&[u8]; 4],
         columns: impl Iterator<Item = (String, Vec<u8>)>,
     ) -> Self {
-        let mut compressor = zstd::bulk::Compressor::new(COMPRESSION_LEVEL).ok();
-        let mut sections = Vec::new();
-        let mut add = |raw: &[u8]| {
-            let compressed = compressor
-                .as_mut()
-                .filter(|_| raw.len() > 64)
-                .and_then(|it| it.compress(raw).ok());
-            let bytes = compressed
-                .as_deref()
-                .filter(|it| it.len() < raw.len())
-                .unwrap_or(raw);
-            let offset = sections.len();
-            sections.extend_from_slice(bytes);
-            Section {
-                offset,
-                length: bytes.len(),
-                raw_length: raw.len(),
-                checksum: crc32fast::hash(bytes),
-            }
+        let mut sections = SectionWriter {
+            compressor: zstd::bulk::Compressor::new(COMPRESSION_LEVEL).ok(),
+            bytes: Vec::new(),
         };
-        let lists = lists.map(&mut add);
-        let columns = columns.map(|(name, bytes)| (name, add(&bytes))).collect();
+        let lists = lists.map(|bytes| sections.add(bytes));
+        let columns = columns
+            .map(|(name, bytes)| (name, sections.add(&bytes)))
+            .collect();
+
         let header = Header {
             format: FORMAT,
             summary,
@@ -167,12 +170,13 @@ impl Block {
         };
         let header = postcard::to_stdvec(&header).expect("lists have a known length");
         let length = u32::try_from(header.len()).expect("a block has a few megabytes");
+
         let bytes = [
             &MAGIC[..],
             &length.to_le_bytes(),
             &crc32fast::hash(&header).to_le_bytes(),
             &header,
-            &sections,
+            &sections.bytes,
         ]
         .concat();
         Self::at(summary, bytes.len() as u64, Location::Memory(bytes.into()))
@@ -190,7 +194,8 @@ impl Block {
     /// Reads the header of a block that has at most `length_max` bytes.
     pub(crate) fn open(location: Location, length_max: u64) -> io::Result<Self> {
         let reader = Reader::open(&location, length_max)?;
-        let (summary, length) = (reader.header.summary, reader.length());
+        let summary = reader.header.summary;
+        let length = reader.length();
         if length > length_max {
             return Err(ErrorKind::UnexpectedEof.into());
         }
@@ -220,21 +225,23 @@ impl Block {
         self.is_damaged.load(Ordering::Relaxed)
     }
 
-    /// Returns `None` if the block turns out to be damaged. From then on, its span is a gap.
+    /// Opens the block and calls `read`. Returns `None` if the block turns out to be damaged. From
+    /// then on, its span is a gap.
     pub(crate) fn read<T>(
         &self,
         read: impl FnOnce(&mut Reader) -> io::Result<T>,
     ) -> Result<Option<T>, HistoryError> {
-        let read = |mut reader: Reader| match (reader.header.summary, reader.length())
-            == (self.summary, self.length)
-        {
-            true => read(&mut reader),
-            false => Err(invalid("the file was replaced")),
-        };
-        let error = match Reader::open(&self.location, self.length).and_then(read) {
+        let result = Reader::open(&self.location, self.length).and_then(|mut reader| {
+            if reader.header.summary != self.summary || reader.length() != self.length {
+                return Err(invalid("the file was replaced"));
+            }
+            read(&mut reader)
+        });
+        let error = match result {
             Ok(value) => return Ok(Some(value)),
             Err(error) => error,
         };
+
         let path = if let Location::File(file, _) = &self.location {
             file.path.clone()
         } else {
@@ -243,10 +250,40 @@ impl Block {
         if !is_damage(&error) {
             return Err(HistoryError::file(&path, error));
         }
+
         if !self.is_damaged.swap(true, Ordering::Relaxed) {
             tracing::error!(path = %path.display(), %error, alerts = self.summary.rows, "a block of the history is damaged");
         }
         Ok(None)
+    }
+}
+
+/// Collects the sections of a new block.
+struct SectionWriter {
+    compressor: Option<zstd::bulk::Compressor<'static>>,
+    bytes: Vec<u8>,
+}
+
+impl SectionWriter {
+    /// Appends a section, compressed if that makes it smaller.
+    fn add(&mut self, raw: &[u8]) -> Section {
+        let compressed = match &mut self.compressor {
+            Some(compressor) if raw.len() > UNCOMPRESSED_BYTES_MAX => compressor.compress(raw).ok(),
+            Some(_) | None => None,
+        };
+        let stored = match &compressed {
+            Some(compressed) if compressed.len() < raw.len() => compressed,
+            Some(_) | None => raw,
+        };
+
+        let offset = self.bytes.len();
+        self.bytes.extend_from_slice(stored);
+        Section {
+            offset,
+            length: stored.len(),
+            raw_length: raw.len(),
+            checksum: crc32fast::hash(stored),
+        }
     }
 }
 
@@ -266,6 +303,7 @@ fn invalid(error: impl ToString) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, error.to_string())
 }
 
+/// Returns a short hash of an ID, by which an alert is found without decoding its block.
 pub(crate) fn id_hash(id: &AlertId) -> u32 {
     let lane = u64::from(id.generation.0) << 8 | u64::from(id.lane.number());
     let hash = xxh3_64_with_seed(
@@ -275,17 +313,23 @@ pub(crate) fn id_hash(id: &AlertId) -> u32 {
     u32::try_from(hash >> 32).unwrap_or_default()
 }
 
-/// Differences compress better than positions.
+/// Encodes each position as its difference from the previous one, which compresses better.
 fn encode_cursors(cursors: &[ArchiveCursor]) -> Vec<u8> {
     let mut last = [0; 4];
-    let differences = cursors.iter().map(|it| {
-        let next = [it.received_at.0, it.log_index, it.offset.into(), it.number];
+    let differences = cursors.iter().map(|cursor| {
+        let next = [
+            cursor.received_at.0,
+            cursor.log_index,
+            cursor.offset.into(),
+            cursor.number,
+        ];
         let last = std::mem::replace(&mut last, next);
         std::array::from_fn(|at| next[at].wrapping_sub(last[at]).cast_signed())
     });
     postcard::to_stdvec(&differences.collect::<Vec<[i64; 4]>>()).expect("lists have a known length")
 }
 
+/// An opened [`Location`].
 enum Source {
     Memory(Bytes),
     File(File, u64),
@@ -322,6 +366,8 @@ impl Reader {
             Location::Memory(bytes) => Source::Memory(bytes.clone()),
             Location::File(file, offset) => Source::File(File::open(&file.path)?, *offset),
         };
+
+        // The magic bytes are followed by length and checksum of the header.
         let begin = source.read(0, MAGIC.len() + 8)?;
         let [.., length, checksum] = *begin.as_chunks().0 else {
             return Err(ErrorKind::UnexpectedEof.into());
@@ -330,10 +376,13 @@ impl Reader {
         if !begin.starts_with(&MAGIC) || u64::from(length) > length_max {
             return Err(invalid("no block begins here"));
         }
+
         let header = checked(
             source.read(begin.len(), length as usize)?,
             u32::from_le_bytes(checksum),
         )?;
+
+        // The format comes first in the header, because the layout of the rest depends on it.
         let (format, _) = postcard::take_from_bytes::<u32>(&header).map_err(invalid)?;
         if format != FORMAT {
             let hint = if format > FORMAT {
@@ -345,6 +394,7 @@ impl Reader {
                 format!("it has format {format}, but this release reads format {FORMAT}; {hint}");
             return Err(io::Error::other(text));
         }
+
         let start = begin.len() + header.len();
         let header = postcard::from_bytes(&header).map_err(invalid)?;
         Ok(Self {
@@ -366,7 +416,7 @@ impl Reader {
         (self.start + self.sections().map(|section| section.length).sum::<usize>()) as u64
     }
 
-    /// Returns the whole block.
+    /// Verifies the checksums of all sections, and returns the bytes of the whole block.
     pub(crate) fn verify(&self) -> io::Result<Bytes> {
         let bytes = self
             .source
@@ -381,6 +431,7 @@ impl Reader {
         Ok(bytes)
     }
 
+    /// Reads, verifies and decompresses a section.
     fn section(&mut self, section: Section) -> io::Result<Vec<u8>> {
         let bytes = checked(
             self.source
@@ -399,19 +450,24 @@ impl Reader {
         self.map_cursors(|cursor| cursor)
     }
 
-    /// Each search decodes all positions, so there is no list in between.
+    /// Decodes the positions of all alerts, and converts each at once. Every search does this, so it
+    /// avoids a list in between.
     fn map_cursors<T>(&mut self, convert: impl Fn(ArchiveCursor) -> T) -> io::Result<Vec<T>> {
-        let bytes = self.section(self.header.lists[0])?;
+        let bytes = self.section(self.header.lists[CURSORS])?;
         let (rows, mut rest) = postcard::take_from_bytes::<usize>(&bytes).map_err(invalid)?;
-        let (mut last, mut converted) = ([0_u64; 4], Vec::with_capacity(rows.min(ROWS_MAX)));
+
+        let mut last = [0_u64; 4];
+        let mut converted = Vec::with_capacity(rows.min(ROWS_MAX));
         for _ in 0..rows {
             let difference: [i64; 4];
             (difference, rest) = match rest {
-                // The next alert of the same log entry, as most are in a flood. Postcard doubles positive numbers.
+                // A shortcut for the next alert of the same log entry, the usual case in a flood.
+                // Postcard writes the signed number 1 as the byte 2.
                 [0, 0, 2, 2, later @ ..] => ([0, 0, 1, 1], later),
                 _ => postcard::take_from_bytes(rest).map_err(invalid)?,
             };
             last = std::array::from_fn(|at| last[at].wrapping_add_signed(difference[at]));
+
             let [received_at, log_index, offset, number] = last;
             let offset = offset.try_into().unwrap_or_default();
             converted.push(convert(ArchiveCursor {
@@ -424,70 +480,69 @@ impl Reader {
         Ok(converted)
     }
 
+    /// Returns position, sender, priority and size of each alert.
     pub(crate) fn entries(&mut self) -> io::Result<Vec<Entry>> {
+        let bytes = self.section(self.header.lists[USAGE])?;
         let (senders, usage): (Vec<Sender>, Vec<(usize, Priority, u64)>) =
-            postcard::from_bytes(&self.section(self.header.lists[1])?).map_err(invalid)?;
-        let entry = |(cursor, (sender, priority, size)): (_, (usize, _, _))| {
+            postcard::from_bytes(&bytes).map_err(invalid)?;
+
+        let rows = self.cursors()?.into_iter().zip(usage);
+        rows.map(|(cursor, (sender, priority, size))| {
+            let sender = senders.get(sender).ok_or_else(|| invalid("no sender"))?;
             Ok(Entry {
                 cursor,
-                sender: senders
-                    .get(sender)
-                    .ok_or_else(|| invalid("no sender"))?
-                    .clone(),
+                sender: sender.clone(),
                 priority,
                 size,
             })
-        };
-        self.cursors()?.into_iter().zip(usage).map(entry).collect()
+        })
+        .collect()
     }
 
     /// Returns the [`id_hash`] of each alert.
     pub(crate) fn id_hashes(&mut self) -> io::Result<Vec<u32>> {
-        Ok(self
-            .section(self.header.lists[2])?
-            .as_chunks()
-            .0
-            .iter()
-            .copied()
-            .map(u32::from_le_bytes)
-            .collect())
+        let bytes = self.section(self.header.lists[ID_HASHES])?;
+        let (hashes, _) = bytes.as_chunks();
+        Ok(hashes.iter().copied().map(u32::from_le_bytes).collect())
     }
 
-    /// Reads these columns, and those that they refer to.
+    /// Reads the columns with these names, and the columns that they refer to.
     pub(crate) fn part(&mut self, names: &[&str]) -> io::Result<Part> {
         let keys = self.map_cursors(|cursor| Cursor::from(cursor).key())?;
-        let columns = self
+        let unread = self
             .header
             .columns
             .iter()
-            .map(|(name, _)| (name.clone(), Vec::new()))
-            .collect();
-        self.add_columns(
-            Part {
-                keys,
-                alerts: Vec::new(),
-                oldest: Vec::new(),
-                columns,
-            },
-            names,
-        )
+            .map(|(name, _)| (name.clone(), Vec::new()));
+        let part = Part {
+            keys,
+            alerts: Vec::new(),
+            oldest: Vec::new(),
+            columns: unread.collect(),
+        };
+        self.add_columns(part, names)
     }
 
+    /// Computes the column [`ANCESTORS`], from output fields such as `proc.pname` and from the
+    /// processes of each alert.
     fn add_ancestors(&mut self, part: Part) -> io::Result<Part> {
         let fields: Vec<String> = part
             .columns
             .iter()
             .map(|(name, _)| name.clone())
-            .filter(|it| names_ancestor(it))
+            .filter(|name| names_ancestor(name))
             .collect();
         let mut part =
             self.add_columns(part, &Vec::from_iter(fields.iter().map(String::as_str)))?;
         let columns: Vec<_> = fields.iter().map(|name| part.column(name)).collect();
-        let details = self.section(self.header.lists[3])?;
-        let (mut rest, mut builder) = (&*details, ColumnsBuilder::default());
+        let details = self.section(self.header.lists[DETAILS])?;
+
+        let mut rest = &*details;
+        let mut builder = ColumnsBuilder::default();
         for row in (0..).take(part.keys.len()) {
             let details: Details<'_>;
             (details, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
+
             let printed = columns
                 .iter()
                 .filter_map(|column| Some(column.value(row)?.to_field_value().to_string()));
@@ -497,20 +552,23 @@ impl Reader {
             let started_by = processes
                 .iter()
                 .skip(1)
-                .filter_map(|it| it.command_line.split(' ').next().map(str::to_owned));
+                .filter_map(|process| process.command_line.split(' ').next().map(str::to_owned));
             builder.add_row();
             builder.set_texts(ANCESTORS, &printed.chain(started_by).collect::<Vec<_>>());
         }
+
         part.columns
             .extend(builder.encode().filter(|(name, _)| name == ANCESTORS));
         Ok(part)
     }
 
-    /// Reads those of the columns that the part lacks.
+    /// Reads the columns with these names into the part, unless it already has them.
     pub(crate) fn add_columns(&mut self, mut part: Part, names: &[&str]) -> io::Result<Part> {
         if part.columns.len() < PROPERTIES.len() {
             return Err(invalid("no column"));
         }
+
+        // A message refers to the values of output fields, so it needs all later columns too.
         let first_text = if names.contains(&OUTPUT) {
             Property::Output as usize
         } else {
@@ -518,15 +576,12 @@ impl Reader {
         };
         for (index, (name, bytes)) in part.columns.iter_mut().enumerate() {
             if bytes.is_empty() && (index >= first_text || names.contains(&&**name)) {
-                *bytes = self.section(
-                    self.header
-                        .columns
-                        .get(index)
-                        .ok_or_else(|| invalid("no column"))?
-                        .1,
-                )?;
+                let stored = self.header.columns.get(index);
+                let (_, section) = stored.ok_or_else(|| invalid("no column"))?;
+                *bytes = self.section(*section)?;
             }
         }
+
         let lacks_ancestors =
             names.contains(&ANCESTORS) && part.columns.iter().all(|(name, _)| name != ANCESTORS);
         if lacks_ancestors {
@@ -548,7 +603,7 @@ impl Reader {
         self.alerts_of(part, rows)
     }
 
-    /// The same, without reading the columns again that a search has read of this block.
+    /// Like [`Self::alerts`], but reuses the columns that a search has already read of this block.
     pub(crate) fn alerts_of(
         &mut self,
         part: Part,
@@ -558,94 +613,122 @@ impl Reader {
             return Ok(Vec::new());
         };
         let part = self.add_columns(part, &[OUTPUT, "source", columns::FINGERPRINT])?;
-        let columns = part.cells();
-        let mut fields: Vec<(Text, _)> = part
-            .columns
-            .iter()
-            .map(|(name, _)| name.as_str().into())
-            .zip(&columns)
-            .collect();
-        fields.drain(..PROPERTIES.len());
-        let incidents = fields
-            .iter()
-            .find(|(name, _)| **name == *INCIDENT)
-            .map(|(_, cells)| *cells);
-        fields.retain(|(name, _)| !is_hidden(name));
-        fields.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
-        let details = self.section(self.header.lists[3])?;
-        let (mut rest, mut rows, mut alerts) = (&*details, rows.iter().peekable(), Vec::new());
-        for (
-            row,
-            Entry {
-                cursor,
-                sender,
-                priority,
-                ..
-            },
-        ) in self
-            .entries()?
-            .into_iter()
-            .enumerate()
-            .take(*last as usize + 1)
-        {
+        let columns = AlertColumns::new(&part);
+        let all_details = self.section(self.header.lists[DETAILS])?;
+        let entries = self.entries()?;
+
+        // Details differ in their length, so they are decoded for the rows in between too.
+        let mut rest = &*all_details;
+        let mut wanted_rows = rows.iter().peekable();
+        let mut alerts = Vec::new();
+        for (row, entry) in entries.into_iter().enumerate().take(*last as usize + 1) {
             let details: Details<'_>;
             (details, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
-            if rows.next_if(|wanted| **wanted as usize == row).is_none() {
-                continue;
+            if wanted_rows
+                .next_if(|wanted| **wanted as usize == row)
+                .is_some()
+            {
+                alerts.push((entry.cursor, columns.archive_alert(row, entry, &details)?));
             }
-            let property =
-                |property: Property| values::field_value(columns[property as usize].get(row));
-            let text = |value| {
-                if let FieldValue::Text(text) = value {
-                    text
-                } else {
-                    Text::default()
-                }
-            };
-            let tags = if let FieldValue::List(tags) = property(Property::Tags) {
-                tags
-            } else {
-                Vec::new()
-            };
-            let fields = fields
-                .iter()
-                .map(|(name, cells)| (name, cells.get(row)))
-                .filter(|(_, it)| !it.is_empty());
-            let processes = v1::AlertProcesses::decode(details.processes)
-                .unwrap_or_default()
-                .processes;
-            let alert = Alert {
-                time: Timestamp(details.time),
-                rule: text(property(Property::Rule)),
-                priority,
-                source: text(property(Property::Source)),
-                hostname: text(property(Property::Hostname)),
-                output: (details.output_start.to_owned() + &columns::message(&columns, row)).into(),
-                fields: fields
-                    .map(|(name, value)| (name.clone(), values::field_value(value)))
-                    .collect(),
-                tags: tags.into_iter().map(text).collect(),
-                processes: processes.into_iter().map(Into::into).collect(),
-            };
-            let fingerprint = text(property(Property::Fingerprint))
-                .parse()
-                .map_err(invalid)?;
-            let alert = ArchiveAlert {
-                alert_id: details.alert_id,
-                received_at: cursor.received_at,
-                log_index: cursor.log_index,
-                log_offset: cursor.offset,
-                fingerprint,
-                incident: incidents
-                    .and_then(|cells| text(values::field_value(cells.get(row))).parse().ok()),
-                seen: details.seen,
-                outcome: details.outcome.to_outcome(),
-                sender,
-                alert: alert.into(),
-            };
-            alerts.push((cursor, alert));
         }
         Ok(alerts)
+    }
+}
+
+/// The columns of a block, prepared for putting whole alerts together again.
+struct AlertColumns<'a> {
+    all: Vec<Cells<'a>>,
+    /// Name and column index of each output field, sorted by name.
+    fields: Vec<(Text, usize)>,
+    /// The index of the column [`INCIDENT`], if the block has it.
+    incident: Option<usize>,
+}
+
+impl<'a> AlertColumns<'a> {
+    fn new(part: &'a Part) -> Self {
+        let names = part.columns.iter().map(|(name, _)| name.as_str());
+        let mut fields: Vec<(Text, usize)> = names
+            .clone()
+            .enumerate()
+            .skip(PROPERTIES.len())
+            .filter(|(_, name)| !is_hidden(name))
+            .map(|(index, name)| (name.into(), index))
+            .collect();
+        fields.sort_unstable();
+
+        Self {
+            all: part.cells(),
+            fields,
+            incident: names.clone().position(|name| name == INCIDENT),
+        }
+    }
+
+    /// Returns the alert in a row, with what the cluster has decided about it.
+    fn archive_alert(
+        &self,
+        row: usize,
+        entry: Entry,
+        details: &Details<'_>,
+    ) -> io::Result<ArchiveAlert> {
+        let fingerprint = self.text(Property::Fingerprint as usize, row);
+        let incident = self.incident.map(|column| self.text(column, row));
+        Ok(ArchiveAlert {
+            alert_id: details.alert_id,
+            received_at: entry.cursor.received_at,
+            log_index: entry.cursor.log_index,
+            log_offset: entry.cursor.offset,
+            fingerprint: fingerprint.parse().map_err(invalid)?,
+            incident: incident.and_then(|id| id.parse().ok()),
+            seen: details.seen,
+            outcome: details.outcome.to_outcome(),
+            sender: entry.sender,
+            alert: self.alert(row, entry.priority, details).into(),
+        })
+    }
+
+    /// Returns the alert in a row as it was sent.
+    fn alert(&self, row: usize, priority: Priority, details: &Details<'_>) -> Alert {
+        let fields = self.fields.iter().filter_map(|(name, column)| {
+            let value = self.all[*column].get(row);
+            (!value.is_empty()).then(|| (name.clone(), values::field_value(value)))
+        });
+        let tags = if let FieldValue::List(tags) = self.value(Property::Tags as usize, row) {
+            tags
+        } else {
+            Vec::new()
+        };
+        let processes = v1::AlertProcesses::decode(details.processes)
+            .unwrap_or_default()
+            .processes;
+
+        Alert {
+            time: Timestamp(details.time),
+            rule: self.text(Property::Rule as usize, row),
+            priority,
+            source: self.text(Property::Source as usize, row),
+            hostname: self.text(Property::Hostname as usize, row),
+            output: (details.output_start.to_owned() + &columns::message(&self.all, row)).into(),
+            fields: fields.collect(),
+            tags: tags.into_iter().map(into_text).collect(),
+            processes: processes.into_iter().map(Into::into).collect(),
+        }
+    }
+
+    fn value(&self, column: usize, row: usize) -> FieldValue {
+        values::field_value(self.all[column].get(row))
+    }
+
+    fn text(&self, column: usize, row: usize) -> Text {
+        into_text(self.value(column, row))
+    }
+}
+
+/// Returns the text of a value, or an empty text if the value is of another type.
+fn into_text(value: FieldValue) -> Text {
+    if let FieldValue::Text(text) = value {
+        text
+    } else {
+        Text::default()
     }
 }
 

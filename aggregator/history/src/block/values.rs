@@ -1,5 +1,7 @@
-//! Values in a column: a byte for the type, and the value as text. These bytes do not occur in UTF-8, so a whole column can be
-//! searched for a text without decoding it, and no match crosses the end of a value.
+//! The encoding of the values in a column: a byte for the type, followed by the value as text.
+//!
+//! The type bytes do not occur in UTF-8. So a whole column can be searched for a text without
+//! decoding it, and no match crosses the end of a value.
 
 use std::io::Write as _;
 use std::iter::Peekable;
@@ -15,7 +17,8 @@ const BOOL: u8 = 0xfa;
 const MISSING: u8 = 0xfb;
 pub(crate) const LIST: u8 = 0xfc;
 pub(crate) const LIST_END: u8 = 0xfd;
-/// Stands for the value of a field in a message. Two bytes follow, with six bits of the index of its column each.
+/// Begins a reference in a message, which stands for the value of a field. Two bytes follow, each
+/// with six bits of the index of the field's column.
 pub(crate) const FIELD: u8 = 0xfe;
 /// Follows each value of a column.
 pub(crate) const END: u8 = 0xff;
@@ -66,6 +69,8 @@ pub(crate) fn search_value(bytes: &[u8]) -> Option<Value<'_>> {
     })
 }
 
+/// Decodes a value. `scalar` converts each value that is no list, and `list` combines the items of a
+/// list.
 fn decode<'a, T>(bytes: &'a [u8], scalar: &impl Fn(&'a [u8]) -> T, list: fn(Vec<T>) -> T) -> T {
     fn next<'a, T>(
         items: &mut Peekable<impl Iterator<Item = &'a [u8]>>,
@@ -76,20 +81,21 @@ fn decode<'a, T>(bytes: &'a [u8], scalar: &impl Fn(&'a [u8]) -> T, list: fn(Vec<
         if item != [LIST] {
             return scalar(item);
         }
+
         let mut values = Vec::new();
         while items.peek().is_some() && items.next_if(|item| *item == [LIST_END]).is_none() {
             values.push(next(items, scalar, list));
         }
         list(values)
     }
+
     if bytes.first() != Some(&LIST) {
         return scalar(bytes);
     }
-    next(
-        &mut bytes.chunk_by(|_, byte| *byte < TEXT).peekable(),
-        scalar,
-        list,
-    )
+
+    // Each type byte begins a new item.
+    let mut items = bytes.chunk_by(|_, byte| *byte < TEXT).peekable();
+    next(&mut items, scalar, list)
 }
 
 fn scalar(bytes: &[u8]) -> Option<Value<'_>> {

@@ -1,7 +1,8 @@
 //! Searches in a table of ClickHouse, which the archive `clickhouse` fills.
 //!
-//! [`Sql`] translates the parts of a filter for which the result is exactly the same. For the rest, the database returns the
-//! tested values, once for all alerts that have them in common, and [`Filter`] decides as for the files of the history.
+//! [`Sql`] translates a filter as far as the database can give exactly the same result. For the
+//! remaining conditions, the database returns the values that they test, and [`Filter`] evaluates
+//! them in the same way as for the files of the history.
 
 mod sql;
 #[cfg(test)]
@@ -24,12 +25,12 @@ use super::backend::counts::{self, HOUR_MS};
 use super::backend::{Backend, Resolution, Visit};
 use super::block::columns::{ColumnsBuilder, Part};
 use super::record::Key;
-use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Position, Query};
+use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
 
 /// Time after which a page is returned although it is not full. The client continues with the cursor.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Alerts whose values are read at a time if SQL cannot decide which of them match.
+/// Number of alerts whose values are read in one request if SQL cannot decide which alerts match.
 const SCANNED_ALERTS: usize = 20_000;
 
 /// Limit for the groups of a count, whose values are a few megabytes.
@@ -61,13 +62,14 @@ pub struct ClickHouseOptions {
 /// What the rows of a result are.
 #[derive(Debug, Clone, Copy)]
 enum Rows {
-    /// The first alerts in this order, at most this number.
+    /// One row for each alert: an `ORDER BY` clause, and the maximum number of alerts.
     Alerts(&'static str, usize),
-    /// All alerts with equal values, and with equal times within the resolution.
+    /// One row for all alerts that have equal values, and equal times within the resolution.
     Groups(Option<Resolution>),
 }
 
-/// Positions of the newest and the oldest alert, number of alerts, and values of each column.
+/// A row of a result: the positions of its newest and its oldest alert, its number of alerts, and
+/// the values of each column.
 type Row = (Key, Key, u64, Vec<Vec<String>>);
 
 impl ClickHouse {
@@ -80,13 +82,15 @@ impl ClickHouse {
         })
     }
 
-    /// Returns the result as one JSON array in each line.
+    /// Runs `SELECT values FROM table WHERE conditions end`. Each line of the result is a row, as a
+    /// JSON array.
     fn select(&self, values: &str, sql: &Sql, end: &str) -> Result<String, HistoryError> {
         let text = format!(
             "SELECT {values} FROM {} FINAL {} {end} FORMAT JSONCompactEachRow",
             self.table,
             sql.conditions()
         );
+
         let timeout = self.client.timeout().as_secs().max(1).to_string();
         let mut url = self.client.url_below("");
         url.query_pairs_mut().extend_pairs([
@@ -95,6 +99,7 @@ impl ClickHouse {
             ("output_format_json_quote_64bit_integers", "0"),
         ]);
         url.query_pairs_mut().extend_pairs(sql.parameters());
+
         let request = self.client.post_to(url).body(text);
         let result = self
             .runtime
@@ -105,13 +110,14 @@ impl ClickHouse {
         })
     }
 
-    /// Reads the values of columns.
+    /// Reads the values of these columns for the alerts that `sql` selects.
     fn read(
         &self,
         mut sql: Sql,
         columns: &BTreeSet<&str>,
         rows: Rows,
     ) -> Result<Part, HistoryError> {
+        // `key` is the first three values of a `Row`.
         let position = format!("({AT}, log_index, log_offset)");
         let (key, end) = match rows {
             Rows::Alerts(order, limit) => (
@@ -129,42 +135,22 @@ impl ClickHouse {
                 (format!("max({position}), min({position}), count()"), end)
             }
         };
+
         let values: Vec<String> = columns
             .iter()
             .map(|name| sql.column(name).into_list())
             .collect();
-        let result = self.select(
-            &format!(
-                "{key}, [{}]::Array(Array(String)) AS texts",
-                values.join(", ")
-            ),
-            &sql,
-            &end,
-        )?;
-        let mut builder = ColumnsBuilder::default();
-        let (mut keys, mut oldest, mut alerts) = (Vec::new(), Vec::new(), Vec::new());
-        for line in result.lines().take(GROUPS_MAX) {
-            let (newest, first, count, values): Row =
-                serde_json::from_str(line).map_err(unexpected)?;
-            builder.add_row();
-            columns
-                .iter()
-                .zip(values)
-                .for_each(|(name, texts)| builder.set_texts(name, &texts));
-            keys.push(newest);
-            oldest.push(first);
-            alerts.push(count);
-        }
-        Ok(Part {
-            keys,
-            alerts,
-            oldest,
-            columns: builder.encode().collect(),
-        })
+        let values = format!(
+            "{key}, [{}]::Array(Array(String)) AS texts",
+            values.join(", ")
+        );
+        let result = self.select(&values, &sql, &end)?;
+
+        parse_part(&result, columns)
     }
 
-    /// Returns the positions of matching alerts, in the order of the query, and where the search stopped. If `alert_ids` are given,
-    /// the others do not match.
+    /// Returns the positions of matching alerts in the order of the query, and where to continue if
+    /// more may follow. Unless `alert_ids` is empty, only alerts with these IDs match.
     fn positions(
         &self,
         query: &Query,
@@ -178,10 +164,13 @@ impl ClickHouse {
         } else {
             NEWEST_FIRST
         };
+
         loop {
             let mut sql = Sql::new(&query);
             sql.add_ids(alert_ids);
             let rest = sql.add_filter(&query.filter);
+
+            // If conditions remain to be tested here, more alerts are read than the page needs.
             let left = query.limit - found.len();
             let limit = if rest.is_empty() {
                 left
@@ -189,32 +178,36 @@ impl ClickHouse {
                 SCANNED_ALERTS
             };
             let part = self.read(sql, &rest.columns().collect(), Rows::Alerts(order, limit))?;
+            let matching = select_all(&rest, &part);
             found.extend(
-                select_all(&rest, &part)
+                matching
                     .iter()
                     .take(left)
                     .map(|row| part.keys[*row as usize]),
             );
+
             let is_full = found.len() >= query.limit;
+            if !is_full && part.keys.len() < limit {
+                return Ok((found, None));
+            }
+
             let last = if is_full {
                 found.last()
             } else {
                 part.keys.last()
-            }
-            .map(|key| Cursor::from_key(*key));
-            *if query.is_oldest_first {
-                &mut query.after
-            } else {
-                &mut query.cursor
-            } = last;
-            if !is_full && part.keys.len() < limit {
-                return Ok((found, None));
-            }
-            if is_full
-                || query.cancelled.load(Ordering::Relaxed)
-                || started.elapsed() > PAGE_TIME_MAX
-            {
+            };
+            let last = last.copied().map(Cursor::from_key);
+            let must_stop =
+                query.cancelled.load(Ordering::Relaxed) || started.elapsed() > PAGE_TIME_MAX;
+            if is_full || must_stop {
                 return Ok((found, last));
+            }
+
+            // The next request continues behind the last alert that was read.
+            if query.is_oldest_first {
+                query.after = last;
+            } else {
+                query.cursor = last;
             }
         }
     }
@@ -266,29 +259,18 @@ impl Backend for ClickHouse {
 
     fn query(&self, query: &Query) -> Result<Page, HistoryError> {
         let head = self.first(NEWEST_FIRST)?;
-        // Newer alerts follow after `head`.
-        let end = head.map(
-            |Cursor {
-                 received_at,
-                 position,
-             }| {
-                let position = Position {
-                    offset: position.offset.saturating_add(1),
-                    ..position
-                };
-                Cursor {
-                    received_at,
-                    position,
-                }
-            },
-        );
-        let (positions, next_cursor) = self.positions(
-            &Query {
-                cursor: query.cursor.or(end),
-                ..query.clone()
-            },
-            &[],
-        )?;
+
+        // The page ends with `head`. A client gets newer alerts when it polls for those after it.
+        let end = head.map(|mut end| {
+            end.position.offset = end.position.offset.saturating_add(1);
+            end
+        });
+        let bounded = Query {
+            cursor: query.cursor.or(end),
+            ..query.clone()
+        };
+
+        let (positions, next_cursor) = self.positions(&bounded, &[])?;
         let mut alerts = self.alerts(&positions)?;
         if query.is_oldest_first {
             alerts.reverse();
@@ -338,27 +320,26 @@ impl Backend for ClickHouse {
         let columns = rest.columns().chain(columns.iter().copied()).collect();
         let part = self.read(sql, &columns, Rows::Groups(resolution))?;
         visit(&part, select_all(&rest, &part));
+
         let is_complete = part.keys.len() < GROUPS_MAX;
         Ok((!is_complete).then(|| {
             format!("only the {GROUPS_MAX} most frequent values are counted; narrow the search")
         }))
     }
 
-    /// Counts one field at a time, because there are far more combinations of values.
+    /// Counts one field at a time, because the database would otherwise return a row for each
+    /// combination of values.
     fn facets(&self, query: &Query, wanted: &FacetQuery) -> Result<rest::Facets, HistoryError> {
         let mut all = rest::Facets {
             complete: true,
             ..rest::Facets::default()
         };
         for field in &wanted.fields {
-            let one = counts::facets(
-                self,
-                query,
-                &FacetQuery {
-                    fields: vec![field.clone()],
-                    ..wanted.clone()
-                },
-            )?;
+            let one_field = FacetQuery {
+                fields: vec![field.clone()],
+                ..wanted.clone()
+            };
+            let one = counts::facets(self, query, &one_field)?;
             all.alerts = all.alerts.max(one.alerts);
             all.facets.extend(one.facets);
             all.complete &= one.complete;
@@ -368,6 +349,32 @@ impl Backend for ClickHouse {
     }
 }
 
+/// Parses a result in which each line is a [`Row`] with the values of these columns.
+fn parse_part(result: &str, columns: &BTreeSet<&str>) -> Result<Part, HistoryError> {
+    let mut builder = ColumnsBuilder::default();
+    let mut keys = Vec::new();
+    let mut oldest = Vec::new();
+    let mut alerts = Vec::new();
+    for line in result.lines().take(GROUPS_MAX) {
+        let (newest, first, count, values): Row = serde_json::from_str(line).map_err(unexpected)?;
+        builder.add_row();
+        for (name, texts) in columns.iter().zip(values) {
+            builder.set_texts(name, &texts);
+        }
+        keys.push(newest);
+        oldest.push(first);
+        alerts.push(count);
+    }
+
+    Ok(Part {
+        keys,
+        alerts,
+        oldest,
+        columns: builder.encode().collect(),
+    })
+}
+
+/// Returns the rows of the part that match the filter.
 fn select_all(filter: &Filter, part: &Part) -> Vec<u32> {
     filter.select(part, (0..).take(part.keys.len()).collect())
 }

@@ -38,13 +38,14 @@ pub(super) struct Sql {
     parameters: Vec<String>,
 }
 
-/// A value: text, or a list of texts.
+/// The SQL expression for a field, whose value is a text or a list of texts.
 pub(super) struct Column {
     sql: String,
     is_list: bool,
 }
 
-/// A condition that is true for all matching alerts, and for no others if it is exact.
+/// A translated condition. Its SQL is true for all alerts that match the original. If it is exact,
+/// it is true for no others; if not, the caller must test the original too.
 struct Bound {
     sql: String,
     is_exact: bool,
@@ -60,7 +61,7 @@ impl Column {
         }
     }
 
-    /// Returns whether one of the values passes a test.
+    /// Returns SQL that is true if any of the values passes a test. `test` writes the SQL for one value.
     fn any(&self, test: &dyn Fn(&str) -> String) -> String {
         let Self { sql, is_list } = self;
         if *is_list {
@@ -70,12 +71,15 @@ impl Column {
         }
     }
 
+    /// Returns SQL that is true if any of the values equals one of the constants.
     fn is_one_of(&self, constants: &[String]) -> String {
         let sql = &self.sql;
         let constants = constants.join(", ");
         if !self.is_list {
             return format!("{sql} IN ({constants})");
         }
+
+        // For output fields, an additional test of all values lets the database use its index.
         let by_index = if sql.starts_with("fields[") {
             format!("hasAny({VALUES}, [{constants}]) AND ")
         } else {
@@ -102,24 +106,26 @@ impl Sql {
     /// Selects the time range of a query.
     pub(super) fn new(query: &Query) -> Self {
         let mut sql = Self::default();
-        let mut add = |condition: String| sql.conditions.push(condition);
-        query
-            .since
-            .iter()
-            .for_each(|since| add(format!("received_at >= {}", time(since.0))));
-        query
-            .until
-            .iter()
-            .for_each(|until| add(format!("received_at < {}", time(until.0))));
-        // The first condition finds the partitions.
-        for (key, order) in [(query.after, '>'), (query.cursor, '<')]
-            .into_iter()
-            .filter_map(|(it, order)| Some((it?.key(), order)))
-        {
-            add(format!("received_at {order}= {}", time(key.0)));
-            add(format!(
+        let conditions = &mut sql.conditions;
+        if let Some(since) = query.since {
+            conditions.push(format!("received_at >= {}", time(since.0)));
+        }
+        if let Some(until) = query.until {
+            conditions.push(format!("received_at < {}", time(until.0)));
+        }
+
+        for (cursor, order) in [(query.after, '>'), (query.cursor, '<')] {
+            let Some(cursor) = cursor else {
+                continue;
+            };
+            // The condition on the time alone lets the database skip partitions.
+            conditions.push(format!(
+                "received_at {order}= {}",
+                time(cursor.received_at.0)
+            ));
+            conditions.push(format!(
                 "(received_at, log_index, log_offset) {order} {}",
-                position(key)
+                position(cursor.key())
             ));
         }
         sql
@@ -164,7 +170,8 @@ impl Sql {
         ));
     }
 
-    /// Adds the conditions of a filter, and returns what remains to be tested.
+    /// Adds the conditions of a filter. Returns the conditions that SQL cannot decide exactly, which
+    /// the caller must test.
     pub(super) fn add_filter(&mut self, filter: &Filter) -> Filter {
         let mut rest = Filter {
             conditions: Vec::new(),
@@ -181,6 +188,7 @@ impl Sql {
             }
             self.conditions.extend(bound.map(|bound| bound.sql));
         }
+
         if let Some(processes) = &filter.processes {
             let agent = self.parameter(&processes.sender.name);
             self.conditions.push(format!("sender = {agent}"));
@@ -188,13 +196,14 @@ impl Sql {
         rest
     }
 
-    /// Returns the value of one of the columns of the history.
+    /// Returns the SQL expression for the column of a block that has this name.
     pub(super) fn column(&mut self, name: &str) -> Column {
         let text = |sql: &str| Column {
             sql: sql.to_owned(),
             is_list: false,
         };
         let list = |sql: String| Column { sql, is_list: true };
+
         match name {
             "rule" | "source" | "hostname" => text(name),
             "priority" => {
@@ -205,7 +214,7 @@ impl Sql {
             OUTPUT => text(MESSAGE),
             OUTCOME => text("outcome"),
             FINGERPRINT => text("fingerprint"),
-            // Tables need no new column for these two.
+            // The table has no columns for incident and ancestors, so they are read from the JSON.
             INCIDENT => list("arrayFilter(x -> x != '', [JSONExtractString(alert, 'tiercel', 'incident')])".to_owned()),
             ANCESTORS => list(
                 "arrayConcat(arrayFlatten(arrayFilter((x, name) -> name = 'proc.pname' OR startsWith(name, 'proc.aname'), \
@@ -225,7 +234,8 @@ impl Sql {
         }
     }
 
-    /// Adds a parameter. Its value is parsed like one in a tab-separated file.
+    /// Adds a parameter, and returns its placeholder. The text is escaped, because ClickHouse parses
+    /// it like a value in a tab-separated file.
     fn parameter(&mut self, text: &str) -> String {
         let mut escaped = String::new();
         for letter in text.chars() {
@@ -241,12 +251,14 @@ impl Sql {
         format!("{{p{}:String}}", self.parameters.len() - 1)
     }
 
+    /// Translates an expression of a condition. Returns `None` if SQL cannot rule out any alert.
     fn expression(
         &mut self,
         condition: &SearchCondition,
         expression: &Expression,
     ) -> Option<Bound> {
         match expression {
+            // Parts that cannot be translated are left out, which only admits more alerts.
             Expression::And(parts) => {
                 let parts: Vec<_> = parts
                     .iter()
@@ -261,6 +273,7 @@ impl Sql {
                     is_exact,
                 })
             }
+            // One part that cannot be translated might match any alert.
             Expression::Or(parts) => {
                 let parts: Option<Vec<_>> = parts
                     .iter()
@@ -274,6 +287,7 @@ impl Sql {
                     is_exact,
                 })
             }
+            // The negation of an inexact condition would exclude alerts that match.
             Expression::Not(part) => {
                 let part = self
                     .expression(condition, part)
@@ -289,6 +303,7 @@ impl Sql {
         }
     }
 
+    /// Translates the test of one field. Returns `None` if SQL cannot rule out any alert.
     fn check(&mut self, condition: &SearchCondition, check: &Check) -> Option<Bound> {
         let Operand::Field(name) = &check.left else {
             return None;
@@ -297,13 +312,17 @@ impl Sql {
         if let Some(text) = field.text() {
             return Some(self.contains(text.as_str()));
         }
-        // A missing label can match, and the others change after an alert was stored.
+
+        // A test of a label can also match alerts that lack it. Status and owner are not in the table,
+        // because they change after an alert was stored.
         if field.is_label() || ["status", "owner"].contains(&field.name()) {
             return None;
         }
+
         let column = self.column(column_of(field.name()));
         let is_text = matches!(field.value_type(), FieldType::Text | FieldType::Dynamic);
-        // Every comparison with a missing value is false.
+        // Every comparison with a missing value is false. So the existence of the field is the
+        // fallback for each comparison that cannot be translated.
         let exists = Bound {
             sql: column.any(&|x| format!("{x} != {MISSING}")),
             is_exact: false,
@@ -319,6 +338,7 @@ impl Sql {
                 ..exists
             });
         };
+
         let is_one_comparison = match modifier {
             None => true,
             Some(Modifier::AnyOf) => *operator != Operator::NotEqual,
@@ -327,6 +347,7 @@ impl Sql {
         let text = |literal: &Literal| String::from_utf8(literal.bytes.to_vec()).ok();
         let literals: Option<Vec<String>> = right.literals().iter().map(text).collect();
         let literals = literals.filter(|texts| is_one_comparison && !texts.is_empty());
+
         let bound = literals.and_then(|literals| match field.value_type() {
             FieldType::Text | FieldType::Dynamic => {
                 self.text(field, &column, *operator, &literals, &exists.sql)
@@ -344,7 +365,7 @@ impl Sql {
         Some(bound.unwrap_or(exists))
     }
 
-    /// Searches a text in all values.
+    /// Translates a search for a text in all values of an alert.
     fn contains(&mut self, pattern: &str) -> Bound {
         let pattern = self.parameter(pattern);
         let mut sql =
@@ -358,6 +379,8 @@ impl Sql {
         }
     }
 
+    /// Translates the comparison of a text field with literals. `exists` is SQL that is true if the
+    /// field has a value.
     fn text(
         &mut self,
         field: &SearchField,
@@ -369,6 +392,8 @@ impl Sql {
         if literals.iter().any(|text| format!("'{text}'") == MISSING) {
             return None;
         }
+
+        // Shell patterns become patterns for `LIKE`.
         #[expect(
             clippy::wildcard_enum_match_arm,
             reason = "the other operators have no patterns"
@@ -382,15 +407,14 @@ impl Sql {
             _ => Some(literals.to_vec()),
         };
         let constants: Vec<String> = literals?.iter().map(|text| self.parameter(text)).collect();
+
+        // Writes SQL that is true if `test` holds for any value `x` and any constant.
         let any = |test: &dyn Fn(&str, &str) -> String| {
-            let tests = |x: &str| {
-                constants
-                    .iter()
-                    .map(|constant| test(x, constant))
-                    .collect::<Vec<_>>()
-                    .join(" OR ")
-            };
-            column.any(&|x| format!("{x} != {MISSING} AND ({})", tests(x)))
+            column.any(&|x| {
+                let tests: Vec<String> =
+                    constants.iter().map(|constant| test(x, constant)).collect();
+                format!("{x} != {MISSING} AND ({})", tests.join(" OR "))
+            })
         };
         let sql = match operator {
             Operator::Equal | Operator::In | Operator::Intersects => column.is_one_of(&constants),
@@ -419,7 +443,9 @@ impl Sql {
             | Operator::BytesContain
             | Operator::BytesStartWith => return None,
         };
-        // All items of a list must be `in` the constants.
+
+        // The SQL tests whether any item of a list matches. That is exact only for `intersects`:
+        // with `in`, for example, all items must match.
         Some(Bound {
             sql,
             is_exact: !field.is_list() || operator == Operator::Intersects,
@@ -427,7 +453,8 @@ impl Sql {
     }
 }
 
-/// Returns a bound for a comparison with numbers. Large numbers are rounded, and other texts are zero.
+/// Translates a comparison with numbers. The database rounds large numbers and takes other texts as
+/// zero, so only the comparison of a priority is exact.
 fn numbers(
     field: &SearchField,
     column: &Column,
@@ -446,7 +473,9 @@ fn numbers(
         Operator::Greater if !is_exact => ">=",
         _ => operator.text(),
     };
-    // Negative numbers of an unsigned field wrap around, and ports can have names.
+
+    // Negative numbers of an unsigned field wrap around, and ports can have names. Such literals
+    // are not translated.
     let is_signed = field.value_type() == FieldType::Signed;
     let number = |text: &String| {
         text.parse::<f64>()
@@ -454,6 +483,7 @@ fn numbers(
             .filter(|number| is_signed || *number >= 0.0)
     };
     let numbers: Vec<f64> = literals.iter().map(number).collect::<Option<_>>()?;
+
     let test = |x: &str| {
         let tests = numbers
             .iter()
@@ -466,7 +496,8 @@ fn numbers(
     })
 }
 
-/// Returns a bound for a comparison with IPv4 addresses. Only their IPv6 form has other texts.
+/// Translates a comparison with IPv4 addresses. An address has only one text, except in its IPv6
+/// form, so all values with a colon are admitted too.
 fn addresses(column: &Column, operator: Operator, literals: &[String]) -> Option<Bound> {
     let addresses: Option<Vec<String>> = literals
         .iter()
