@@ -11,7 +11,8 @@ use tiercel_proto::{AlertId, ConvertError, v1};
 
 use crate::{GroupKey, InhibitionKey, UnixMillis, rfc3339};
 
-/// Who delivered an alert to the cluster, as the cluster itself knows it. The alert can claim anything.
+/// Who delivered an alert to the cluster. The cluster determines this itself, because the fields of
+/// an alert can claim anything.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sender {
     /// The way on which the alert arrived.
@@ -62,7 +63,7 @@ pub struct StoredAlert {
     pub priority: Priority,
     /// Name of the node where the event happened.
     pub hostname: Text,
-    /// Who sent it.
+    /// Who delivered the alert to the cluster.
     pub sender: Sender,
     /// Where it happened: a Kubernetes workload, a container image on a host, or a host.
     pub resource: Text,
@@ -85,12 +86,12 @@ pub struct StoredAlert {
     pub incident: Option<Arc<IncidentLabels>>,
 }
 
-/// What decides about the incident of an alert.
+/// The properties of an alert that decide which incident it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentLabels {
     pub scope: Scope,
     pub tactics: Tactics,
-    /// Those of its receivers that get one thread for an incident.
+    /// The receivers of the alert that get one thread for an incident.
     pub receivers: Vec<Text>,
 }
 
@@ -151,7 +152,7 @@ pub struct Inhibition {
     pub is_target: bool,
 }
 
-/// A finding without its alert.
+/// A finding that a group lists without keeping its alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct OtherFinding {
     pub(super) spread_key: SpreadKey,
@@ -162,8 +163,8 @@ pub(super) struct OtherFinding {
 }
 
 impl PendingFinding {
-    /// Replaces the alert by a later one of the same finding, unless that has a lower priority, and counts the other one
-    /// as suppressed.
+    /// Merges a later alert of the same finding. The later alert is kept unless it has a lower
+    /// priority, and the alert that is not kept counts as suppressed.
     pub(super) fn renew(&mut self, later: Self) {
         let suppressed = self.suppressed + 1 + later.suppressed;
         if later.alert.priority <= self.alert.priority {
@@ -174,8 +175,8 @@ impl PendingFinding {
 }
 
 impl StoredAlert {
-    /// Returns whose share of the limits the alert uses: that of its sender or, if the cluster sent it, of the node that it is
-    /// about.
+    /// Returns whose share of the rate limits the alert uses. That is its sender or, for an alert of
+    /// the cluster itself, the node that the alert is about.
     pub(super) fn originator(&self) -> Sender {
         match self.sender.kind {
             SenderKind::Agent | SenderKind::HttpInput => self.sender.clone(),

@@ -8,15 +8,16 @@ use tiercel_alert::Text;
 
 use super::UnixMillis;
 
-/// Limit for the audit log, enough for months of a busy team. The oldest of the author's most frequent actions is evicted:
-/// otherwise a viewer could remove the traces of all others by saving a view a thousand times.
+/// Limit for the audit log, enough for months of a busy team. Beyond it, the most frequent pair of
+/// author and action loses its oldest entry. Otherwise a viewer could remove the traces of everybody
+/// else by saving a view a thousand times.
 const ENTRIES_MAX: usize = 1_000;
 
 /// Limit for each text of an entry. Every member keeps all of them in memory, and the matchers of one silence can have
 /// 64 KiB.
 const TEXT_BYTES_MAX: usize = 512;
 
-/// Author of a change. Commands without one are proposed by the leader itself, whose node ID is part of the log ID.
+/// Who requested a change. Commands without an author are proposed by the leader itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
     /// How the author authenticated.
@@ -66,7 +67,7 @@ impl Author {
         }
     }
 
-    /// Returns the name without that of the token.
+    /// Returns the name of the person. For a token, which is named `user/token`, that is the user.
     pub fn person(&self) -> &str {
         self.name
             .split_once('/')
@@ -75,8 +76,8 @@ impl Author {
 }
 
 impl fmt::Display for Author {
-    /// Writes the name. It contains no spaces, so a token cannot pass for a person. A person has the same name whether he
-    /// uses a certificate or logs in.
+    /// Writes the name, with the kind of author unless that is a certificate or a user. Names contain
+    /// no spaces, so a token cannot pass for a person.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
             AuthorKind::Certificate | AuthorKind::User => formatter.write_str(&self.name),
@@ -88,6 +89,7 @@ impl fmt::Display for Author {
     }
 }
 
+/// A change as the audit log describes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// Verb and kind of the object, such as `expire silence`.
@@ -148,18 +150,29 @@ pub(super) struct AuditLog(VecDeque<AuditEntry>);
 impl AuditLog {
     pub(super) fn record(&mut self, entry: AuditEntry) {
         if self.0.len() >= ENTRIES_MAX {
-            let mut counts = BTreeMap::<_, usize>::new();
-            for known in &self.0 {
-                *counts.entry(known.kind()).or_default() += 1;
-            }
-            let most = counts
-                .into_iter()
-                .max_by_key(|(_, count)| *count)
-                .map(|(kind, _)| kind);
-            let oldest = self.0.iter().position(|known| Some(known.kind()) == most);
-            oldest.and_then(|oldest| self.0.remove(oldest));
+            self.evict_one();
         }
         self.0.push_back(entry);
+    }
+
+    /// Removes the oldest entry of the most frequent pair of author and action.
+    fn evict_one(&mut self) {
+        let mut counts = BTreeMap::<_, usize>::new();
+        for entry in &self.0 {
+            *counts.entry(entry.kind()).or_default() += 1;
+        }
+        let most_frequent = counts
+            .into_iter()
+            .max_by_key(|(_, count)| *count)
+            .map(|(kind, _)| kind);
+
+        if let Some(oldest) = self
+            .0
+            .iter()
+            .position(|entry| Some(entry.kind()) == most_frequent)
+        {
+            self.0.remove(oldest);
+        }
     }
 
     /// Returns the entries, the latest first.

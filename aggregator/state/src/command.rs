@@ -61,7 +61,7 @@ pub enum Command {
         /// The new time.
         at: UnixMillis,
     },
-    /// Changes the membership, or adds an entry to the audit log.
+    /// Changes the members of the cluster or its format, or decides about held notifications.
     ChangeMembership {
         /// Time of the command.
         at: UnixMillis,
@@ -219,6 +219,7 @@ impl fmt::Display for Reply {
     }
 }
 
+/// Whether a batch was accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchReply {
     /// All items up to `through` are stored.

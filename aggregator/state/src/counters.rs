@@ -12,7 +12,7 @@ const DROP_REASONS_MAX: usize = 32;
 /// Reason under which all others are counted.
 const OTHER_REASONS: &str = "other";
 
-/// Skip reason of agents for alerts that are no loss.
+/// The reason that agents give for skipped alerts that are not lost: a previous cluster had them.
 const ACKED_BY_PREVIOUS_CLUSTER: &str = "acked_by_previous_cluster";
 
 /// Totals since the cluster was created; equal on all replicas at the same log index.
@@ -61,28 +61,28 @@ pub struct Counters {
     /// Source alerts of inhibition rules evicted before their time, because there were too many.
     pub inhibition_sources_evicted: u64,
 
-    /// Pairs of alert and receiver: each notified or rate-limited alert, times its receivers. The `routed_` counters
-    /// below add up to it.
+    /// Pairs of alert and receiver: each notified or rate-limited alert counts once for each of its
+    /// receivers. The next six counters add up to this one.
     pub routed: u64,
-    /// Pairs that became a notification for one finding.
+    /// Pairs of alert and receiver that became a notification for one finding.
     pub routed_notified: u64,
-    /// Pairs added to a rate-limit summary because of the rate limit of the rule.
+    /// Pairs of alert and receiver that went into a summary because of the rate limit of the rule.
     pub routed_rate_limited: u64,
-    /// Pairs added to a rate-limit summary because too many notifications were pending for the receiver.
+    /// Pairs of alert and receiver that went into a summary because too many notifications were pending.
     pub routed_overflowed: u64,
-    /// Pairs added to a group.
+    /// Pairs of alert and receiver that were added to a group.
     pub routed_grouped: u64,
-    /// Pairs not added to a group because it contained the finding within its repeat interval.
+    /// Pairs of alert and receiver whose group already had the finding within its repeat interval.
     pub routed_known: u64,
-    /// Pairs for which a member without quorum had already notified the receiver.
+    /// Pairs of alert and receiver for which a member without quorum had already sent a notification.
     pub routed_without_quorum: u64,
-    /// Grouped pairs that are part of a notification.
+    /// Grouped pairs of alert and receiver that are part of a notification.
     pub routed_gathered: u64,
-    /// Grouped pairs removed by a silence before the group was sent.
+    /// Grouped pairs of alert and receiver that were removed before the group was sent.
     pub routed_cancelled: u64,
     /// Findings sent in a notification of their own because there were too many groups.
     pub group_limit_reached: u64,
-    /// Rate-limited pairs that are part of a summary.
+    /// Rate-limited pairs of alert and receiver whose summary has become a notification.
     pub routed_summarised: u64,
 
     /// Notifications created: findings, groups and rate-limit summaries.
@@ -112,9 +112,9 @@ pub struct Counters {
 
     /// Accepted alerts of findings that were resolved as expected.
     pub expected: u64,
-    /// Records that have become incidents.
+    /// Candidates that have become incidents.
     pub incidents: u64,
-    /// Records ended, and incidents removed, before their time because there were too many.
+    /// Candidates ended, and incidents removed, before their time because there were too many.
     pub incidents_evicted: u64,
 }
 

@@ -19,7 +19,7 @@ pub enum Effect {
     NotificationPending { receiver: Text },
 }
 
-/// An accepted alert and its outcome.
+/// An accepted alert and its outcome, as the history gets them.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Record {
     pub id: AlertId,
@@ -31,7 +31,7 @@ pub struct Record {
     pub outcome: AlertOutcome,
     /// Number of alerts of the finding in its deduplication window, including this one.
     pub seen: u64,
-    /// The record of its scope, which may become an incident.
+    /// The ID of the incident that the alert belongs to, or of a candidate that may become one.
     pub incident: Option<AlertId>,
 }
 
@@ -65,6 +65,7 @@ pub enum AlertOutcome {
     RateLimited,
     /// No route selects a receiver.
     NoRoute,
+    /// A person has acknowledged the finding.
     Acknowledged {
         /// User who acknowledged it.
         by: Text,
@@ -129,17 +130,18 @@ mod as_text {
     }
 }
 
-/// Receives accepted alerts in addition to the state. After a restart, it receives the entries since the last snapshot
-/// again.
+/// Receives the accepted alerts, as the history does. After a restart, it receives the alerts since
+/// the last snapshot again.
 pub trait AlertSink: Send + Sync + 'static {
     /// Records the alerts of one log entry. Called in log order by the thread that applies entries, so it must not
     /// block for long.
     fn record(&self, log_index: u64, records: Vec<Record>);
 
-    /// Tells where the next records follow, after a snapshot was loaded. There are no records of the alerts up to there.
+    /// Reports that a snapshot was loaded whose last alert is at this position. The alerts up to there
+    /// will not be recorded.
     fn skip_to(&self, _latest: ArchiveCursor) {}
 
-    /// Whether the next entry has to wait.
+    /// Whether the sink has no room, so that the next log entry must wait before it is applied.
     fn is_full(&self) -> bool {
         false
     }
@@ -150,7 +152,7 @@ pub trait AlertSink: Send + Sync + 'static {
         true
     }
 
-    /// The [numbers](Record::number) of the alerts that it should have, but lacks now.
+    /// Returns the [numbers](Record::number) of the alerts that the sink should have, but lacks.
     fn missing(&self) -> Vec<std::ops::Range<u64>> {
         Vec::new()
     }

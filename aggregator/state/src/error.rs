@@ -25,7 +25,7 @@ pub enum UserActionError {
     /// Another object has this name.
     #[error("this name is already in use")]
     Exists,
-    /// The object is not in the expected state, such as a user who was disabled while he logged in.
+    /// The object is not in the expected state, such as a user who was disabled during the login.
     #[error("the user has changed meanwhile")]
     Outdated,
     /// A password would separate the account from the person at the provider.

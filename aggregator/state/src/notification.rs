@@ -36,14 +36,15 @@ pub struct Notification {
     pub attempt: u32,
     /// An earlier attempt with an unknown result may have been delivered. Differs between attempts.
     pub possible_duplicate: bool,
-    /// A member without quorum sent it. It has no `id`, and other members may send the same.
+    /// Whether a member without quorum sends the notification. It then has no `id`, and other members
+    /// may send it too.
     pub without_quorum: bool,
-    /// Why it is sent.
+    /// Why the notification is sent.
     pub event: NotificationEvent,
-    /// The earlier message to the receiver about the same finding, as the receiver identified it.
+    /// The earlier message that this notification edits, as the receiver identified it.
     pub reference: Option<Text>,
-    /// The same, if people have to notice the notification: the status has changed, the priority is higher, or the finding was
-    /// resolved or notified long ago.
+    /// The earlier message that this notification replies to, so that people notice it: the status has
+    /// changed, the priority is higher, or the finding was resolved or notified long ago.
     pub thread: Option<Text>,
     /// Signs links with which people acknowledge or silence the finding.
     pub link_key: Option<LinkKey>,
@@ -51,20 +52,19 @@ pub struct Notification {
     pub incident: Option<IncidentThread>,
     /// What to do, from the description of the rule. The state does not set it.
     pub advice: Option<Text>,
-    /// What it says.
     pub content: Content,
 }
 
 /// The thread that a notification belongs to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct IncidentThread {
-    /// As it is now. It may not be an incident yet.
+    /// The incident as it is now. It may still be only a candidate.
     pub record: Arc<Incident>,
     /// Fingerprint of the finding whose message began the thread.
     pub root: Fingerprint,
-    /// For a reply, priority and rule of that message, as long as its finding is tracked.
+    /// For a reply: priority and rule of the first message, as long as its finding is tracked.
     pub subject: Option<(Priority, Text)>,
-    /// Whether the notification adds findings to that message.
+    /// Whether the notification is a reply, which adds findings to the thread.
     pub is_reply: bool,
 }
 
@@ -139,7 +139,8 @@ impl Notification {
         })
     }
 
-    /// Time of the latest alert in it. Later alerts are merged into a pending notification.
+    /// Returns the time of the latest alert in the notification. That can be after its creation,
+    /// because later alerts are merged into a pending notification.
     pub fn renewed_at(&self) -> UnixMillis {
         let latest_at = match &self.content {
             Content::Finding(finding) => finding.received_at,
@@ -183,6 +184,7 @@ impl Content {
     }
 }
 
+/// Several findings in one notification.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FindingGroup {
     /// The same for the notifications of a group with the same findings and priority, and for their updates.
@@ -196,9 +198,9 @@ pub struct FindingGroup {
     /// Time of the last alert.
     pub until: UnixMillis,
     pub spreads: Vec<FindingSpread>,
-    /// Those of the findings in `spreads`.
+    /// The fingerprints of the findings in `spreads`.
     pub fingerprints: Vec<Fingerprint>,
-    /// Number of further findings.
+    /// Number of further findings, which are not in `spreads`.
     pub omitted: u64,
 }
 
@@ -210,7 +212,7 @@ pub struct FindingSpread {
     pub priority: Priority,
     /// Number of findings by resource.
     pub resources: BTreeMap<Text, u64>,
-    /// One of the findings; `None` beyond a limit.
+    /// One of the findings; `None` if the group had no room for its alert.
     pub example: Option<Finding>,
 }
 
@@ -255,8 +257,8 @@ pub struct Finding {
     pub received_at: UnixMillis,
     /// When the cluster received the latest alert of the finding. Differs between attempts.
     pub last_at: UnixMillis,
-    /// Duplicates since this alert, up to this attempt; all other alerts of the finding in an updated message. Differs
-    /// between attempts.
+    /// Number of duplicates since this alert. In an updated message, the number of all other alerts of
+    /// the finding. Differs between attempts.
     pub duplicates: u64,
     /// Alerts of the finding that were suppressed since the previous notification.
     pub suppressed_before: u64,
@@ -283,7 +285,7 @@ pub struct RateLimitSummary {
     pub alerts_of_other_hosts: u64,
     /// IDs of the first alerts, to find them in the history.
     pub samples: Vec<AlertId>,
-    /// Their commands and files. Only set in a [`Notification`].
+    /// The commands and files of the samples. They are only set in a [`Notification`].
     #[serde(skip)]
     pub examples: Vec<String>,
 }

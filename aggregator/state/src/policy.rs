@@ -17,10 +17,10 @@ pub struct Policy {
     pub summary_interval_ms: u64,
 }
 
-/// Rule name for all rate-limit summaries beyond the limit.
+/// The rule name of a rate-limit summary that counts the alerts of several rules.
 pub(super) const OTHER_RULES: &str = "other rules";
 
-/// Whether a rate-limit summary with this rule counts alerts of the other one.
+/// Whether a rate-limit summary for the rule `summarised` can count alerts of `rule`.
 pub(super) fn summarises(summarised: &str, rule: &str) -> bool {
     summarised == rule || summarised == OTHER_RULES
 }

@@ -30,7 +30,7 @@ impl UnixMillis {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Times after the year 9999 become its end.
+    /// Converts the time. A time after the year 9999 becomes the end of that year.
     pub fn timestamp(self) -> jiff::Timestamp {
         jiff::Timestamp::from_millisecond(i64::try_from(self.0).unwrap_or(i64::MAX))
             .unwrap_or(jiff::Timestamp::MAX)

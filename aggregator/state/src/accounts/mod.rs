@@ -11,7 +11,8 @@ use super::{Change, UnixMillis, UserActionError};
 
 /// Limit for users. Every member keeps them in memory, with all their sessions.
 const USERS_MAX: usize = 10_000;
-/// Limit for the sessions of a user: one for each browser and command line. The one that was not used for longest ends.
+/// Limit for the sessions of a user: one for each browser and command line. Beyond it, the session
+/// that has been unused for longest ends.
 const SESSIONS_PER_USER_MAX: usize = 20;
 /// Limit for the tokens of a user.
 const TOKENS_PER_USER_MAX: usize = 50;
@@ -23,7 +24,8 @@ const SESSION_IDLE_MS: u64 = 12 * 3_600_000;
 /// A session ends after this time in any case.
 const SESSION_AGE_MAX_MS: u64 = 7 * 24 * 3_600_000;
 
-/// The use of a secret is recorded this often, because each record is an entry of the log.
+/// The use of a session or token is recorded at most this often, because each time needs an entry in
+/// the Raft log.
 const USE_INTERVAL_MS: u64 = 600_000;
 
 /// SHA-256 of a random secret, from which the secret cannot be guessed.
@@ -48,7 +50,7 @@ pub struct Access {
 }
 
 impl Access {
-    /// Returns what both permit.
+    /// Returns the access that both permit: the lower role, and the alerts in both scopes.
     pub fn and(&self, other: &Self) -> Self {
         let scope = match (&*self.scope, &*other.scope) {
             (scope, "") | ("", scope) => scope.into(),
@@ -75,7 +77,7 @@ impl fmt::Display for Access {
 /// How a user logs in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LoginMethod {
-    /// Not at all: only tokens of the user are valid.
+    /// The user cannot log in. Only the tokens of the user are valid.
     None,
     Password(PasswordHash),
     /// With a one-time link, to set a password.
@@ -94,7 +96,7 @@ pub enum LoginMethod {
 pub struct OidcIdentity {
     pub issuer: Text,
     pub subject: Text,
-    /// As of the latest login. It is only shown, because the person may be able to choose it.
+    /// The name at the latest login. It is only for display, because the person may be able to choose it.
     pub name: Text,
 }
 
@@ -142,7 +144,8 @@ pub struct User {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiToken {
     pub hash: SecretHash,
-    /// What was requested, limited by the earlier permissions of the user. The current ones limit it too.
+    /// The requested access, limited by all earlier permissions of the user. The current permissions
+    /// limit it further when the token is used.
     pub access: Access,
     pub created_at: UnixMillis,
     /// Expiration.
@@ -172,21 +175,20 @@ pub struct Authenticated {
     pub token: Option<Text>,
     /// Permissions.
     pub access: Access,
-    /// Whether [`AccountChange::Use`] is due.
+    /// Whether this use should be recorded with [`AccountChange::Use`].
     pub is_use_due: bool,
 }
 
 impl User {
     fn new(access: Access, login: LoginMethod, now: UnixMillis) -> Self {
-        let (tokens, sessions) = Default::default();
         Self {
             access,
             login,
             is_disabled: false,
             created_at: now,
             last_used_at: None,
-            tokens,
-            sessions,
+            tokens: BTreeMap::new(),
+            sessions: BTreeMap::new(),
         }
     }
 
@@ -217,36 +219,34 @@ impl User {
         if self.is_disabled {
             return None;
         }
-        let is_use_due = |last: Option<UnixMillis>| {
-            last.is_none_or(|last| now.since_ms(last) >= USE_INTERVAL_MS)
-        };
-        if let Some(session) = self
-            .sessions
-            .get(secret)
-            .filter(|session| now < session.ends_at())
+
+        if let Some(session) = self.sessions.get(secret)
+            && now < session.ends_at()
         {
-            let is_use_due = is_use_due(Some(session.last_used_at));
             return Some(Authenticated {
                 token: None,
                 access: self.access.clone(),
-                is_use_due,
+                is_use_due: is_use_due(Some(session.last_used_at), now),
             });
         }
+
         let (name, token) = self
             .tokens
             .iter()
             .find(|(_, token)| token.hash == *secret && now < token.expires_at)?;
-        let access = self.access.and(&token.access);
         Some(Authenticated {
             token: Some(name.clone()),
-            access,
-            is_use_due: is_use_due(token.last_used_at),
+            access: self.access.and(&token.access),
+            is_use_due: is_use_due(token.last_used_at, now),
         })
     }
 
-    /// Ends the sessions. Tokens lose what the user loses, and do not get it back.
+    /// Changes the permissions and ends all sessions. Tokens never gain permissions.
     fn set_access(&mut self, access: Access) {
         self.sessions.clear();
+
+        // The permissions so far become part of each token. A scope that stays the same is left out,
+        // because it still applies through the user.
         let scope = if access.scope == self.access.scope {
             "".into()
         } else {
@@ -256,12 +256,48 @@ impl User {
             role: self.access.role,
             scope,
         };
-        self.tokens
-            .values_mut()
-            .for_each(|token| token.access = earlier.and(&token.access));
+        for token in self.tokens.values_mut() {
+            token.access = earlier.and(&token.access);
+        }
         self.tokens
             .retain(|_, token| token.access.scope.len() <= TOKEN_SCOPE_BYTES_MAX);
+
         self.access = access;
+    }
+
+    fn can_log_in(&self, now: UnixMillis) -> bool {
+        match &self.login {
+            LoginMethod::Password(_) | LoginMethod::Oidc(_) => true,
+            LoginMethod::Link { expires_at, .. } => now < *expires_at,
+            LoginMethod::None => false,
+        }
+    }
+
+    fn add_token(
+        &mut self,
+        name: Text,
+        token: ApiToken,
+        now: UnixMillis,
+    ) -> Result<(), UserActionError> {
+        if token.access.role > self.access.role {
+            return Err(UserActionError::ExceedsRole);
+        }
+
+        self.tokens.retain(|_, token| now < token.expires_at);
+        if self.tokens.contains_key(&name) {
+            return Err(UserActionError::Exists);
+        }
+        if self.tokens.len() >= TOKENS_PER_USER_MAX {
+            return Err(UserActionError::TooMany);
+        }
+
+        let token = ApiToken {
+            created_at: now,
+            last_used_at: None,
+            ..token
+        };
+        self.tokens.insert(name, token);
+        Ok(())
     }
 
     fn add_session(&mut self, secret: SecretHash, now: UnixMillis) {
@@ -272,8 +308,11 @@ impl User {
                 .iter()
                 .min_by_key(|(_, session)| session.last_used_at)
                 .map(|(hash, _)| *hash);
-            oldest.and_then(|hash| self.sessions.remove(&hash));
+            if let Some(hash) = oldest {
+                self.sessions.remove(&hash);
+            }
         }
+
         self.sessions.insert(
             secret,
             Session {
@@ -295,6 +334,10 @@ impl User {
     }
 }
 
+fn is_use_due(last_used_at: Option<UnixMillis>, now: UnixMillis) -> bool {
+    last_used_at.is_none_or(|last| now.since_ms(last) >= USE_INTERVAL_MS)
+}
+
 impl fmt::Display for User {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = if self.is_disabled { "disabled " } else { "" };
@@ -305,20 +348,16 @@ impl fmt::Display for User {
 /// A change of a user, a session or a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountChange {
-    /// Adds the first user, or replaces his expired link. Rejected if anybody can log in.
-    AddFirstUser {
-        user: Text,
-        /// How he logs in.
-        login: LoginMethod,
-    },
+    /// Adds the first user as an admin, or replaces the expired link of that user. Rejected if anybody
+    /// can log in.
+    AddFirstUser { user: Text, login: LoginMethod },
     AddUser {
         user: Text,
         /// Permissions.
         access: Access,
-        /// How he logs in.
         login: LoginMethod,
     },
-    /// Changes what a user may do. His sessions end.
+    /// Changes what a user may do, and ends the sessions of the user.
     UpdateUser {
         user: Text,
         /// Permissions.
@@ -328,17 +367,19 @@ pub enum AccountChange {
     },
     /// Removes a user with all sessions and tokens.
     RemoveUser { user: Text },
-    /// Changes how a user logs in. His sessions end.
+    /// Changes how a user logs in, and ends the sessions of the user.
     SetLogin {
         user: Text,
-        /// What the user has proved. Rejected if it has changed since. `None` if an admin resets the password.
+        /// The password or link that the user has presented, or `None` if an admin resets the password.
+        /// The change is rejected if the user has another login method by now.
         proved: Option<LoginMethod>,
         login: LoginMethod,
     },
     /// Starts a session.
     LogIn {
         user: Text,
-        /// What the user has proved. Rejected if it has changed since.
+        /// The password or link that the user has presented. The login is rejected if the user has
+        /// another login method by now.
         proved: LoginMethod,
         session: SecretHash,
     },
@@ -365,7 +406,8 @@ pub enum AccountChange {
     /// Starts a session of a user that the OpenID Connect provider has authenticated. Adds and updates the user.
     LogInWithOidc {
         user: Text,
-        /// Rejected if the user is another person, or this person is another user.
+        /// The person. The login is rejected if `user` belongs to another person, or if this person
+        /// already has another account.
         identity: OidcIdentity,
         /// Permissions, from the groups of the user.
         access: Access,
@@ -386,7 +428,7 @@ impl Accounts {
         self.0.get(user)
     }
 
-    /// Applies a change and describes it for the audit log, unless it is a mere use.
+    /// Applies a change. Returns its entry for the audit log, or `None` for [`AccountChange::Use`].
     pub(super) fn apply(
         &mut self,
         change: AccountChange,
@@ -394,12 +436,7 @@ impl Accounts {
     ) -> Result<Option<Change>, UserActionError> {
         let change = match change {
             AccountChange::AddFirstUser { user, login } => {
-                let can_log_in = |known: &User| match &known.login {
-                    LoginMethod::Password(_) | LoginMethod::Oidc(_) => true,
-                    LoginMethod::Link { expires_at, .. } => now < *expires_at,
-                    LoginMethod::None => false,
-                };
-                if self.0.values().any(can_log_in) {
+                if self.0.values().any(|known| known.can_log_in(now)) {
                     return Err(UserActionError::Exists);
                 }
                 let access = Access {
@@ -463,13 +500,6 @@ impl Accounts {
                 access,
                 session,
             } => {
-                if self
-                    .0
-                    .iter()
-                    .any(|(name, known)| known.is(&identity) && *name != user)
-                {
-                    return Err(UserActionError::Outdated);
-                }
                 let known = self.log_in_with_oidc(&user, &identity, access, session, now)?;
                 Change::new(
                     "log in",
@@ -487,31 +517,13 @@ impl Accounts {
                 Change::new("log out", user, "", "")
             }
             AccountChange::AddToken { user, name, token } => {
-                let User { access, tokens, .. } = self.find(&user)?;
-                if token.access.role > access.role {
-                    return Err(UserActionError::ExceedsRole);
-                }
-                tokens.retain(|_, token| now < token.expires_at);
-                if tokens.contains_key(&name) {
-                    return Err(UserActionError::Exists);
-                }
-                if tokens.len() >= TOKENS_PER_USER_MAX {
-                    return Err(UserActionError::TooMany);
-                }
                 let change = Change::new(
                     "create token",
                     format_args!("{user}/{name}"),
                     "",
                     &token.access,
                 );
-                tokens.insert(
-                    name,
-                    ApiToken {
-                        created_at: now,
-                        last_used_at: None,
-                        ..token
-                    },
-                );
+                self.find(&user)?.add_token(name, token, now)?;
                 change
             }
             AccountChange::RemoveToken { user, name } => {
@@ -535,7 +547,7 @@ impl Accounts {
         Ok(Some(change))
     }
 
-    /// Ends all sessions: a restored state does not contain who was disabled since.
+    /// Ends all sessions. A state from a backup does not know which users were disabled since.
     pub(super) fn end_sessions(&mut self) {
         self.0.values_mut().for_each(|user| user.sessions.clear());
     }
@@ -552,7 +564,7 @@ impl Accounts {
         Ok(change)
     }
 
-    /// Adds the user at the first login, and updates permissions and name at each.
+    /// Starts a session. Adds the user at the first login, and updates permissions and name at each.
     fn log_in_with_oidc(
         &mut self,
         user: &Text,
@@ -561,14 +573,24 @@ impl Accounts {
         session: SecretHash,
         now: UnixMillis,
     ) -> Result<&User, UserActionError> {
+        let has_other_account = self
+            .0
+            .iter()
+            .any(|(name, known)| known.is(identity) && name != user);
+        if has_other_account {
+            return Err(UserActionError::Outdated);
+        }
+
         let login = LoginMethod::Oidc(identity.clone());
         if !self.0.contains_key(user) {
             self.add(user.clone(), User::new(access.clone(), login.clone(), now))?;
         }
+
         let known = self.find(user)?;
         if !known.is(identity) || known.is_disabled {
             return Err(UserActionError::Outdated);
         }
+
         if known.access != access {
             known.set_access(access);
         }

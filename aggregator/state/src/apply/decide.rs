@@ -11,7 +11,7 @@ use crate::delivery::outbox::PendingContent;
 use crate::policy::OTHER_RULES;
 use crate::suppress::deduplication::Occurrence;
 use crate::suppress::spreads;
-use crate::triage::incidents::Membership;
+use crate::triage::incidents::Placement;
 use crate::{
     AlertOutcome, Effect, Grouping, IncidentLabels, PendingFinding, Policy, RateLimitSummary,
     Record, SenderKind, State, StoredAlert, Target, UnixMillis, direct_id,
@@ -83,7 +83,7 @@ impl State {
         alert: &StoredAlert,
         labels: Arc<IncidentLabels>,
         suppressed: Option<&AlertOutcome>,
-    ) -> Option<Membership> {
+    ) -> Option<Placement> {
         if self.incidents.is_full() {
             self.counters.incidents_evicted +=
                 self.incidents.expire(self.now, &self.tracked_findings);
@@ -133,13 +133,13 @@ impl State {
         &mut self,
         id: AlertId,
         alert: &StoredAlert,
-        record: Option<&Membership>,
+        record: Option<&Placement>,
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) -> (AlertOutcome, u64) {
-        let (occurrence, evicted) = self
-            .findings
-            .see(id, alert, self.now, policy.dedup_window_ms);
+        let (occurrence, evicted) =
+            self.findings
+                .count(id, alert, self.now, policy.dedup_window_ms);
         self.counters.findings_evicted += evicted;
         let (suppressed, seen, targets) = match occurrence {
             Occurrence::First { suppressed } => (suppressed, 1, alert.targets.clone()),
@@ -190,7 +190,7 @@ impl State {
         &mut self,
         id: AlertId,
         alert: &StoredAlert,
-        record: Option<&Membership>,
+        record: Option<&Placement>,
         is_node: bool,
     ) {
         let node = if alert.sender.kind == SenderKind::Agent {
@@ -236,7 +236,7 @@ impl State {
     fn notify(
         &mut self,
         finding: &PendingFinding,
-        record: Option<&Membership>,
+        record: Option<&Placement>,
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) -> AlertOutcome {
@@ -313,7 +313,7 @@ impl State {
             receiver, group, ..
         }: &Target,
         alert: &StoredAlert,
-        record: Option<&Membership>,
+        record: Option<&Placement>,
         window_end: UnixMillis,
     ) -> Option<Arc<Grouping>> {
         let findings = &self.tracked_findings;
@@ -352,7 +352,7 @@ impl State {
         &mut self,
         receivers: &[Text],
         finding: &PendingFinding,
-        record: Option<&Membership>,
+        record: Option<&Placement>,
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) -> bool {

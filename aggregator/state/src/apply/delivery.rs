@@ -28,7 +28,7 @@ const NO_RESULT: &str = "the leader that sent it failed before it recorded the r
 pub struct OpenClaim {
     pub id: NotificationId,
     pub attempt: u32,
-    /// The leader that claimed it.
+    /// The leader that claimed the notification.
     pub owner: Owner,
     /// Time limit for the attempt.
     pub valid_ms: u64,
@@ -51,7 +51,7 @@ pub struct Backlog {
 /// The last failed attempt of a receiver. Later successes do not remove it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastError {
-    /// When it failed.
+    /// When the attempt failed.
     pub at: UnixMillis,
     pub error: Text,
     /// When a user last asked for a retry without a pause.
@@ -72,9 +72,9 @@ pub struct NotificationInfo {
     pub error: Option<Text>,
     /// Delivery state.
     pub state: NotificationState,
-    /// Why it failed.
+    /// Why the notification has failed for good, if it has.
     pub reason: Option<FailureReason>,
-    /// When it failed, or the earliest time of the next attempt.
+    /// When the notification failed, when its current attempt began, or when the next one is due.
     pub at: UnixMillis,
 }
 
@@ -114,21 +114,13 @@ impl NotificationInfo {
             }
             (None, DeliveryState::Claimed { at, .. }) => (NotificationState::Sending, *at, None),
         };
-        let Row {
-            receiver,
-            created_at,
-            attempts,
-            ..
-        } = row;
-        let receiver = receiver.clone();
-        let created_at = *created_at;
-        let attempts = *attempts;
+
         Self {
             id,
-            receiver,
+            receiver: row.receiver.clone(),
             about: row.content.about(),
-            created_at,
-            attempts,
+            created_at: row.created_at,
+            attempts: row.attempts,
             error,
             state,
             reason: failed.map(|letter| letter.reason),
@@ -149,6 +141,8 @@ impl State {
         id: NotificationId,
     ) -> Option<Result<Notification, DecodeAlertError>> {
         let row = self.outbox.get(id)?;
+
+        // Find the last message about the same finding or, for a reply, about the root of its thread.
         let incident = self.thread_of(row);
         let root = incident
             .as_ref()
@@ -156,18 +150,28 @@ impl State {
             .map(|thread| thread.root);
         let finding = root.or_else(|| Some(row.content.finding()?.alert.fingerprint));
         let earlier = finding.and_then(|fingerprint| self.last_message(fingerprint, &row.receiver));
-        let message =
+
+        // The notification edits that message, replies to it, or both if people must notice a new status.
+        let edited =
             earlier.filter(|message| root.is_none() && self.is_update(&row.content, message));
-        let thread =
-            earlier.filter(|earlier| message.is_none() || self.has_new_status(row, earlier));
-        let content = self.content(row).map(|mut content| {
-            if let (Some(message), Content::Finding(finding)) = (message, &mut content) {
-                finding.duplicates = self.alerts_in(message).saturating_sub(1);
-            }
-            self.raise_priority(row, &mut content);
-            content
-        });
-        Some(content.map(|content| Notification {
+        let replied_to =
+            earlier.filter(|message| edited.is_none() || self.has_new_status(row, message));
+        let reference = if let PendingContent::GroupUpdate(update) = &row.content {
+            self.group_reference(&row.receiver, update)
+        } else {
+            edited.map(|message| message.reference.clone())
+        };
+
+        let mut content = match self.content(row) {
+            Ok(content) => content,
+            Err(error) => return Some(Err(error)),
+        };
+        if let (Some(message), Content::Finding(finding)) = (edited, &mut content) {
+            finding.duplicates = self.alerts_in(message).saturating_sub(1);
+        }
+        self.raise_priority(row, &mut content);
+
+        Some(Ok(Notification {
             id,
             key: notification_key(self.cluster_id.unwrap_or_default(), id),
             receiver: row.receiver.clone(),
@@ -176,12 +180,8 @@ impl State {
             possible_duplicate: row.result_unknown,
             without_quorum: false,
             event: self.event(row),
-            reference: if let PendingContent::GroupUpdate(update) = &row.content {
-                self.group_reference(&row.receiver, update)
-            } else {
-                message.map(|message| message.reference.clone())
-            },
-            thread: thread.map(|message| message.reference.clone()),
+            reference,
+            thread: replied_to.map(|message| message.reference.clone()),
             link_key: self.link_key.clone(),
             incident,
             advice: None,
@@ -235,15 +235,13 @@ impl State {
                     oldest_at: row.created_at,
                     next_attempt_at: None,
                 });
+
             match &row.delivery {
                 DeliveryState::Pending { due, .. } => {
                     backlog.pending += 1;
-                    let earliest = backlog
-                        .next_attempt_at
-                        .into_iter()
-                        .chain((*due != HELD).then_some(*due))
-                        .min();
-                    backlog.next_attempt_at = earliest;
+                    if *due != HELD && backlog.next_attempt_at.is_none_or(|next| *due < next) {
+                        backlog.next_attempt_at = Some(*due);
+                    }
                 }
                 DeliveryState::Claimed { .. } => backlog.sending += 1,
             }
@@ -318,16 +316,21 @@ impl State {
         self.outbox.len()
     }
 
-    /// Cancels pending notifications that are silenced now. Claimed ones may already be on their way.
+    /// Cancels pending notifications that are silenced now. Claimed notifications are left alone,
+    /// because they may already be on their way.
     pub(super) fn cancel_silenced(&mut self, effects: &mut Vec<Effect>) {
+        // First the findings that groups are still collecting.
         let (cancelled, suppressed) = self
             .groups
             .cancel(|_, content| content.cancel(&self.silences, &self.tracked_findings, self.now));
         self.counters.routed_cancelled += cancelled;
-        suppressed.iter().for_each(|(receiver, fingerprint)| {
-            self.findings.unmark_notified(*fingerprint, receiver)
-        });
+        for (receiver, fingerprint) in &suppressed {
+            self.findings.unmark_notified(*fingerprint, receiver);
+        }
+        // The other cancelled findings were only counted by their group, without a fingerprint.
         let mut were_counted = cancelled > suppressed.len() as u64;
+
+        // Then the notifications in the outbox.
         let pending = self
             .outbox
             .iter()
@@ -335,14 +338,16 @@ impl State {
         for id in pending.map(|(id, _)| *id).collect::<Vec<_>>() {
             were_counted |= self.apply_silences(id);
         }
+
         if were_counted {
             self.unmark_counted();
         }
         self.close_threads(effects);
     }
 
-    /// Marks findings as not notified after a notification that only counted them was cancelled. It is not stored which ones
-    /// it counted, so this includes all findings that the active silences may cover.
+    /// Marks findings as not notified after a notification was cancelled that had only their number.
+    /// The state does not know which findings those were, so it marks all that an active silence may
+    /// cover.
     fn unmark_counted(&mut self) {
         let Self {
             silences,
@@ -361,7 +366,7 @@ impl State {
         groups.unmark_all(is_selected);
     }
 
-    /// Whether a silence covers part of the content.
+    /// Whether an active silence covers part of the content of a notification.
     fn is_touched(&self, row: &Row) -> bool {
         match &row.content {
             PendingContent::Finding(finding) => {
@@ -379,13 +384,15 @@ impl State {
         }
     }
 
-    /// Removes silenced findings from a notification, and cancels it when it is empty. The receiver was not notified
-    /// about them, so their next alert after the silence triggers a notification. Returns whether this includes findings that
-    /// were only counted.
+    /// Removes silenced findings from a notification, and cancels the notification if none is left.
+    /// The next alert of such a finding after the silence triggers a notification.
+    ///
+    /// Returns whether the cancelled notification had findings of which it knew only the number.
     fn apply_silences(&mut self, id: NotificationId) -> bool {
         if let Some(row) = self.outbox.get(id).cloned() {
             self.end_thread(&row);
         }
+
         let Self {
             silences,
             findings,
@@ -433,16 +440,17 @@ impl State {
         let mut granted = Vec::with_capacity(ids.len());
         let mut were_counted = false;
         for id in ids {
-            if self
+            let is_silenced = self
                 .outbox
                 .get(*id)
-                .is_some_and(|row| !row.is_claimed() && self.is_touched(row))
-            {
+                .is_some_and(|row| !row.is_claimed() && self.is_touched(row));
+            if is_silenced {
                 were_counted |= self.apply_silences(*id);
                 if self.outbox.get(*id).is_none() {
                     continue;
                 }
             }
+
             match self.outbox.get(*id) {
                 Some(row) if !row.is_claimed() && !self.outbox.must_wait(row) => {
                     granted.push((*id, row.attempts + 1))
@@ -452,14 +460,10 @@ impl State {
                     continue;
                 }
             }
+
             let at = self.now;
-            let Self {
-                outbox,
-                delivery_log,
-                ..
-            } = self;
-            outbox.update(*id, |row| {
-                delivery_log.begin(*id, row, at);
+            self.outbox.update(*id, |row| {
+                self.delivery_log.begin(*id, row, at);
                 row.attempts += 1;
                 row.delivery = DeliveryState::Claimed {
                     owner,
@@ -469,6 +473,7 @@ impl State {
                 RowUpdate::Keep
             });
         }
+
         if were_counted {
             self.unmark_counted();
         }
@@ -476,6 +481,7 @@ impl State {
         granted
     }
 
+    /// Records the results of attempts. Results that arrive too late are only counted.
     pub(super) fn complete(
         &mut self,
         owner: Owner,
@@ -483,23 +489,25 @@ impl State {
         effects: &mut Vec<Effect>,
     ) {
         for completion in completions {
-            match self.outbox.get(completion.id) {
-                Some(row) if row.takes(&completion, owner) => {
-                    let receiver = row.receiver.clone();
-                    let error = match &completion.result {
-                        AttemptResult::Delivered { .. } => None,
-                        AttemptResult::Failed { error, .. }
-                        | AttemptResult::Retry { error, .. } => Some(error.clone()),
-                    };
-                    self.delivery_log
-                        .end(completion.id, error.clone(), self.now);
-                    if let Some(error) = error {
-                        self.record_error(receiver, error);
-                    }
-                    self.finish(completion, effects);
+            let row = self.outbox.get(completion.id);
+            let Some(row) = row.filter(|row| row.accepts(&completion, owner)) else {
+                self.counters.stale += 1;
+                continue;
+            };
+
+            let receiver = row.receiver.clone();
+            let error = match &completion.result {
+                AttemptResult::Delivered { .. } => None,
+                AttemptResult::Failed { error, .. } | AttemptResult::Retry { error, .. } => {
+                    Some(error.clone())
                 }
-                Some(_) | None => self.counters.stale += 1,
+            };
+            self.delivery_log
+                .end(completion.id, error.clone(), self.now);
+            if let Some(error) = error {
+                self.record_error(receiver, error);
             }
+            self.finish(completion, effects);
         }
     }
 
@@ -516,6 +524,7 @@ impl State {
                 retry_requested_at,
             },
         );
+
         if self.last_errors.len() > LAST_ERRORS_MAX {
             let oldest = self
                 .last_errors
@@ -527,6 +536,7 @@ impl State {
         }
     }
 
+    /// Removes a delivered or failed notification from the outbox, or schedules its next attempt.
     fn finish(&mut self, Completion { id, result, .. }: Completion, effects: &mut Vec<Effect>) {
         match result {
             AttemptResult::Delivered { reference } => {
@@ -560,6 +570,7 @@ impl State {
             return;
         };
         self.end_thread(&row);
+
         // Only a rejection proves that the receiver did not accept the notification.
         row.result_unknown |= reason != FailureReason::Rejected;
         *self.counters.failed.entry(reason).or_default() += 1;
@@ -606,6 +617,7 @@ impl State {
             self.outbox.put_back(*id, row, self.now);
             resent += 1;
         }
+
         self.counters.resent += resent;
         if resent == 0 {
             Err(UserActionError::Unknown)
@@ -637,6 +649,7 @@ impl State {
                 RowUpdate::Keep
             });
         }
+
         if ids.is_empty() {
             return Err(UserActionError::Unknown);
         }
@@ -649,7 +662,12 @@ impl State {
         Ok(ids.len())
     }
 
-    pub(super) fn revoke(&mut self, attempts: &[(NotificationId, u32)], effects: &mut Vec<Effect>) {
+    /// Takes back claims that have expired. Their notifications are due again, as possible duplicates.
+    pub(super) fn expire_claims(
+        &mut self,
+        attempts: &[(NotificationId, u32)],
+        effects: &mut Vec<Effect>,
+    ) {
         let now = self.now;
         for (id, attempt) in attempts {
             match self.outbox.get(*id) {
@@ -673,6 +691,7 @@ impl State {
         }
     }
 
+    /// Decodes the stored content of a notification for its receiver.
     fn content(&self, row: &Row) -> Result<Content, DecodeAlertError> {
         Ok(match &row.content {
             PendingContent::Finding(finding) | PendingContent::Update(finding) => {
@@ -715,6 +734,7 @@ impl State {
 
     /// Combines findings that differ only in their resources, the most severe first.
     fn spreads(&self, group: &GroupContent) -> Result<Vec<FindingSpread>, DecodeAlertError> {
+        // The findings without a stored alert, by their spread key.
         let mut others: BTreeMap<SpreadKey, FindingSpread> = BTreeMap::new();
         for other in group.others.values() {
             let spread = others
@@ -728,7 +748,9 @@ impl State {
             spread.priority = spread.priority.min(other.priority);
             *spread.resources.entry(other.resource.clone()).or_default() += 1;
         }
+
         let mut spreads = Vec::with_capacity(group.findings.len() + others.len());
+        // Each finding with an alert becomes the example of its spread.
         for finding in &group.findings {
             let StoredAlert {
                 rule,
@@ -749,6 +771,7 @@ impl State {
             spread.example = Some(self.finding(finding)?);
             spreads.push(spread);
         }
+
         spreads.extend(others.into_values());
         spreads.sort_by_key(|spread| spread.priority);
         Ok(spreads)
@@ -792,9 +815,10 @@ impl Row {
         matches!(self.delivery, DeliveryState::Claimed { owner, .. } if owner == claimant && self.attempts == attempt)
     }
 
-    /// The holder of the claim may complete it. A success is accepted even after the claim expired, as long as no other
-    /// attempt was claimed: it saves the receiver a duplicate.
-    fn takes(&self, completion: &Completion, owner: Owner) -> bool {
+    /// Whether the result of an attempt counts. It does if `owner` holds the claim. A success also
+    /// counts after the claim has expired, as long as no other attempt was claimed: that saves the
+    /// receiver a duplicate.
+    fn accepts(&self, completion: &Completion, owner: Owner) -> bool {
         let arrived_after_all = matches!(completion.result, AttemptResult::Delivered { .. })
             && !self.is_claimed()
             && self.attempts == completion.attempt;

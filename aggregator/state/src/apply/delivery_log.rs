@@ -14,7 +14,8 @@ use crate::{Incident, IncidentFinding, NotificationId, State, UnixMillis};
 /// cluster, in which people read each notification.
 const NOTIFICATIONS_MAX: usize = 10_000;
 
-/// Limit for the findings of one notification that are found by it.
+/// Limit for the fingerprints that are logged of one notification. The pages of further findings do
+/// not show that notification.
 const FINDINGS_MAX: usize = 50;
 
 /// Limit for the attempts of one notification; the oldest one is evicted.
@@ -39,7 +40,7 @@ pub struct LoggedNotification {
     pub created_at: UnixMillis,
     /// The latest attempts, oldest first.
     pub attempts: VecDeque<Attempt>,
-    /// Time of the latest alert in it.
+    /// When the latest alert in the notification was received.
     until: UnixMillis,
     subject: Subject,
 }
@@ -48,7 +49,7 @@ pub struct LoggedNotification {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
     pub started_at: UnixMillis,
-    /// When it ended, and the error if it failed. Absent while it is in progress.
+    /// When the attempt ended, and the error if it failed. `None` while it is in progress.
     pub result: Option<(UnixMillis, Option<Text>)>,
 }
 
@@ -61,6 +62,7 @@ pub struct Deliveries {
     pub latency_p99_ms: u64,
 }
 
+/// What a logged notification reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Subject {
     Findings(Vec<Fingerprint>),
@@ -83,19 +85,26 @@ impl LoggedNotification {
                 (summary.until, Subject::Rule(summary.rule.clone()))
             }
         };
-        let receiver = row.receiver.clone();
-        let created_at = row.created_at;
+
         Self {
-            receiver,
+            receiver: row.receiver.clone(),
             about: row.content.about().into(),
-            created_at,
+            created_at: row.created_at,
             attempts: VecDeque::new(),
             until,
             subject,
         }
     }
 
-    /// Whether it reports the finding with an alert received at this time or later.
+    /// Returns when the notification was delivered, if its last attempt has succeeded.
+    fn delivered_at(&self) -> Option<UnixMillis> {
+        match self.attempts.back()?.result {
+            Some((at, None)) => Some(at),
+            Some((_, Some(_))) | None => None,
+        }
+    }
+
+    /// Whether the notification reports the finding, with an alert received at this time or later.
     fn covers(&self, rule: &str, fingerprint: Fingerprint, received_at: UnixMillis) -> bool {
         received_at <= self.until
             && match &self.subject {
@@ -117,6 +126,7 @@ impl DeliveryLog {
             attempts,
             ..LoggedNotification::of(row)
         };
+
         if notification.attempts.len() >= ATTEMPTS_MAX {
             notification.attempts.pop_front();
         }
@@ -125,6 +135,7 @@ impl DeliveryLog {
             result: None,
         });
         self.by_id.insert(id, notification);
+
         while self.by_id.len() > NOTIFICATIONS_MAX {
             let Some(oldest) = self.by_id.first() else {
                 break;
@@ -150,36 +161,27 @@ impl State {
     pub fn deliveries(&self, now: UnixMillis) -> BTreeMap<Text, Deliveries> {
         let mut delivered: BTreeMap<Text, (Deliveries, Vec<u64>)> = BTreeMap::new();
         for (_, notification) in self.delivery_log.by_id.iter() {
-            let Some(Attempt {
-                result: Some((at, None)),
-                ..
-            }) = notification.attempts.back()
-            else {
+            let Some(at) = notification.delivered_at() else {
                 continue;
             };
-            let age = usize::try_from(now.since_ms(*at) / HOUR_MS).unwrap_or(HOURS);
-            let Some(hour) = (HOURS - 1).checked_sub(age) else {
+            let age_hours = usize::try_from(now.since_ms(at) / HOUR_MS).unwrap_or(HOURS);
+            let Some(hour) = (HOURS - 1).checked_sub(age_hours) else {
                 continue;
             };
+
             let (deliveries, latencies) =
                 delivered.entry(notification.receiver.clone()).or_default();
             deliveries.trend[hour] += 1;
             latencies.push(at.since_ms(notification.created_at));
         }
-        let with_latency =
-            |(receiver, (deliveries, mut latencies)): (Text, (Deliveries, Vec<u64>))| {
-                latencies.sort_unstable();
-                let latency_p99_ms =
-                    latencies[(latencies.len() * 99 / 100).min(latencies.len() - 1)];
-                (
-                    receiver,
-                    Deliveries {
-                        latency_p99_ms,
-                        ..deliveries
-                    },
-                )
-            };
-        delivered.into_iter().map(with_latency).collect()
+
+        let mut by_receiver = BTreeMap::new();
+        for (receiver, (mut deliveries, mut latencies)) in delivered {
+            latencies.sort_unstable();
+            deliveries.latency_p99_ms = latencies[latencies.len() * 99 / 100];
+            by_receiver.insert(receiver, deliveries);
+        }
+        by_receiver
     }
 
     /// Returns receiver and time of the delivered notifications about the findings of an incident, the oldest first.
@@ -187,19 +189,22 @@ impl State {
         &self,
         incident: &Incident,
     ) -> impl Iterator<Item = (&Text, UnixMillis)> {
-        self.delivery_log.by_id.iter().filter_map(|(_, it)| {
-            let Some(Attempt {
-                result: Some((at, None)),
-                ..
-            }) = it.attempts.back()
-            else {
+        self.delivery_log.by_id.iter().filter_map(|(_, logged)| {
+            let at = logged.delivered_at()?;
+            let names_findings = matches!(logged.subject, Subject::Findings(_));
+            if !names_findings || logged.until >= incident.ends_at() {
                 return None;
+            }
+
+            // The rule only matters for rate-limit summaries, which are left out.
+            let is_reported = |finding: &IncidentFinding| {
+                logged.covers("", finding.fingerprint, finding.first_at)
             };
-            let is_about =
-                |finding: &IncidentFinding| it.covers("", finding.fingerprint, finding.first_at);
-            let is_named =
-                matches!(it.subject, Subject::Findings(_)) && it.until < incident.ends_at();
-            (is_named && incident.findings.iter().any(is_about)).then_some((&it.receiver, *at))
+            incident
+                .findings
+                .iter()
+                .any(is_reported)
+                .then_some((&logged.receiver, at))
         })
     }
 
@@ -215,14 +220,17 @@ impl State {
             .delivery_log
             .by_id
             .iter()
-            .filter(|(_, it)| it.covers(rule, fingerprint, received_at));
-        let logged = logged.map(|(id, notification)| (*id, notification.clone()));
+            .filter(|(_, logged)| logged.covers(rule, fingerprint, received_at))
+            .map(|(id, logged)| (*id, logged.clone()));
+
+        // A notification is logged only from its first attempt on.
         let is_unsent = |id: NotificationId| self.delivery_log.by_id.get(id).is_none();
         let unsent = self
             .outbox
             .iter()
             .filter(|(id, row)| row.content.covers(rule, fingerprint) && is_unsent(**id));
         let unsent = unsent.map(|(id, row)| (*id, LoggedNotification::of(row)));
+
         let mut found: Vec<(NotificationId, LoggedNotification)> = Vec::new();
         for (id, notification) in logged.chain(unsent) {
             if !found

@@ -7,6 +7,7 @@ use tiercel_alert::Text;
 use tiercel_proto::{AlertId, Sequence};
 use uuid::Uuid;
 
+use crate::suppress::rate_limit_summaries::RateLimitSummaries;
 use crate::{
     AlertOutcome, Effect, Policy, SilenceState, State, StoredAlert, TrackedFinding, UnixMillis,
     direct_id,
@@ -16,15 +17,15 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     pub outcome: AlertOutcome,
-    /// When its receivers are notified. Those that were already notified about the finding are absent.
+    /// When each receiver would be notified. Receivers that already know the finding are absent.
     pub notified_at: BTreeMap<Text, UnixMillis>,
     /// Silences that match.
     pub silences: Vec<Uuid>,
     /// The finding, if it is acknowledged.
     pub acknowledged: Option<Arc<TrackedFinding>>,
-    /// Source alert that inhibits it.
+    /// The source alert that would inhibit the alert.
     pub inhibited_by: Option<AlertId>,
-    /// If it is a duplicate: when the next alert of the finding triggers a notification.
+    /// If the alert is a duplicate: from when on an alert of the finding triggers a notification again.
     pub duplicate_until: Option<UnixMillis>,
 }
 
@@ -34,6 +35,8 @@ impl State {
         let mut copy = self.clone();
         let mut effects = Vec::new();
         copy.advance_time(now, &mut effects);
+
+        // Collect what matches before the copy accepts the alert, which changes these tables.
         let active = copy
             .silences()
             .filter(|silence| silence.state(now) == SilenceState::Active);
@@ -61,24 +64,19 @@ impl State {
             Effect::NotificationPending { .. } => None,
         });
         let outcome = outcome.expect("an accepted alert has a record");
-        let summary_end = |receiver: &Text| {
-            let mut changed = copy.rate_limit_summaries.iter().filter(|(key, summary)| {
-                key.1 == *receiver
-                    && summaries
-                        .iter()
-                        .all(|(known_key, known)| known_key != *key || known != *summary)
-            });
-            changed.next().map(|(_, summary)| summary.ends_at)
-        };
-        let notified_at = |receiver: &Text| {
-            let due = copy
-                .groups
-                .due_for(receiver, alert.fingerprint, &groups)
-                .or_else(|| summary_end(receiver));
-            (receiver.clone(), due.unwrap_or(now))
-        };
+
+        // A group or summary that the alert has changed says when its receiver is notified.
+        let summary_end =
+            |receiver: &Text| changed_summary_end(&summaries, &copy.rate_limit_summaries, receiver);
         let notified_at = match &outcome {
-            AlertOutcome::Notified { receivers } => receivers.iter().map(notified_at).collect(),
+            AlertOutcome::Notified { receivers } => receivers
+                .iter()
+                .map(|receiver| {
+                    let group_due = copy.groups.due_for(receiver, alert.fingerprint, &groups);
+                    let due = group_due.or_else(|| summary_end(receiver));
+                    (receiver.clone(), due.unwrap_or(now))
+                })
+                .collect(),
             AlertOutcome::RateLimited => {
                 let receivers = alert.targets.iter().map(|target| &target.receiver);
                 receivers
@@ -93,14 +91,18 @@ impl State {
             | AlertOutcome::Expected { .. }
             | AlertOutcome::Silenced { .. } => BTreeMap::new(),
         };
-        let known_until = |receiver| {
-            copy.groups
-                .known_until(receiver, alert.fingerprint)
-                .map_or(window_end, |it| it.max(window_end))
-        };
-        let is_duplicate = matches!(outcome, AlertOutcome::Duplicate { .. });
-        let targets = alert.targets.iter().filter(|_| is_duplicate);
-        let duplicate_until = targets.map(|target| known_until(&target.receiver)).min();
+
+        // A receiver is notified again when both the deduplication window and the repeat interval of
+        // its group have ended.
+        let mut duplicate_until = None;
+        if matches!(outcome, AlertOutcome::Duplicate { .. }) {
+            let ends = alert.targets.iter().map(|target| {
+                let repeat_at = copy.groups.known_until(&target.receiver, alert.fingerprint);
+                repeat_at.map_or(window_end, |repeat_at| repeat_at.max(window_end))
+            });
+            duplicate_until = ends.min();
+        }
+
         Explanation {
             outcome,
             notified_at,
@@ -110,4 +112,17 @@ impl State {
             duplicate_until,
         }
     }
+}
+
+/// Returns the end of a rate-limit summary for the receiver that is new or different in `after`.
+fn changed_summary_end(
+    before: &RateLimitSummaries,
+    after: &RateLimitSummaries,
+    receiver: &Text,
+) -> Option<UnixMillis> {
+    after
+        .iter()
+        .filter(|((_, summary_receiver), _)| summary_receiver == receiver)
+        .find(|entry| before.iter().all(|known| known != *entry))
+        .map(|(_, summary)| summary.ends_at)
 }

@@ -65,7 +65,7 @@ pub fn member_spool(node: u64) -> SpoolId {
     SpoolId(u128::from(node).to_be_bytes())
 }
 
-/// Whether the spool ID belongs to the cluster. Those of agents are random.
+/// Whether the spool ID belongs to the cluster itself. The spool IDs of agents are random.
 pub fn is_reserved(spool: SpoolId) -> bool {
     spool.0.starts_with(&[0; 8])
 }
@@ -89,6 +89,7 @@ pub struct State {
     pub(super) rate_limit_summaries: RateLimitSummaries,
     pub(super) outbox: Outbox,
     pub(super) counters: Counters,
+    /// When inactive entries were last removed.
     expired_at: UnixMillis,
     pub(super) membership: Membership,
     pub(crate) silences: Silences,
@@ -161,7 +162,7 @@ impl State {
                 failed,
             } => {
                 self.advance_time(at, &mut effects);
-                self.revoke(&attempts, &mut effects);
+                self.expire_claims(&attempts, &mut effects);
                 self.fail_claims(&failed);
                 Reply::Done
             }
@@ -228,7 +229,7 @@ impl State {
         });
     }
 
-    /// Members, join tokens and the audit log.
+    /// The members of the cluster, and the join tokens.
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
@@ -243,10 +244,11 @@ impl State {
         &self.counters
     }
 
-    /// The latest time at which the leader must commit a tick so that groups, summaries and the number of alerts in updated
-    /// messages are sent. Otherwise, findings expire with the next command, because nothing waits for that.
+    /// Returns when the leader must commit a tick at the latest, so that groups, rate-limit summaries
+    /// and updated alert counts are sent in time.
     pub fn next_due(&self) -> UnixMillis {
         let expire_at = self.expired_at.plus_ms(EXPIRE_INTERVAL_MS);
+        // The end of a deduplication window needs a tick only if it can update a sent message.
         let counted = self
             .findings
             .next_end()
@@ -280,12 +282,13 @@ impl State {
         self.tracked_findings.get(fingerprint)
     }
 
-    /// Returns the status of a finding at this time. Those with a low priority have none until a person decides.
+    /// Returns the status of a finding at this time. A finding with a low priority has no status until
+    /// a person decides about it.
     pub fn status_of(&self, finding: &TrackedFinding, now: UnixMillis) -> Option<FindingStatus> {
         finding.status(|silence| {
             self.silences
                 .get(silence)
-                .is_some_and(|it| it.state(now) == SilenceState::Active)
+                .is_some_and(|silence| silence.state(now) == SilenceState::Active)
         })
     }
 
@@ -299,16 +302,20 @@ impl State {
 
     /// The incidents, in no useful order. Clones are cheap.
     pub fn incidents(&self) -> impl Iterator<Item = &Arc<Incident>> {
-        self.incidents.iter().filter(|record| record.is_incident())
+        self.incidents
+            .iter()
+            .filter(|candidate| candidate.is_incident())
     }
 
-    /// Also returns a running record that is no incident yet.
+    /// Returns the incident with this ID, or the running candidate that is no incident yet.
     pub fn incident(&self, id: AlertId) -> Option<&Arc<Incident>> {
         self.incidents.get(id)
     }
 
-    /// Returns the status of an incident with these findings: the least advanced one among them. A notice has none of its own,
-    /// and opens the incident only if it is new since the last decision, or has returned after an attack.
+    /// Returns the status of an incident with these findings: the least advanced of their statuses.
+    ///
+    /// A notice has no status of its own. It makes the incident open only if it is new since the last
+    /// decision, or if it has occurred again after the incident was resolved as an attack.
     pub fn status_of_incident(
         &self,
         findings: &[IncidentFinding],
@@ -317,20 +324,20 @@ impl State {
         let tracked = || {
             findings
                 .iter()
-                .filter_map(|it| Some((it, self.tracked_findings.get(it.fingerprint)?)))
+                .filter_map(|member| Some((member, self.tracked_findings.get(member.fingerprint)?)))
         };
         let decided_at = tracked()
             .filter_map(|(_, finding)| Some(finding.decision.as_ref()?.since()))
             .max();
         let was_attack = tracked().any(|(_, finding)| finding.is_resolved_as_attack());
-        let statuses = tracked().filter_map(|(it, finding)| {
-            let is_new = decided_at.is_some_and(|at| {
-                at < if was_attack {
-                    finding.last_at
-                } else {
-                    it.first_at
-                }
-            });
+
+        let statuses = tracked().filter_map(|(member, finding)| {
+            let occurred_at = if was_attack {
+                finding.last_at
+            } else {
+                member.first_at
+            };
+            let is_new = decided_at.is_some_and(|decided_at| decided_at < occurred_at);
             self.status_of(finding, now)
                 .or(is_new.then_some(FindingStatus::Open))
         });
@@ -355,7 +362,8 @@ impl State {
         self.tracked_findings.last_change()
     }
 
-    /// Findings that changed after this change, the latest first, or `None` if too many did.
+    /// Returns the findings whose status changed after the change with this number, the latest first.
+    /// Returns `None` if there were more changes than the state keeps.
     pub fn findings_changed_after(&self, change: u64) -> Option<impl Iterator<Item = Fingerprint>> {
         self.tracked_findings.changed_after(change)
     }
@@ -418,9 +426,8 @@ impl State {
         &self.rule_sets
     }
 
-    /// Sum of the differences between counters that must be equal: every accepted alert has one outcome, every pair of
-    /// alert and receiver is accounted for, every notification is pending or has a final state, and every silenced alert
-    /// is counted by its silence. Always 0.
+    /// Returns the sum of the differences between counters that must be equal. It is 0 unless there
+    /// is a bug.
     pub fn imbalance(&self) -> u64 {
         let sums = self.counters();
         let open: u64 = self
@@ -431,27 +438,34 @@ impl State {
         let suppressed =
             sums.silenced + sums.acknowledged + sums.expected + sums.inhibited + sums.muted;
         let alone = sums.routed_notified + sums.routed_rate_limited + sums.routed_overflowed;
+
         [
+            // Every accepted alert has one outcome.
             (
                 sums.accepted,
                 sums.duplicates + sums.no_route + sums.notified + sums.rate_limited + suppressed,
             ),
+            // Every pair of alert and receiver is accounted for.
             (
                 sums.routed,
                 alone + sums.routed_grouped + sums.routed_known + sums.routed_without_quorum,
             ),
+            // Every grouped pair was sent, was cancelled, or is still in its group.
             (
                 sums.routed_grouped,
                 sums.routed_gathered + sums.routed_cancelled + self.groups.gathered(),
             ),
+            // Every pair above a limit is in a summary.
             (
                 sums.routed_rate_limited + sums.routed_overflowed,
                 sums.routed_summarised + open,
             ),
+            // Every notification is pending or has a final state.
             (
                 sums.notifications + sums.resent,
                 sums.delivered + sums.failed_total() + sums.cancelled + pending,
             ),
+            // Every silenced alert is counted by its silence.
             (sums.silenced, self.silences.alerts()),
         ]
         .into_iter()
@@ -472,37 +486,47 @@ impl State {
         if self.silences.any_began(before, self.now) {
             self.cancel_silenced(effects);
         }
+
         for fingerprint in self.findings.expire(self.now) {
             self.alerts_counted(fingerprint, effects);
         }
         self.inhibition_sources.expire(self.now);
         self.rate_limits.expire(self.now);
         self.spreads.expire(self.now);
+
         self.send_groups(effects);
         self.send_summaries(self.now, effects);
+
         if self.now.since_ms(self.expired_at) >= EXPIRE_INTERVAL_MS {
-            self.expired_at = self.now;
-            self.silences.expire(self.now);
-            for fingerprint in self.tracked_findings.expire(self.now) {
-                self.status_changed(fingerprint, effects);
-            }
-            self.counters.incidents_evicted +=
-                self.incidents.expire(self.now, &self.tracked_findings);
-            self.expire_threads();
-            // A reply that they have waited for may have failed.
-            self.close_threads(effects);
-            self.samples.expire(self.now);
-            self.agents.expire(self.now);
-            self.rule_bundles.expire(&self.agents);
-            self.counters.producers_expired += self.producers.expire(self.now);
+            self.expire_inactive(effects);
         }
+    }
+
+    /// Removes the entries that have been inactive for long. This scans whole tables, so it is rare.
+    fn expire_inactive(&mut self, effects: &mut Vec<Effect>) {
+        self.expired_at = self.now;
+        self.silences.expire(self.now);
+        for fingerprint in self.tracked_findings.expire(self.now) {
+            self.status_changed(fingerprint, effects);
+        }
+
+        self.counters.incidents_evicted += self.incidents.expire(self.now, &self.tracked_findings);
+        self.expire_threads();
+        // A thread may have stayed open only for a reply that has failed since.
+        self.close_threads(effects);
+
+        self.samples.expire(self.now);
+        self.agents.expire(self.now);
+        self.rule_bundles.expire(&self.agents);
+        self.counters.producers_expired += self.producers.expire(self.now);
     }
 
     fn update_agents(&mut self, agent_updates: AgentUpdates, effects: &mut Vec<Effect>) {
         self.advance_time(agent_updates.at, effects);
         for update in agent_updates.updates {
             if let Some(alert) = self.agents.apply(update) {
-                // The previous alert of this kind belongs to an earlier outage: this one is no duplicate of it.
+                // An earlier alert with this fingerprint was about an earlier outage, so the new alert
+                // must not count as its duplicate.
                 self.reset_notified(alert.fingerprint);
                 self.take_direct(Item::Alert(alert), &agent_updates.policy, effects);
             }
@@ -524,6 +548,7 @@ impl State {
             .collect()
     }
 
+    /// Accepts the items of a batch that are not stored yet, or rejects the whole batch.
     fn admit_batch(
         &mut self,
         batch: Batch,
@@ -538,32 +563,29 @@ impl State {
                 lane,
                 first,
             } => {
-                match self
+                let key = (generation, lane);
+                let stored = match self
                     .producers
-                    .counted(&node, spool, (generation, lane), first, self.now)
+                    .check_batch(&node, spool, key, first, self.now)
                 {
-                    Ok(counted) => {
-                        let lane = SpoolLane {
-                            spool,
-                            generation,
-                            lane,
-                        };
-                        let through =
-                            self.take_spooled(lane, first, counted, batch.items, policy, effects);
-                        let key = (generation, lane.lane);
-                        self.counters.producers_expired += self
-                            .producers
-                            .count(&node, lane.spool, key, through, self.now);
-                        BatchReply::Accepted { through }
-                    }
-                    Err(error) => self.reject(error),
-                }
+                    Ok(stored) => stored,
+                    Err(error) => return self.reject(error),
+                };
+
+                let lane = SpoolLane {
+                    spool,
+                    generation,
+                    lane,
+                };
+                let through = self.take_spooled(lane, first, stored, batch.items, policy, effects);
+                self.counters.producers_expired +=
+                    self.producers.advance(&node, spool, key, through, self.now);
+                BatchReply::Accepted { through }
             }
             Origin::Direct => {
-                batch
-                    .items
-                    .into_iter()
-                    .for_each(|item| self.take_direct(item, policy, effects));
+                for item in batch.items {
+                    self.take_direct(item, policy, effects);
+                }
                 BatchReply::Accepted {
                     through: Sequence(self.direct_through),
                 }
@@ -578,28 +600,30 @@ impl State {
         self.take_item(item, |alert| direct_id(alert, sequence), policy, effects);
     }
 
-    /// Accepts the items above `counted`, and returns the last stored sequence of the lane.
+    /// Accepts the items whose sequences are above `stored`, the last stored sequence of the lane.
+    /// `first` is the sequence of the first item. Returns the new last stored sequence.
     fn take_spooled(
         &mut self,
         lane: SpoolLane,
         first: Sequence,
-        counted: Sequence,
+        stored: Sequence,
         items: Vec<Item>,
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) -> Sequence {
         let mut next = first;
-        let mut through = counted;
+        let mut through = stored;
         for item in items {
             let sequence = next;
             let last = next.plus(item.sequences() - 1);
             next = last.plus(1);
-            if last <= counted {
+            if last <= stored {
                 self.counters.retransmitted += u64::from(matches!(item, Item::Alert(_)));
                 continue;
             }
+
             through = last;
-            let item = above(item, sequence, counted);
+            let item = part_above(item, sequence, stored);
             self.take_item(item, |_| lane.id(sequence), policy, effects);
         }
         through
@@ -670,8 +694,8 @@ impl SpoolLane {
     }
 }
 
-/// The ID of an alert without a sequence number; 0 is used before a number is assigned and for alerts of the cluster
-/// itself.
+/// Returns the ID of an alert that came without a sequence number. `sequence` is the number that the
+/// state assigns, or 0 if it has assigned none.
 pub fn direct_id(alert: &StoredAlert, sequence: Sequence) -> AlertId {
     AlertId {
         spool: DIRECT_SPOOL,
@@ -681,11 +705,12 @@ pub fn direct_id(alert: &StoredAlert, sequence: Sequence) -> AlertId {
     }
 }
 
-/// The part of an item above `counted`. A skipped range may cover alerts that are stored, but whose ack was lost.
-fn above(item: Item, first: Sequence, counted: Sequence) -> Item {
+/// Returns the part of an item whose sequences are above `stored`. A skipped range can include alerts
+/// that the cluster has stored, if their ack was lost.
+fn part_above(item: Item, first: Sequence, stored: Sequence) -> Item {
     match item {
         Item::Skip { count, reason } => {
-            let known = counted.plus(1).0.saturating_sub(first.0);
+            let known = stored.plus(1).0.saturating_sub(first.0);
             Item::Skip {
                 count: count - known,
                 reason,

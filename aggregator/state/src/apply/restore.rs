@@ -13,20 +13,20 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct NewCluster {
     pub cluster: Uuid,
-    /// Its only member.
+    /// The only member of the new cluster.
     pub node: u64,
-    /// When it was created.
+    /// When the new cluster was created.
     pub at: UnixMillis,
-    /// Who requested it.
+    /// Who requested the restore or recovery.
     pub author: Author,
     /// Action for the audit log.
     pub action: &'static str,
 }
 
 impl State {
-    /// Continues this state as another cluster. Members of the old one detect this and stop. Pending notifications may
-    /// have been delivered by them.
+    /// Continues this state as another cluster. Members of the old cluster detect this and stop.
     pub fn start_new_cluster(&mut self, new_cluster: &NewCluster) {
+        // The old cluster may have delivered any pending notification.
         self.enqueue_gathered(&mut Vec::new());
         for id in self.outbox.iter().map(|(id, _)| *id).collect::<Vec<_>>() {
             self.outbox.update(id, |row| {
@@ -34,6 +34,7 @@ impl State {
                 RowUpdate::Keep
             });
         }
+
         let NewCluster {
             cluster,
             node,
@@ -44,9 +45,11 @@ impl State {
         let ancestor = self.cluster_id.replace(*cluster);
         self.membership.start_new_cluster(ancestor, *node);
         self.now = self.now.max(*at);
+
         self.accounts.end_sessions();
-        // They may have been used or revoked since the backup.
+        // Agent tokens may have been used or revoked since the backup.
         self.agent_tokens = AgentTokens::default();
+
         let before = ancestor.map_or_else(String::new, |id| id.to_string());
         let after = format!("{cluster}, node {node} alone");
         self.record_change(
@@ -55,7 +58,8 @@ impl State {
         );
     }
 
-    /// Decides about all pending notifications, including open groups and summaries, and returns their number.
+    /// Holds, sends or discards all pending notifications, including open groups and summaries.
+    /// Returns their number.
     pub fn decide_pending(&mut self, policy: PendingPolicy) -> usize {
         self.enqueue_gathered(&mut Vec::new());
         let ids: Vec<_> = self.outbox.iter().map(|(id, _)| *id).collect();
@@ -76,6 +80,7 @@ impl State {
             }
             return Ok(node);
         };
+
         let held = self.outbox.iter().filter(|(_, row)| row.is_held());
         let ids = held.map(|(id, _)| *id).collect();
         let decided = self.decide(ids, policy);
@@ -85,6 +90,7 @@ impl State {
                     receiver: receiver.clone(),
                 }),
         );
+
         let change = Change::new("decide held notifications", decided, "held", policy.name());
         self.record_change(author, change);
         Ok(decided as u64)

@@ -16,7 +16,7 @@ use crate::collections::expiring::Expiring;
 use crate::delivery::groups::{Group, GroupContent};
 use crate::delivery::outbox::{PendingContent, Row};
 use crate::keys::hash;
-use crate::triage::incidents::{LENGTH_MS_MAX, Membership};
+use crate::triage::incidents::{LENGTH_MS_MAX, Placement};
 use crate::{
     Content, Decision, Effect, FindingStatus, GroupKey, Grouping, IncidentThread, State,
     StoredAlert,
@@ -81,7 +81,7 @@ impl State {
         &mut self,
         receiver: &Text,
         alert: &StoredAlert,
-        record: Option<&Membership>,
+        record: Option<&Placement>,
     ) -> Option<Arc<Grouping>> {
         let record = record.filter(|record| record.labels.receivers.contains(receiver))?;
         let key = group_key(record.id, receiver);

@@ -9,7 +9,8 @@ use crate::{
 };
 
 impl State {
-    /// Applies an action and adds it to the audit log. The author of a silence, decision, note or view is that of the action.
+    /// Applies an action and adds it to the audit log. `author` also becomes the author of the
+    /// silence, decision, note or view that the action creates.
     pub(super) fn apply_user_action(
         &mut self,
         author: Author,
@@ -18,32 +19,7 @@ impl State {
     ) -> Result<(), UserActionError> {
         let now = self.now;
         let change = match action {
-            UserAction::SetSilence(silence) => {
-                self.silences.expire(now);
-                let id = silence.id;
-                let before = self.silences.get(id).map(Silence::describe);
-                let action = if before.is_some() {
-                    "update silence"
-                } else {
-                    "create silence"
-                };
-                let silence = Silence {
-                    author: author.to_string().into(),
-                    updated_at: now,
-                    alerts: 0,
-                    ..silence
-                };
-                self.silences.set(silence, now)?;
-                self.cancel_silenced(effects);
-                // A silence without a start time starts now, so its duration is known only after it was set.
-                let after = self.silences.get(id).map(Silence::describe);
-                Change::new(
-                    action,
-                    id,
-                    before.unwrap_or_default(),
-                    after.unwrap_or_default(),
-                )
-            }
+            UserAction::SetSilence(silence) => self.set_silence(silence, &author, effects)?,
             UserAction::ExpireSilence { id } => {
                 let before = self.silences.get(id).map(Silence::describe);
                 self.silences.end(id, now)?;
@@ -53,13 +29,14 @@ impl State {
                 silence,
                 mut fingerprints,
             } => {
+                // A silence for some hosts must not hide a finding that other hosts have too.
                 if self.is_for_some_hosts(silence) {
                     fingerprints.retain(|fingerprint| {
                         !self.tracked_findings.is_on_several_hosts(*fingerprint)
                     });
                 }
                 self.tracked_findings.silence(silence, &fingerprints);
-                // The silence has an entry in the audit log.
+                // The audit log already has an entry for the silence itself.
                 return Ok(());
             }
             UserAction::SetStatus {
@@ -137,30 +114,7 @@ impl State {
                 change
             }
             UserAction::ChangeAgentToken(change) => self.agent_tokens.apply(change, now)?,
-            UserAction::Revoke(NewRevocation {
-                role,
-                name,
-                reason,
-                shared_token,
-            }) => {
-                let tokens = self
-                    .agent_tokens
-                    .iter()
-                    .map(|(_, token)| token.hash)
-                    .filter(|_| role == Role::Agent)
-                    .collect();
-                self.revocations.add(
-                    role,
-                    name,
-                    Revocation {
-                        at: now,
-                        author: author.clone(),
-                        reason,
-                        tokens,
-                        shared_token,
-                    },
-                )?
-            }
+            UserAction::Revoke(revocation) => self.revoke_certificates(revocation, &author)?,
             UserAction::ChangeException { id, change } => {
                 self.exceptions.apply(id, change, &author, now)?
             }
@@ -175,10 +129,71 @@ impl State {
                 }
             }
         };
+
         self.record_change(author, change);
         Ok(())
     }
 
+    /// Creates or updates a silence, and cancels the pending notifications that it covers.
+    fn set_silence(
+        &mut self,
+        silence: Silence,
+        author: &Author,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Change, UserActionError> {
+        self.silences.expire(self.now);
+        let id = silence.id;
+        let before = self.silences.get(id).map(Silence::describe);
+
+        let silence = Silence {
+            author: author.to_string().into(),
+            updated_at: self.now,
+            alerts: 0,
+            ..silence
+        };
+        self.silences.set(silence, self.now)?;
+        self.cancel_silenced(effects);
+
+        // A silence without a start time starts now, so its duration is known only after it was set.
+        let after = self.silences.get(id).map(Silence::describe);
+        let action = if before.is_some() {
+            "update silence"
+        } else {
+            "create silence"
+        };
+        Ok(Change::new(
+            action,
+            id,
+            before.unwrap_or_default(),
+            after.unwrap_or_default(),
+        ))
+    }
+
+    fn revoke_certificates(
+        &mut self,
+        new: NewRevocation,
+        author: &Author,
+    ) -> Result<Change, UserActionError> {
+        // Whoever has stolen the key of an agent may also have the tokens that exist now.
+        let tokens = self
+            .agent_tokens
+            .iter()
+            .map(|(_, token)| token.hash)
+            .filter(|_| new.role == Role::Agent)
+            .collect();
+
+        let revocation = Revocation {
+            at: self.now,
+            author: author.clone(),
+            reason: new.reason,
+            tokens,
+            shared_token: new.shared_token,
+        };
+        self.revocations.add(new.role, new.name, revocation)
+    }
+
+    /// Acknowledges, resolves or reopens findings, and updates the messages about them. Fails if no
+    /// finding has changed.
     fn set_status(
         &mut self,
         fingerprints: &[Fingerprint],
@@ -194,6 +209,7 @@ impl State {
                 ..
             }
         );
+
         let mut changed = Vec::new();
         let mut subjects = Vec::new();
         for fingerprint in fingerprints {
@@ -203,6 +219,8 @@ impl State {
             else {
                 continue;
             };
+
+            // When the acknowledgement ends or the attack returns, the next alert must notify at once.
             if matches!(status, NewStatus::Acknowledged { .. }) || is_attack {
                 self.reset_notified(*fingerprint);
             }
@@ -213,10 +231,12 @@ impl State {
         if changed.is_empty() {
             return Err(UserActionError::Unknown);
         }
+
         if matches!(status, NewStatus::Resolved { .. }) {
             self.cancel_resolved(fingerprints);
             self.close_threads(effects);
         }
+
         let (action, note) = match status {
             NewStatus::Open => ("reopen findings", String::new()),
             NewStatus::Acknowledged { note, .. } => ("acknowledge findings", note.to_string()),

@@ -8,10 +8,10 @@ use tiercel_alert::Text;
 
 use crate::{Author, Change, UnixMillis};
 
-/// Limit for versions. A file with an even older content counts as new.
+/// Limit for versions. A file with the content of a version that is no longer kept counts as new.
 const VERSIONS_MAX: usize = 100;
 
-/// Versions whose text is kept, for rollbacks. Each can have 128 KiB.
+/// Number of the latest versions whose text is kept, for rollbacks. Each text can have 128 KiB.
 const TEXTS_MAX: usize = 10;
 
 /// A validated configuration.
@@ -23,10 +23,11 @@ pub struct NewConfig {
     pub digest: u128,
     /// The keys that differ from the current version.
     pub changes: Text,
-    /// The member in whose file it was found; `None` if a user applies it.
+    /// The member whose file has this configuration; `None` if a user applies it.
     pub file_of: Option<u64>,
 }
 
+/// A configuration that is current, or was current earlier.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigVersion {
     /// Number, starting at 1.
@@ -73,12 +74,12 @@ impl ConfigVersions {
         current.is_some() && self.file_of(node).is_some_and(|file| Some(file) != current)
     }
 
-    /// Makes the configuration the current version and returns the change, unless it is current already or comes from an
-    /// outdated file.
+    /// Makes the configuration the current version, and returns the entry for the audit log. Returns
+    /// `None` if the configuration is current already, or comes from an outdated file.
     ///
-    /// A file is outdated if its member was off, or was not updated yet, while the configuration changed: the first file
-    /// of a new member, and a file with an earlier version. An earlier version counts as a change only if the file had the
-    /// current one before.
+    /// A member that was off while the configuration changed must not undo that change with its file.
+    /// So two kinds of files are outdated: the first file of a new member, and a file with an earlier
+    /// version, unless that file had the current version before and was changed back on purpose.
     pub(crate) fn apply(
         &mut self,
         new: NewConfig,
@@ -92,43 +93,34 @@ impl ConfigVersions {
                 .versions
                 .iter()
                 .any(|version| version.digest == new.digest);
-            if current.is_some() && (previous.is_none() || (is_earlier && previous != current)) {
+            let is_outdated = previous.is_none() || (is_earlier && previous != current);
+            if current.is_some() && is_outdated {
                 return None;
             }
         }
         if current == Some(new.digest) {
             return None;
         }
-        let before = self.current().map_or(0, |version| version.number);
-        let NewConfig {
-            text,
-            digest,
-            changes,
-            ..
-        } = new;
-        let version = ConfigVersion {
-            number: before + 1,
+
+        let number = self.current().map_or(0, |version| version.number) + 1;
+        self.versions.push_back(ConfigVersion {
+            number,
             at,
             author: author.clone(),
-            changes: changes.clone(),
-            digest,
-            text: Some(text),
-        };
-        self.versions.push_back(version);
+            changes: new.changes.clone(),
+            digest: new.digest,
+            text: Some(new.text),
+        });
+
         if self.versions.len() > VERSIONS_MAX {
             self.versions.pop_front();
         }
-        self.versions
-            .iter_mut()
-            .rev()
-            .skip(TEXTS_MAX)
-            .for_each(|version| version.text = None);
-        Some(Change::new(
-            "apply configuration",
-            format_args!("version {}", before + 1),
-            "",
-            changes,
-        ))
+        for version in self.versions.iter_mut().rev().skip(TEXTS_MAX) {
+            version.text = None;
+        }
+
+        let object = format!("version {number}");
+        Some(Change::new("apply configuration", object, "", new.changes))
     }
 
     /// Removes the files of nodes that are no longer members.

@@ -49,7 +49,7 @@ pub struct JoiningMember {
     pub at: UnixMillis,
 }
 
-/// A change of the members. All of them are in the audit log.
+/// A change of the members, of the format or of held notifications. Each one is in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipChange {
     /// Creates a join token for a new node ID.
@@ -124,12 +124,12 @@ impl Membership {
         self.departed.contains(&node)
     }
 
-    /// Whether this cluster is the continuation of that one.
+    /// Whether this cluster was restored or recovered from the cluster with this ID.
     pub fn continues(&self, cluster: Uuid) -> bool {
         self.ancestors.contains(&cluster)
     }
 
-    /// The clusters of which this one is the continuation, the first one first.
+    /// The clusters from which this one was restored or recovered, the oldest first.
     pub fn ancestors(&self) -> impl Iterator<Item = &Uuid> {
         self.ancestors.iter()
     }
@@ -165,8 +165,8 @@ impl Membership {
         self.set_members([member].into());
     }
 
-    /// Applies a change. Returns the ID of the node, or the feature level, and an entry for the audit log unless nothing
-    /// has changed.
+    /// Applies a change. Returns the ID of the affected node or the new format, and an entry for the
+    /// audit log unless nothing has changed.
     pub(crate) fn apply(
         &mut self,
         at: UnixMillis,
@@ -174,6 +174,7 @@ impl Membership {
     ) -> Result<(u64, Option<Change>), MembershipError> {
         self.joining
             .retain(|_, joining_member| at.since_ms(joining_member.at) < JOIN_TOKEN_VALID_MS);
+
         match change {
             MembershipChange::Add {
                 name,
@@ -184,6 +185,7 @@ impl Membership {
                 if self.joining.len() >= JOINING_MAX {
                     return Err(MembershipError::TooMany);
                 }
+
                 self.last_node += 1;
                 let node = self.last_node;
                 let change = Change::new(
@@ -221,6 +223,7 @@ impl Membership {
                 if joining_member.name != name {
                     return Err(MembershipError::WrongName);
                 }
+
                 match joining_member.disk {
                     Some(known) if known != disk => Err(MembershipError::Used),
                     Some(_) => Ok((node, None)),
@@ -237,7 +240,7 @@ impl Membership {
             }
             MembershipChange::RaiseFormat { format } => {
                 let before = self.format();
-                // Of two concurrent changes the later one may be the lower one.
+                // Two concurrent requests can be applied in any order, and the format must not fall.
                 self.format = before.max(format);
                 let change = Change::new("finalize upgrade", "format", before, self.format);
                 Ok((self.format.into(), Some(change)))

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::UnixMillis;
 
-/// Serialised without the index, which is rebuilt.
+/// A map whose entries each have an end time. It is serialised without its index by that time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     from = "BTreeMap<K, (UnixMillis, V)>",

@@ -12,10 +12,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// Limit for entries of a part. Larger parts make copying cheaper, but the first change of each part more expensive.
 const PART_MAX: usize = 128;
 
-/// Growth of a full part in entries. Doubling the capacity would leave a third of the memory unused.
+/// Number of entries by which a full part grows. Doubling would leave a third of the memory unused.
 const GROWTH: usize = 16;
 
-/// The entries in parts of neighbouring keys. Serialised like any other map.
+/// An ordered map, divided into parts of neighbouring keys. It is serialised like any other map.
 #[derive(Debug, Clone)]
 pub(crate) struct PersistentMap<K, V> {
     /// Each part with a lower bound of its keys, which is above all keys of the previous part.
@@ -66,6 +66,7 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
         let index = self.part_index(key);
+        // Only an empty map has no part.
         let Some((low, part)) = self.parts.get_mut(index) else {
             self.parts.push_back((
                 key,
@@ -77,6 +78,7 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
             self.len = 1;
             return;
         };
+
         *low = key.min(*low);
         let part = Arc::make_mut(part);
         match part.keys.binary_search(&key) {
@@ -131,6 +133,7 @@ impl<K: Copy, V> Part<K, V> {
         if self.keys.len() <= PART_MAX {
             return None;
         }
+
         // Split at the end for ascending keys, so that they leave full parts behind.
         let middle = if at == PART_MAX { at } else { PART_MAX / 2 };
         let upper = Self {

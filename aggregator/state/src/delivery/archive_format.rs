@@ -57,6 +57,7 @@ impl ArchiveAlert {
         let document: Value = serde_json::from_str(text)?;
         let envelope = ArchiveEnvelope::deserialize(&document["tiercel"])
             .context("invalid object `tiercel`")?;
+
         let received_at = envelope
             .received_at
             .parse::<jiff::Timestamp>()?
@@ -69,6 +70,7 @@ impl ArchiveAlert {
         let kind = kinds
             .into_iter()
             .find(|kind| kind.name() == envelope.sender.kind);
+
         Ok(Self {
             alert_id: envelope.alert_id.parse()?,
             received_at: UnixMillis(u64::try_from(received_at)?),

@@ -11,8 +11,8 @@ use tiercel_proto::AlertId;
 
 use crate::{AlertOutcome, ArchiveCursor, Sender, UnixMillis};
 
-/// The state also keeps archives that are no longer configured, up to this number. Then the one that is furthest behind is
-/// removed.
+/// Limit for archives, including those that are no longer configured. Beyond it, the archive that is
+/// furthest behind is removed.
 const ARCHIVES_MAX: usize = 256;
 
 /// An accepted alert, for archives.
@@ -27,7 +27,7 @@ pub struct ArchiveAlert {
     /// Index of the alert within this entry.
     pub log_offset: u32,
     pub fingerprint: Fingerprint,
-    /// The record of its scope, which may become an incident.
+    /// The ID of the incident that the alert belongs to, or of a candidate that may become one.
     pub incident: Option<AlertId>,
     /// Number of alerts of the finding in its deduplication window, including this one.
     pub seen: u64,
@@ -38,6 +38,7 @@ pub struct ArchiveAlert {
     pub alert: Arc<Alert>,
 }
 
+/// How far one archive has come.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveProgress {
     /// The last alert that was processed.
@@ -86,14 +87,15 @@ impl Archives {
         {
             return;
         }
-        let furthest_behind = self
-            .0
-            .iter()
-            .min_by_key(|(_, progress)| progress.cursor)
-            .map(|(name, _)| name.clone());
+
         if before.is_none() && self.0.len() >= ARCHIVES_MAX {
-            furthest_behind.and_then(|name| self.0.remove(&name));
+            let furthest_behind = self.0.iter().min_by_key(|(_, progress)| progress.cursor);
+            if let Some(name) = furthest_behind.map(|(name, _)| name.clone()) {
+                self.0.remove(&name);
+            }
         }
+
+        // Alerts are numbered, so the numbers of the cursors show how many the batch has missed.
         let processed = batch.archived + batch.rejected;
         let expected = batch.after.map_or(processed, |after| {
             batch.through.number.saturating_sub(after.number)

@@ -1,4 +1,4 @@
-//! Notifications from their group to their result, and the progress of archives.
+//! The tables for notifications on their way to a receiver, and the progress of archives.
 
 mod archive_format;
 pub(crate) mod archives;

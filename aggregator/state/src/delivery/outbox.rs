@@ -13,7 +13,7 @@ use crate::{GroupKey, NotificationId, Owner, PendingFinding, RateLimitSummary, U
 /// Limit for undelivered findings of a receiver. Beyond it the receiver gets summaries, for example after hours of
 /// downtime.
 pub(crate) const ROWS_PER_RECEIVER_MAX: usize = 10_000;
-/// Limit for the alerts in them, in bytes.
+/// Limit for the alerts in the undelivered notifications of a receiver, in bytes.
 pub(crate) const BYTES_PER_RECEIVER_MAX: usize = 64 << 20;
 
 /// Limit for undelivered rate-limit summaries of a receiver. Beyond it, further rules share one summary.
@@ -35,8 +35,8 @@ pub(crate) struct Outbox {
     mergeable: BTreeSet<(Text, Topic, NotificationId)>,
     /// Rows with an attempt in progress.
     claimed: BTreeSet<NotificationId>,
-    /// Receivers and topics of these rows. Notifications about a topic are sent one after another, because a message can
-    /// refer to the previous one.
+    /// Receiver and topic of each claimed row. Notifications about a topic are sent one after another,
+    /// because a message can refer to the previous one.
     claimed_topics: BTreeSet<(Text, Topic, NotificationId)>,
     /// All rows of groups, by the key of the group.
     of_groups: BTreeSet<(GroupKey, NotificationId)>,
@@ -92,6 +92,7 @@ enum Topic {
     Group(GroupKey),
 }
 
+/// Whether a notification waits for an attempt, or an attempt is in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DeliveryState {
     Pending {
@@ -131,7 +132,7 @@ impl PendingContent {
         }
     }
 
-    /// Whether it reports the finding of an alert.
+    /// Whether the content reports the finding with this rule and fingerprint.
     pub(crate) fn covers(&self, rule: &str, fingerprint: Fingerprint) -> bool {
         match self {
             Self::Finding(finding) | Self::Update(finding) => {
@@ -169,7 +170,7 @@ impl PendingContent {
                 pending.merge(later)
             }
             (Self::Group(pending), Self::Group(later)) => pending.merge(later),
-            // An attempt reads the current status.
+            // Nothing has to be merged, because each attempt reads the current status.
             (Self::Finding(_) | Self::Update(_), Self::Update(_)) => {}
             (pending @ Self::Update(_), later @ Self::Finding(_))
             | (pending @ Self::GroupUpdate(_), later @ Self::GroupUpdate(_)) => *pending = later,
@@ -218,16 +219,12 @@ impl Outbox {
 
     /// Whether a rate-limit summary of the rule can be enqueued or merged.
     pub(crate) fn has_room_for(&self, receiver: &Text, rule: &Text) -> bool {
-        newest(
-            &self.mergeable,
-            receiver,
-            Topic::RateLimitSummary(rule.clone()),
-        )
-        .is_some()
-            || self
-                .loads
-                .get(receiver)
-                .is_none_or(|load| load.summaries < SUMMARIES_PER_RECEIVER_MAX)
+        let topic = Topic::RateLimitSummary(rule.clone());
+        newest(&self.mergeable, receiver, topic)
+            .is_some()
+            .loads
+            .get(receiver)
+            .is_none_or(|load| load.summaries < SUMMARIES_PER_RECEIVER_MAX)
     }
 
     /// Adds a notification that is due immediately.
@@ -323,7 +320,8 @@ impl Outbox {
         due.filter(|id| self.rows.get(id).is_some_and(|row| !self.must_wait(row)))
     }
 
-    /// Whether the receiver is being sent another notification about the same topic. Only a higher priority does not wait.
+    /// Whether the row must wait because another notification about its topic is being sent to its
+    /// receiver. A row with a higher priority than that notification does not wait.
     pub(crate) fn must_wait(&self, row: &Row) -> bool {
         let sending = newest(&self.claimed_topics, &row.receiver, row.content.topic())
             .and_then(|id| self.get(id));
@@ -363,11 +361,13 @@ impl Outbox {
         self.rows.len()
     }
 
+    /// Adds a row, also to all indexes.
     fn insert(&mut self, id: NotificationId, row: Row) {
         let load = self.loads.entry(row.receiver.clone()).or_default();
         load.rows += 1;
         load.bytes += row.content.bytes();
         load.summaries += row.content.summaries();
+
         match row.delivery {
             DeliveryState::Pending { due, .. } => {
                 self.pending
@@ -385,12 +385,14 @@ impl Outbox {
                     .insert((row.receiver.clone(), row.content.topic(), id));
             }
         }
+
         if let PendingContent::Group(group) = &row.content {
             self.of_groups.insert((group.key, id));
         }
         self.rows.insert(id, row);
     }
 
+    /// Removes a row, also from all indexes.
     fn remove(&mut self, id: NotificationId) -> Option<Row> {
         let row = self.rows.remove(&id)?;
         if let PendingContent::Group(group) = &row.content {
@@ -409,6 +411,7 @@ impl Outbox {
                     .remove(&(row.receiver.clone(), row.content.topic(), id));
             }
         }
+
         if let Some(load) = self.loads.get_mut(&row.receiver) {
             load.rows -= 1;
             load.bytes -= row.content.bytes();

@@ -34,7 +34,7 @@ pub struct AgentReport {
     pub programs_sha256: Text,
     /// Hooks that the rules need but that failed to attach.
     pub missing: Vec<Text>,
-    /// What is not monitored without them.
+    /// The activity that is not monitored because hooks are missing.
     pub not_monitored: Vec<Text>,
     /// Events evaluated.
     pub events: u64,
@@ -90,7 +90,8 @@ impl AgentState {
 pub struct Agent {
     /// Connection state.
     pub state: AgentState,
-    /// Time of the last heartbeat. For a connected agent, of the last heartbeat that was committed.
+    /// Time of the last heartbeat. Most heartbeats are not committed, so a connected agent has usually
+    /// sent later ones.
     pub last_heartbeat_at: UnixMillis,
     /// Whether receivers were notified that the agent is gone.
     pub is_notified: bool,
@@ -109,12 +110,14 @@ pub struct EventRates {
 }
 
 impl Agent {
+    /// Returns the rates between the stored report and a new one, which was made at `at`.
     fn rates_until(&self, report: &AgentReport, at: UnixMillis) -> Option<EventRates> {
         let elapsed_ms = at.since_ms(self.last_heartbeat_at);
         if elapsed_ms == 0 {
             return self.rates;
         }
-        // Both counters restart from 0 with the agent.
+
+        // The counters start from 0 when the agent restarts. If one has decreased, there is no rate.
         let rate =
             |old: u64, new: u64| Some(new.checked_sub(old)?.saturating_mul(1000) / elapsed_ms);
         let events = rate(self.report.events, report.events)?;
@@ -210,6 +213,7 @@ impl Agents {
         } = update;
         let is_full = self.are_full();
         let known = self.by_name.get_mut(&name);
+
         match (change, known) {
             (AgentChange::Heartbeat(report), Some(agent)) => {
                 let was_notified = agent.is_notified;

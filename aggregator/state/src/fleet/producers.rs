@@ -15,8 +15,8 @@ pub(crate) const SPOOLS_MAX: usize = 100_000;
 /// Generations kept for each spool regardless of age. An agent in a crash loop creates one with each start.
 const GENERATIONS_KEPT: usize = 8;
 
-/// Older generations expire after this time without alerts. An agent sends its oldest alerts first, so they are
-/// complete.
+/// Older generations expire after this time without alerts. An agent sends its oldest alerts first,
+/// so no further alert of such a generation is expected.
 const OLD_GENERATION_SILENCE_MS: u64 = 3_600_000;
 
 /// A spool expires after this time without alerts.
@@ -34,7 +34,7 @@ pub(crate) const LANES_PER_SPOOL_MAX: usize = 192;
 /// Limit for spools of one agent; further ones are rejected. An agent has one spool, and a new one for each new disk.
 pub(crate) const SPOOLS_PER_NODE_MAX: usize = 64;
 
-/// Spools of an agent that has reached this limit expire after this time without alerts.
+/// The spools of an agent that has [`SPOOLS_PER_NODE_MAX`] expire after this time without alerts.
 const CROWDED_SILENCE_MS: u64 = 24 * 3_600_000;
 
 /// Known spools.
@@ -76,7 +76,7 @@ impl Producers {
     /// A renamed agent continues with exactly the next sequence once its old name has been inactive for long enough.
     /// Any other start means that the agent sends from a copy of the spool: its alerts reuse sequences, and treating
     /// them as retransmitted would lose them. An agent that does not own the spool gets no information about it.
-    pub(crate) fn counted(
+    pub(crate) fn check_batch(
         &self,
         node: &Text,
         spool: SpoolId,
@@ -88,16 +88,19 @@ impl Producers {
         if known.is_none() && self.spools.len() >= SPOOLS_MAX {
             return Err(BatchError::Full);
         }
+
         let through = known
             .and_then(|spool| spool.lanes.get(&key))
             .map_or(Sequence(0), |counted| counted.through);
         let expected = through.plus(1);
+
         let foreign = known.filter(|spool| spool.owner != *node);
         if foreign.is_some_and(|spool| {
             first != expected || now.since_ms(spool.last_accepted_at) < TAKEOVER_SILENCE_MS
         }) {
             return Err(BatchError::Conflict);
         }
+
         if (known.is_none() || foreign.is_some()) && self.is_crowded(node) {
             return Err(BatchError::Full);
         }
@@ -108,7 +111,7 @@ impl Producers {
     }
 
     /// Advances the lane and returns how many lanes were evicted for it.
-    pub(crate) fn count(
+    pub(crate) fn advance(
         &mut self,
         node: &Text,
         spool: SpoolId,
@@ -125,11 +128,13 @@ impl Producers {
                 lanes: BTreeMap::new(),
             }
         });
+
         if spool.owner != *node {
             disown(owned, &spool.owner);
             *owned.entry(node.clone()).or_default() += 1;
             spool.owner = node.clone();
         }
+
         spool.last_accepted_at = at;
         spool.lanes.insert(key, Counted { through, at });
         spool.evict_beyond_bound(key)
@@ -145,6 +150,7 @@ impl Producers {
             .filter(|(_, spools)| is_full(**spools))
             .map(|(node, _)| node.clone())
             .collect();
+
         self.spools.retain(|_, spool| {
             spool.expire_old_generations(now);
             let silence_max = if crowded.contains(&spool.owner) {
@@ -197,11 +203,11 @@ fn disown(owned: &mut BTreeMap<Text, usize>, node: &Text) {
 
 impl Spool {
     /// Evicts the lane that was inactive longest if there are too many, except the one that was just updated.
-    fn evict_beyond_bound(&mut self, moved: (Generation, Lane)) -> u64 {
+    fn evict_beyond_bound(&mut self, updated: (Generation, Lane)) -> u64 {
         if self.lanes.len() <= LANES_PER_SPOOL_MAX {
             return 0;
         }
-        let others = self.lanes.iter().filter(|(key, _)| **key != moved);
+        let others = self.lanes.iter().filter(|(key, _)| **key != updated);
         let Some(oldest) = others
             .min_by_key(|(key, lane)| (lane.at, **key))
             .map(|(key, _)| *key)
@@ -212,6 +218,7 @@ impl Spool {
         1
     }
 
+    /// Removes the inactive lanes of all generations before the latest [`GENERATIONS_KEPT`].
     fn expire_old_generations(&mut self, now: UnixMillis) {
         let mut generations: Vec<_> = self
             .lanes
@@ -222,6 +229,7 @@ impl Spool {
         let Some(oldest_kept) = generations.iter().rev().nth(GENERATIONS_KEPT - 1).copied() else {
             return;
         };
+
         let old: Vec<_> = self
             .lanes
             .range((

@@ -9,9 +9,10 @@ use tiercel_tls::{Identity, Role};
 
 use crate::{Author, AuthorKind, Change, SecretHash, UnixMillis, UserActionError};
 
-/// Limit for the names that one client certificate revokes, and for those of all other authors together. So a thief, who can create
-/// users but no client certificates, cannot prevent his own revocation. No name is ever removed: certificates can be valid for
-/// any time.
+/// Limit for the revoked names of one quota. Each client certificate has a quota of its own, and all
+/// other authors share one. So a thief, who can create users but no client certificates, cannot
+/// prevent a revocation by using up the limit. No name is ever removed, because certificates can be
+/// valid for any time.
 const REVOCATIONS_MAX: usize = 5_000;
 
 /// Revokes all certificates of a name whose validity has begun.
@@ -20,7 +21,7 @@ pub struct NewRevocation {
     pub role: Role,
     pub name: Text,
     pub reason: Text,
-    /// Of `agent_ca.token_file`, which the state does not know.
+    /// The hash of the token in `agent_ca.token_file`, which the state does not know by itself.
     pub shared_token: Option<SecretHash>,
 }
 
@@ -30,14 +31,15 @@ pub struct Revocation {
     pub at: UnixMillis,
     pub author: Author,
     pub reason: Text,
-    /// The agent tokens that existed then.
+    /// The hashes of the agent tokens that existed at the time of the revocation.
     pub(crate) tokens: BTreeSet<SecretHash>,
-    /// As in [`NewRevocation`].
+    /// The hash of the token in `agent_ca.token_file` at the time of the revocation.
     pub(crate) shared_token: Option<SecretHash>,
 }
 
 impl Revocation {
-    /// Returns whether a token is known to be newer, and so cannot have been stolen with the key.
+    /// Whether a token is known to be newer than the revocation, and so cannot have been stolen with
+    /// the key. `is_shared` says that it is the token in `agent_ca.token_file`.
     pub fn admits(&self, token: &SecretHash, is_shared: bool) -> bool {
         if is_shared {
             self.shared_token.is_some_and(|then| then != *token)
@@ -46,11 +48,13 @@ impl Revocation {
         }
     }
 
+    /// Returns whose quota the revocation uses; `None` for the shared one. See [`REVOCATIONS_MAX`].
     fn quota(&self) -> Option<&Text> {
         (self.author.kind == AuthorKind::Certificate).then_some(&self.author.name)
     }
 }
 
+/// The latest revocation of each role and name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Revocations {
     all: BTreeMap<(Role, Text), Revocation>,
@@ -58,7 +62,7 @@ pub struct Revocations {
 }
 
 impl Revocations {
-    /// Sorted by role and name.
+    /// Returns the revocations, sorted by role and name.
     pub fn iter(&self) -> impl Iterator<Item = (&(Role, Text), &Revocation)> {
         self.all.iter()
     }
@@ -70,10 +74,10 @@ impl Revocations {
     /// Returns whether a certificate is revoked. `not_before` is the start of its validity.
     pub fn contains(&self, identity: &Identity, not_before: SystemTime) -> bool {
         self.get(identity.role(), identity.name())
-            .is_some_and(|it| UnixMillis::from(not_before) <= it.at)
+            .is_some_and(|revocation| UnixMillis::from(not_before) <= revocation.at)
     }
 
-    /// Increases with each change.
+    /// Returns a number that increases with each revocation.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -86,19 +90,21 @@ impl Revocations {
     ) -> Result<Change, UserActionError> {
         let change = Change::new(&format!("revoke {role}"), &name, "", &new.reason);
         let key = (role, name);
-        if self
+
+        let in_same_quota = self
             .all
             .iter()
-            .filter(|(other, it)| **other != key && it.quota() == new.quota())
-            .count()
-            >= REVOCATIONS_MAX
-        {
+            .filter(|(other, known)| **other != key && known.quota() == new.quota());
+        if in_same_quota.count() >= REVOCATIONS_MAX {
             return Err(UserActionError::TooMany);
         }
-        // Certificates have whole seconds, so one that followed the previous revocation can begin a second after it.
+
+        // Certificates have whole seconds. A certificate that was issued just after the previous
+        // revocation can begin up to a second later, and this revocation must include it.
         if let Some(previous) = self.all.get(&key) {
             new.at = new.at.max(previous.at.min(new.at).plus_ms(1_000));
         }
+
         self.all.insert(key, new);
         self.version += 1;
         Ok(change)

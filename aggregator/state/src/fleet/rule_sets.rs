@@ -41,6 +41,7 @@ impl RuleSets {
         if rule_set.description.len() > RULES_BYTES_MAX {
             return Err(UserActionError::TooMany);
         }
+
         let sets = &mut self.0;
         if sets.len() >= RULE_SETS_MAX {
             let is_used = |set: &RuleSet| {
@@ -54,6 +55,7 @@ impl RuleSets {
                 .ok_or(UserActionError::TooMany)?;
             sets.remove(unused);
         }
+
         sets.push(rule_set);
         Ok(())
     }

@@ -20,13 +20,13 @@ const LABEL_BYTES_MAX: usize = 256;
 /// A route and its child routes.
 #[derive(Debug, Clone)]
 pub struct Route {
-    /// All must match. The root has none, so it matches every alert.
+    /// All matchers must match an alert. The root has none, so it matches every alert.
     pub matchers: Vec<Matcher>,
     /// A condition on the output fields that must match too.
     pub condition: Option<Arc<SearchCondition>>,
-    /// If there are any, the route is muted outside of them.
+    /// If there are any active intervals, the route is muted outside of them.
     pub active_time_intervals: Vec<Arc<TimeInterval>>,
-    /// The route is muted in them. A muted route matches as usual, but does not notify its receiver.
+    /// The route is muted in these intervals. A muted route matches as usual, but does not notify its receiver.
     pub mute_time_intervals: Vec<Arc<TimeInterval>>,
     /// Receiver of alerts that no child matches.
     pub receiver: Text,
@@ -43,8 +43,8 @@ pub struct Route {
 /// How the findings of a route are grouped, and the timers of the groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupBy {
-    /// `rule`, `priority`, `hostname`, `source`, `tags` or names of output fields. Findings with equal values form a group,
-    /// also those that lack a label.
+    /// `rule`, `priority`, `hostname`, `source`, `tags` or names of output fields. Findings with equal
+    /// values form a group. A missing label counts as empty.
     pub labels: Vec<Text>,
     /// `group_wait`: delay between the first finding and the first notification.
     pub wait_ms: u64,
@@ -57,7 +57,7 @@ pub struct GroupBy {
 /// The receivers of an alert.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Targets {
-    /// In the order of the tree, each once.
+    /// The receivers in the order of the tree, each once.
     pub receivers: Vec<Target>,
     /// Time interval that mutes the selected routes, if no receiver is left.
     pub muted_by: Option<Text>,
@@ -68,10 +68,11 @@ pub struct Targets {
 /// What a route does with an alert.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RouteResult {
-    /// It selects its receiver.
+    /// The route selects its receiver.
     Selected(Target),
-    /// It would select its receiver, but this time interval mutes it.
+    /// The route would select its receiver, but this time interval mutes it.
     Muted(Text),
+    /// The route matches, but one of its children selects the receiver.
     ChildMatched,
     /// This matcher or condition does not match.
     NotMatched(String),
@@ -98,15 +99,22 @@ impl Route {
     /// Returns the receivers that are notified about the alert at this time.
     pub fn targets(&self, alert: &Alert, now: UnixMillis) -> Targets {
         let mut receivers: Vec<Target> = Vec::new();
-        let (mut muted_by, mut with_incidents) = (None, Vec::new());
-        self.select(alert, &mut |route| match route.muted_by(now) {
-            Some(interval) => muted_by = muted_by.take().or_else(|| Some(interval.clone())),
-            None if receivers.iter().any(|it| it.receiver == route.receiver) => {}
-            None => {
+        let mut with_incidents = Vec::new();
+        let mut muted_by = None;
+        self.select(alert, &mut |route| {
+            if let Some(interval) = route.muted_by(now) {
+                muted_by.get_or_insert_with(|| interval.clone());
+            } else if !receivers
+                .iter()
+                .any(|known| known.receiver == route.receiver)
+            {
                 receivers.push(route.target(alert));
-                with_incidents.extend(route.incidents.then(|| route.receiver.clone()));
+                if route.incidents {
+                    with_incidents.push(route.receiver.clone());
+                }
             }
         });
+
         Targets {
             muted_by: muted_by.filter(|_| receivers.is_empty()),
             receivers,
@@ -114,8 +122,8 @@ impl Route {
         }
     }
 
-    /// Returns this route and all routes below it, with the conditions of the routes from the root to each. Those below a
-    /// route come before it, because it selects its receiver only if none of them matches.
+    /// Returns this route and all routes below it, each with the conditions on its path from the root.
+    /// Children come before their parent, which selects its receiver only if no child matches.
     pub fn all(&self) -> Vec<(Vec<String>, &Self)> {
         let path = vec![self.conditions()];
         let below = self.children.iter().flat_map(Self::all);
@@ -131,6 +139,7 @@ impl Route {
         if self.mismatch(alert).is_some() {
             return false;
         }
+
         let mut is_taken = false;
         for child in &self.children {
             if child.select(alert, visit) {
@@ -146,14 +155,16 @@ impl Route {
         true
     }
 
-    /// Returns what each route does with the alert, in the order of the tree, with the conditions of the routes from the
-    /// root to it. Routes below one that does not match are left out.
+    /// Returns what each route does with the alert, in the order of the tree. Each result comes with the
+    /// conditions on the path from the root, and with the receiver. The children of a route that does
+    /// not match are left out.
     pub fn explain(&self, alert: &Alert, now: UnixMillis) -> Vec<(Vec<String>, Text, RouteResult)> {
         let mut results = Vec::new();
         self.explain_below(alert, now, &[], &mut results);
         results
     }
 
+    /// Appends the results of this route and its children. Returns whether this route matches.
     fn explain_below(
         &self,
         alert: &Alert,
@@ -175,6 +186,7 @@ impl Route {
         if !is_match {
             return false;
         }
+
         let mut is_taken = false;
         let mut is_done = false;
         for child in &self.children {
@@ -186,6 +198,8 @@ impl Route {
                 is_done = !child.continue_matching;
             }
         }
+
+        // Without a matching child, the route itself selects the receiver.
         if !is_taken {
             results[index].2 = match self.muted_by(now) {
                 Some(interval) => RouteResult::Muted(interval.clone()),
@@ -197,18 +211,17 @@ impl Route {
 
     /// Returns the first matcher or the condition that does not match.
     fn mismatch(&self, alert: &Alert) -> Option<&dyn fmt::Display> {
-        let matcher = self.matchers.iter().find(|matcher| !matcher.matches(alert));
-        let condition = || {
-            self.condition
-                .as_deref()
-                .filter(|condition| !condition.holds(alert))
-        };
-        matcher
-            .map(|it| it as &dyn fmt::Display)
-            .or_else(|| condition().map(|it| it as &dyn fmt::Display))
+        if let Some(matcher) = self.matchers.iter().find(|matcher| !matcher.matches(alert)) {
+            return Some(matcher);
+        }
+        match self.condition.as_deref() {
+            Some(condition) if !condition.holds(alert) => Some(condition),
+            Some(_) | None => None,
+        }
     }
 
-    /// Returns the time interval that mutes the route: one that contains the time, or the first active one if none does.
+    /// Returns the name of the interval that mutes the route now: a mute interval that contains the
+    /// time, or the first active interval if no active interval contains it.
     fn muted_by(&self, now: UnixMillis) -> Option<&Text> {
         let mute = self
             .mute_time_intervals
@@ -234,12 +247,14 @@ impl Route {
         }
     }
 
+    /// Returns the group of the alert. Its key follows from receiver, conditions and label values.
     fn grouping(&self, group_by: &GroupBy, alert: &Alert) -> Grouping {
         let labels: Vec<(Text, Text)> = group_by
             .labels
             .iter()
             .map(|name| (name.clone(), label(alert, name)))
             .collect();
+
         let conditions = self.conditions();
         let texts = labels
             .iter()
@@ -248,6 +263,7 @@ impl Route {
         let key = GroupKey(hash_texts(
             [&*self.receiver, &conditions].into_iter().chain(texts),
         ));
+
         let shown = |text: Text| text[..text.floor_char_boundary(LABEL_BYTES_MAX)].into();
         Grouping {
             key,
@@ -284,8 +300,10 @@ pub struct InhibitRule {
 }
 
 impl InhibitRule {
-    /// Evaluates the rule; returns `None` if the alert is neither source nor target. Source and target have the same kind
-    /// of sender: an alert that anybody can post must not inhibit one of an agent.
+    /// Evaluates the rule. Returns `None` if the alert is neither source nor target.
+    ///
+    /// The kind of sender is part of the key: an alert that anybody can post must not inhibit an alert
+    /// of an agent.
     pub fn evaluate(&self, alert: &Alert, sender: SenderKind) -> Option<Inhibition> {
         let matches = |matchers: &[Matcher]| matchers.iter().all(|matcher| matcher.matches(alert));
         let is_source = matches(&self.source);
@@ -293,6 +311,7 @@ impl InhibitRule {
         if !is_source && !is_target {
             return None;
         }
+
         let conditions = self
             .source
             .iter()
@@ -306,6 +325,7 @@ impl InhibitRule {
         if !self.equal_if_missing && values.iter().any(String::is_empty) {
             return None;
         }
+
         let texts: Vec<String> = conditions.chain(values).collect();
         let key = InhibitionKey(hash_texts(
             [sender.name()]

@@ -16,7 +16,8 @@ pub struct TimeInterval {
     pub periods: Vec<Period>,
 }
 
-/// A recurring period. A time must be in one range of each kind; a kind without ranges does not restrict it.
+/// A recurring period. A time is in the period if each of its parts, such as the weekday, is in one of
+/// the ranges for that part. A part without ranges does not restrict the time.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Period {
     /// Minutes of the day.
@@ -40,7 +41,7 @@ impl TimeInterval {
         time.is_some_and(|time| {
             self.periods
                 .iter()
-                .any(|it| it.contains(&time.to_zoned_datetime(it.time_zone.clone())))
+                .any(|period| period.contains(&time.to_zoned_datetime(period.time_zone.clone())))
         })
     }
 }
@@ -59,32 +60,39 @@ impl Period {
     }
 
     fn contains(&self, time: &ZonedDateTime) -> bool {
-        let is_in = |ranges: &[RangeInclusive<i16>], value: i16| {
-            ranges.is_empty() || ranges.iter().any(|range| range.contains(&value))
-        };
         let minute = i16::from(time.hour()) * 60 + i16::from(time.minute());
-        let day = i16::from(time.day());
-        let length = i16::from(time.days_in_month());
-        // Clamped, so that `1:31` contains all days of each month.
+        let weekday = i16::from(time.weekday().to_sunday_zero_offset());
+
+        (self.times.is_empty() || self.times.iter().any(|range| range.contains(&minute)))
+            && admits(&self.weekdays, weekday)
+            && self.admits_day_of_month(time)
+            && admits(&self.months, i16::from(time.month()))
+            && admits(&self.years, time.year())
+    }
+
+    fn admits_day_of_month(&self, time: &ZonedDateTime) -> bool {
+        let today = i16::from(time.day());
+        let month_length = i16::from(time.days_in_month());
+        // A negative day counts from the end of the month, but not further back than its first day.
         let from_start = |day: i16| {
             if day < 0 {
-                (length + 1 + day).max(1)
+                (month_length + 1 + day).max(1)
             } else {
                 day
             }
         };
-        let contains_day = |days: &RangeInclusive<i16>| {
-            (from_start(*days.start())..=from_start(*days.end())).contains(&day)
-        };
-        (self.times.is_empty() || self.times.iter().any(|range| range.contains(&minute)))
-            && is_in(
-                &self.weekdays,
-                i16::from(time.weekday().to_sunday_zero_offset()),
-            )
-            && (self.days_of_month.is_empty() || self.days_of_month.iter().any(contains_day))
-            && is_in(&self.months, i16::from(time.month()))
-            && is_in(&self.years, time.year())
+
+        self.days_of_month.is_empty()
+            || self
+                .days_of_month
+                .iter()
+                .any(|days| (from_start(*days.start())..=from_start(*days.end())).contains(&today))
     }
+}
+
+/// Whether the value is in one of the ranges, or there are no ranges.
+fn admits(ranges: &[RangeInclusive<i16>], value: i16) -> bool {
+    ranges.is_empty() || ranges.iter().any(|range| range.contains(&value))
 }
 
 #[cfg(test)]

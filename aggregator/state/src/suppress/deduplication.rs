@@ -42,7 +42,7 @@ pub(crate) struct Window {
     pub(crate) duplicates: u64,
     /// End of the window: the next alert after it triggers a notification.
     pub(crate) ends_at: UnixMillis,
-    /// The count is kept until then, so that the next notification can report the suppressed alerts.
+    /// The window is kept until this time, so that the next notification can report its duplicates.
     pub(crate) kept_until: UnixMillis,
 }
 
@@ -51,8 +51,8 @@ pub(crate) struct Window {
 pub(crate) enum Occurrence {
     /// The alert opens a window; `suppressed` alerts of the previous window were only counted.
     First { suppressed: u64 },
-    /// The alert falls into the window opened by `of`. `new_receivers` have not been notified yet, or only about alerts
-    /// with lower priorities.
+    /// The alert falls into the window that the alert `of` has opened. `new_receivers` have not been
+    /// notified yet, or only about alerts with lower priorities.
     Duplicate {
         of: AlertId,
         seen: u64,
@@ -60,9 +60,35 @@ pub(crate) enum Occurrence {
     },
 }
 
+impl Window {
+    /// Counts a further alert in the window, and marks its receivers as notified.
+    fn count_duplicate(&mut self, alert: &StoredAlert, sets: &mut ReceiverSets) -> Occurrence {
+        self.duplicates += 1;
+
+        let mut new_receivers = sets.missing(self.notified, &alert.targets);
+        if !new_receivers.is_empty() {
+            self.notified = sets.with(self.notified, &new_receivers);
+        }
+
+        // A more severe alert is sent to all of its receivers again.
+        if alert.priority < self.priority {
+            new_receivers = alert.targets.to_vec();
+        }
+        if !new_receivers.is_empty() {
+            self.priority = alert.priority;
+        }
+
+        Occurrence::Duplicate {
+            of: self.first_alert,
+            seen: self.duplicates + 1,
+            new_receivers,
+        }
+    }
+}
+
 impl Findings {
     /// Counts an alert and marks its receivers as notified. Also returns how many other findings were evicted.
-    pub(crate) fn see(
+    pub(crate) fn count(
         &mut self,
         id: AlertId,
         alert: &StoredAlert,
@@ -70,56 +96,35 @@ impl Findings {
         window_ms: u64,
     ) -> (Occurrence, u64) {
         let fingerprint = alert.fingerprint;
-        let targets = &*alert.targets;
-        match self.by_fingerprint.get_mut(fingerprint) {
-            Some(window) if now < window.ends_at => {
-                window.duplicates += 1;
-                let mut new_receivers = self.receiver_sets.missing(window.notified, targets);
-                if !new_receivers.is_empty() {
-                    window.notified = self.receiver_sets.with(window.notified, &new_receivers);
-                }
-                if alert.priority < window.priority {
-                    new_receivers = targets.to_vec();
-                }
-                if !new_receivers.is_empty() {
-                    window.priority = alert.priority;
-                }
-                (
-                    Occurrence::Duplicate {
-                        of: window.first_alert,
-                        seen: window.duplicates + 1,
-                        new_receivers,
-                    },
-                    0,
-                )
-            }
-            Some(_) | None => {
-                let suppressed = self
-                    .remove(fingerprint)
-                    .map_or(0, |window| window.duplicates);
-                let evicted = self.make_room();
-                let notified = self.receiver_sets.of(targets);
-                let ends_at = now.plus_ms(window_ms);
-                let kept_until = ends_at.plus_ms(window_ms);
-                let priority = alert.priority;
-                let first_alert = id;
-                let duplicates = 0;
-                let window = Window {
-                    first_alert,
-                    notified,
-                    priority,
-                    duplicates,
-                    ends_at,
-                    kept_until,
-                };
-                self.by_fingerprint.insert(fingerprint, window);
-                self.by_end.insert((kept_until, fingerprint), ());
-                (Occurrence::First { suppressed }, evicted)
-            }
+        if let Some(window) = self.by_fingerprint.get_mut(fingerprint)
+            && now < window.ends_at
+        {
+            return (window.count_duplicate(alert, &mut self.receiver_sets), 0);
         }
+
+        // The alert opens a new window, which replaces a window that has ended.
+        let suppressed = self
+            .remove(fingerprint)
+            .map_or(0, |window| window.duplicates);
+        let evicted = self.make_room();
+        let ends_at = now.plus_ms(window_ms);
+        let kept_until = ends_at.plus_ms(window_ms);
+        let window = Window {
+            first_alert: id,
+            notified: self.receiver_sets.of(&alert.targets),
+            priority: alert.priority,
+            duplicates: 0,
+            ends_at,
+            kept_until,
+        };
+        self.by_fingerprint.insert(fingerprint, window);
+        self.by_end.insert((kept_until, fingerprint), ());
+
+        (Occurrence::First { suppressed }, evicted)
     }
 
-    /// Alerts after `alert` opened the current window; 0 if the window has ended.
+    /// Returns the number of duplicates in the window that `alert` has opened, or 0 if the finding has
+    /// another window by now.
     pub(crate) fn duplicates_since(&self, fingerprint: Fingerprint, alert: AlertId) -> u64 {
         self.by_fingerprint
             .get(fingerprint)
@@ -148,7 +153,7 @@ impl Findings {
             .by_fingerprint
             .iter()
             .map(|(fingerprint, _)| *fingerprint)
-            .filter(|it| is_selected(*it));
+            .filter(|fingerprint| is_selected(*fingerprint));
         for fingerprint in selected.collect::<Vec<_>>() {
             if let Some(window) = self.by_fingerprint.get_mut(fingerprint) {
                 window.notified = nobody;
@@ -166,7 +171,7 @@ impl Findings {
         self.by_end.first().map(|(kept_until, _)| kept_until)
     }
 
-    /// Removes findings whose count is no longer needed, and returns those with duplicates.
+    /// Removes the windows whose count is no longer needed. Returns the findings that had duplicates.
     pub(crate) fn expire(&mut self, now: UnixMillis) -> Vec<Fingerprint> {
         let mut repeated = Vec::new();
         while let Some((kept_until, fingerprint)) = self.by_end.first() {
@@ -208,12 +213,11 @@ impl Findings {
 }
 
 impl From<Windows> for Findings {
-    fn from(
-        Windows {
+    fn from(stored: Windows) -> Self {
+        let Windows {
             by_fingerprint,
             receiver_sets,
-        }: Windows,
-    ) -> Self {
+        } = stored;
         let mut ends: Vec<_> = by_fingerprint
             .iter()
             .map(|(key, window)| (window.kept_until, *key))
@@ -228,16 +232,10 @@ impl From<Windows> for Findings {
 }
 
 impl From<Findings> for Windows {
-    fn from(
-        Findings {
-            by_fingerprint,
-            receiver_sets,
-            ..
-        }: Findings,
-    ) -> Self {
+    fn from(findings: Findings) -> Self {
         Self {
-            by_fingerprint,
-            receiver_sets,
+            by_fingerprint: findings.by_fingerprint,
+            receiver_sets: findings.receiver_sets,
         }
     }
 }

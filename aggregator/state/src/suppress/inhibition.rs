@@ -11,8 +11,8 @@ use crate::{Inhibition, InhibitionKey, StoredAlert, UnixMillis};
 const SOURCES_MAX: usize = 10_000;
 
 impl Inhibition {
-    /// Alerts that match both sides do not inhibit each other, as in Alertmanager: one of them must trigger a
-    /// notification.
+    /// Whether the alert is both source and target of the rule. Such alerts do not inhibit each other,
+    /// as in Alertmanager: one of them must trigger a notification.
     fn is_both(&self) -> bool {
         self.is_target && self.source_for_ms.is_some()
     }
@@ -46,13 +46,13 @@ impl InhibitionSources {
             .iter()
             .filter(|inhibition| inhibition.is_target)
             .find_map(|inhibition| {
-                let pure = self.sources.get((inhibition.key, false), now);
-                let source = pure.or_else(|| {
-                    self.sources
-                        .get((inhibition.key, true), now)
-                        .filter(|_| !inhibition.is_both())
-                });
-                source.copied()
+                if let Some(only_source) = self.sources.get((inhibition.key, false), now) {
+                    return Some(*only_source);
+                }
+                if inhibition.is_both() {
+                    return None;
+                }
+                self.sources.get((inhibition.key, true), now).copied()
             })
     }
 

@@ -1,8 +1,9 @@
 //! Rate limits for notifications. Each rule has a limit, of which one sender and one resource get only a share, so that
 //! none of them can use it up. A reserve of the same size is for resources without a recent notification.
 //!
-//! The limits are token buckets of the same size, and a share is a price: a notification takes one token from the bucket of
-//! its rule, but two from that of its sender, which therefore gets half as many.
+//! The limits are token buckets of the same size, and a share is a price. A notification takes one
+//! token from the bucket of its rule, but two from the bucket of its sender. So one sender gets at
+//! most half as many notifications as the rule.
 //!
 //! Each kind of sender has its own limits, because clients of the HTTP input can have any number of addresses.
 
@@ -16,7 +17,7 @@ use crate::{Policy, StoredAlert, UnixMillis};
 
 /// One sender gets at most half of the limit of a rule.
 const SENDER_PRICE: u64 = 2;
-/// One resource of a sender gets at most a quarter.
+/// One resource of a sender gets at most a quarter of the limit of a rule.
 const RESOURCE_PRICE: u64 = 4;
 /// Limit of a sender for all rules, as a multiple of the limit of one rule: senders can invent rule names.
 const RULES_PER_SENDER: u64 = 10;
@@ -24,6 +25,8 @@ const RULES_PER_SENDER: u64 = 10;
 /// Limit for buckets, at about 150 bytes each. A notification uses five, so this is enough for 13,000 notifications within
 /// the time that an empty bucket needs to be full. Beyond it the bucket that is full first is evicted.
 const BUCKETS_MAX: usize = 65_536;
+
+const MINUTE_US: u64 = 60_000_000;
 
 /// Buckets that are not full. A full bucket contains no information and is removed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -50,10 +53,10 @@ pub(crate) enum Pool {
     Limit,
     /// Notifications for which the limit has no tokens.
     Reserve,
-    /// A bucket that each notification about the resource empties. While it is not full, the resource gets nothing from
-    /// the reserve.
+    /// A bucket that each notification about the resource empties. While it is not full, the resource
+    /// gets nothing from the reserve.
     Recent,
-    /// The same for critical alerts, so that less severe ones do not hide them.
+    /// Like `Recent`, but for critical alerts, so that less severe alerts do not hide them.
     RecentCritical,
 }
 
@@ -66,6 +69,69 @@ pub(crate) struct RateLimited {
     pub(crate) is_notified: bool,
 }
 
+/// What a notification costs in one bucket.
+#[derive(Debug, Clone, Copy)]
+struct Charge {
+    bucket: (BucketKey, Pool),
+    /// The time in which the bucket regains the tokens.
+    price_us: u64,
+}
+
+/// The two ways to pay for a notification. It needs all charges of `limit` or all of `reserve`.
+struct Charges {
+    limit: [Charge; 4],
+    reserve: [Charge; 4],
+    /// The limit of the sender for all rules, which is part of both ways.
+    all_rules: Charge,
+    /// The bucket that shows a recent notification about the resource, which is part of `reserve`.
+    recent: Charge,
+}
+
+impl Charges {
+    /// `token_us` is the time in which a bucket regains one token, and `size_us` all of them.
+    fn new(alert: &StoredAlert, token_us: u64, size_us: u64) -> Self {
+        let originator = alert.originator();
+        let kind = originator.kind.name();
+        let name = &*originator.name;
+        let rule = BucketKey::of([&*alert.rule, kind]);
+        let sender = BucketKey::of([&*alert.rule, kind, name]);
+        let resource = BucketKey::of([&*alert.rule, kind, name, &*alert.resource]);
+        let any_rule = BucketKey::of(["", kind, name]);
+
+        let charge = |key, pool, price_us| Charge {
+            bucket: (key, pool),
+            price_us,
+        };
+        let all_rules = charge(any_rule, Pool::Limit, token_us / RULES_PER_SENDER);
+        let recent = if alert.priority <= Priority::Critical {
+            charge(resource, Pool::RecentCritical, size_us)
+        } else {
+            charge(resource, Pool::Recent, size_us)
+        };
+
+        Self {
+            limit: [
+                charge(rule, Pool::Limit, token_us),
+                charge(sender, Pool::Limit, size_us.min(token_us * SENDER_PRICE)),
+                charge(
+                    resource,
+                    Pool::Limit,
+                    size_us.min(token_us * RESOURCE_PRICE),
+                ),
+                all_rules,
+            ],
+            reserve: [
+                charge(rule, Pool::Reserve, token_us),
+                charge(sender, Pool::Reserve, size_us),
+                recent,
+                all_rules,
+            ],
+            all_rules,
+            recent,
+        }
+    }
+}
+
 impl RateLimits {
     /// Takes the tokens for a notification about the alert, if there are enough.
     pub(crate) fn take(
@@ -75,79 +141,52 @@ impl RateLimits {
         policy: &Policy,
     ) -> Result<(), RateLimited> {
         // Tokens are measured by the time in which a bucket regains them.
-        let token = 60_000_000_u64.div_ceil(u64::from(policy.rule_rate_per_minute.max(1)));
-        let size = token * u64::from(policy.rule_burst);
-        let now_us = now.0.saturating_mul(1_000);
-        let empty = now_us.saturating_add(size);
+        let token_us = MINUTE_US.div_ceil(u64::from(policy.rule_rate_per_minute.max(1)));
+        let size_us = token_us * u64::from(policy.rule_burst);
+        let charges = Charges::new(alert, token_us, size_us);
 
-        let originator = alert.originator();
-        let kind = originator.kind.name();
-        let name = &*originator.name;
-        let rule = BucketKey::of([&*alert.rule, kind]);
-        let sender = BucketKey::of([&*alert.rule, kind, name]);
-        let resource = BucketKey::of([&*alert.rule, kind, name, &*alert.resource]);
-        let is_critical = alert.priority <= Priority::Critical;
-
-        let all_rules = (
-            (BucketKey::of(["", kind, name]), Pool::Limit),
-            token / RULES_PER_SENDER,
-        );
-        let recent = (
-            (
-                resource,
-                if is_critical {
-                    Pool::RecentCritical
-                } else {
-                    Pool::Recent
-                },
-            ),
-            size,
-        );
-        let limit = [
-            ((rule, Pool::Limit), token),
-            ((sender, Pool::Limit), size.min(token * SENDER_PRICE)),
-            ((resource, Pool::Limit), size.min(token * RESOURCE_PRICE)),
-            all_rules,
-        ];
-        let reserve = [
-            ((rule, Pool::Reserve), token),
-            ((sender, Pool::Reserve), size),
-            recent,
-            all_rules,
-        ];
-
-        // The bucket after the notification, unless it has too few tokens.
-        let pay = |(bucket, price): ((BucketKey, Pool), u64)| {
-            // A bucket that needs longer than an empty one is from an earlier, lower limit.
-            let full_at = self
-                .full_at
-                .get(bucket, now)
-                .filter(|full_at| **full_at <= empty);
-            let full_at = full_at.map_or(now_us, |full_at| now_us.max(*full_at));
-            let full_at = full_at.saturating_add(price);
-            (full_at <= empty).then_some((bucket, full_at))
-        };
-        let pay_all = |prices: [_; 4]| prices.into_iter().map(pay).collect::<Option<Vec<_>>>();
-        let Some(paid) = pay_all(limit).or_else(|| pay_all(reserve)) else {
-            let summary_rule = if pay(all_rules).is_some() {
+        let pay = |charge: Charge| Some((charge.bucket, self.full_after(charge, now, size_us)?));
+        let pay_all =
+            |charges: [Charge; 4]| charges.into_iter().map(pay).collect::<Option<Vec<_>>>();
+        let Some(paid) = pay_all(charges.limit).or_else(|| pay_all(charges.reserve)) else {
+            let summary_rule = if pay(charges.all_rules).is_some() {
                 alert.rule.clone()
             } else {
                 OTHER_RULES.into()
             };
             return Err(RateLimited {
                 summary_rule,
-                is_notified: pay(recent).is_none(),
+                is_notified: pay(charges.recent).is_none(),
             });
         };
-        for (bucket, full_at) in paid.into_iter().chain([(recent.0, empty)]) {
-            self.full_at.insert(
-                bucket,
-                UnixMillis(full_at.div_ceil(1_000)),
-                full_at,
-                BUCKETS_MAX,
-            );
+
+        // Every notification also empties the bucket that shows a recent notification.
+        let emptied = (
+            charges.recent.bucket,
+            microseconds(now).saturating_add(size_us),
+        );
+        for (bucket, full_at) in paid.into_iter().chain([emptied]) {
+            let expires_at = UnixMillis(full_at.div_ceil(1_000));
+            self.full_at
+                .insert(bucket, expires_at, full_at, BUCKETS_MAX);
         }
         Ok(())
+    }
+
+    /// Returns when the bucket would be full again after the charge, in microseconds, or `None` if it
+    /// has too few tokens.
+    fn full_after(&self, charge: Charge, now: UnixMillis, size_us: u64) -> Option<u64> {
+        let now_us = microseconds(now);
+        let latest = now_us.saturating_add(size_us);
+
+        // A bucket that needs longer than an empty one is from an earlier, lower limit. It counts as full.
+        let full_at = match self.full_at.get(charge.bucket, now) {
+            Some(full_at) if *full_at <= latest => now_us.max(*full_at),
+            Some(_) | None => now_us,
+        };
+
+        let full_at = full_at.saturating_add(charge.price_us);
+        (full_at <= latest).then_some(full_at)
     }
 
     /// Removes buckets that are full again.
@@ -160,6 +199,10 @@ impl RateLimits {
     pub(crate) fn len(&self) -> usize {
         self.full_at.iter().count()
     }
+}
+
+fn microseconds(time: UnixMillis) -> u64 {
+    time.0.saturating_mul(1_000)
 }
 
 #[cfg(test)]

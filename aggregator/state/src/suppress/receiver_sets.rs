@@ -54,7 +54,11 @@ impl ReceiverSets {
         let Some(known) = self.0.get(usize::from(set.0)) else {
             return set;
         };
-        let receivers: Vec<Text> = known.iter().filter(|it| *it != receiver).cloned().collect();
+        let receivers: Vec<Text> = known
+            .iter()
+            .filter(|other| *other != receiver)
+            .cloned()
+            .collect();
         self.find(receivers.iter())
     }
 

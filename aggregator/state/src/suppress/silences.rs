@@ -28,6 +28,7 @@ const OVER_SHOWN_MS: u64 = 5 * 24 * 3_600_000;
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct Matchers(Vec<Matcher>);
 
+/// Suppresses the matching alerts for a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Silence {
     /// Random ID.
@@ -44,16 +45,17 @@ pub struct Silence {
     pub comment: Text,
     /// When it was created or last changed.
     pub updated_at: UnixMillis,
-    /// Alerts that it suppressed. An accepted alert is counted by one silence at most.
+    /// Number of alerts that the silence has suppressed. An alert is counted by one silence at most.
     pub alerts: u64,
     /// `None` if the silence is active all the time from its start to its end.
     pub recurrence: Option<Recurrence>,
 }
 
-/// Limits a silence to periods that begin with its start time. Between them, it is pending.
+/// Limits a silence to recurring periods. The first period begins at the start time of the silence,
+/// and between the periods the silence is pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recurrence {
-    /// From the start of one period to that of the next.
+    /// The time from the start of one period to the start of the next.
     pub every_ms: NonZeroU64,
     pub duration_ms: u64,
 }
@@ -89,7 +91,7 @@ impl Silence {
         } else if now >= self.starts_at
             && self
                 .recurrence
-                .is_none_or(|it| now.since_ms(self.began_at(now)) < it.duration_ms)
+                .is_none_or(|period| now.since_ms(self.began_at(now)) < period.duration_ms)
         {
             SilenceState::Active
         } else {
@@ -97,23 +99,24 @@ impl Silence {
         }
     }
 
-    /// Returns the start of its latest period, or its start time.
+    /// Returns when the latest period began, or the start time if the silence does not recur.
     fn began_at(&self, now: UnixMillis) -> UnixMillis {
+        let Some(recurrence) = self.recurrence else {
+            return self.starts_at;
+        };
         let passed = now.since_ms(self.starts_at);
-        self.starts_at.plus_ms(
-            self.recurrence
-                .map_or(0, |it| passed - passed % it.every_ms),
-        )
+        self.starts_at
+            .plus_ms(passed - passed % recurrence.every_ms)
     }
 
-    /// Describes it for the audit log.
+    /// Describes the silence for the audit log.
     pub(crate) fn describe(&self) -> String {
         let minutes = self.ends_at.since_ms(self.starts_at).div_ceil(60_000);
-        let periods = self.recurrence.map(|it| {
+        let periods = self.recurrence.map(|period| {
             format!(
                 ", {} min of every {}",
-                it.duration_ms / 60_000,
-                it.every_ms.get() / 60_000
+                period.duration_ms / 60_000,
+                period.every_ms.get() / 60_000
             )
         });
         format!(
@@ -124,8 +127,8 @@ impl Silence {
         )
     }
 
-    /// Whether the silence covers all alerts of the summary. If it tests details that the summary does not contain, it may
-    /// not cover some.
+    /// Whether the silence is known to cover all alerts of the summary. A summary has only rule and
+    /// host names, so this is false for a silence that tests anything else.
     fn covers_summary(&self, summary: &RateLimitSummary) -> bool {
         let is_complete = summary.alerts_of_other_hosts == 0;
         self.matchers.iter().all(|matcher| match matcher.parts().0 {
@@ -141,22 +144,26 @@ impl Silence {
         })
     }
 
-    /// Whether the silence may cover an alert of the finding that a notification only counted.
+    /// Whether the silence may cover this finding in a notification that has only the number of its
+    /// findings, and at most their rules, host names and priorities.
     fn may_cover_counted(&self, finding: &TrackedFinding) -> bool {
         self.matchers.iter().all(|matcher| match matcher.parts().0 {
             "rule" => matcher.accepts(&finding.rule),
-            // Only the first hosts are known.
+            // A finding lists only its first hosts, so with several hosts any matcher may apply.
             "hostname" => {
                 finding.hostnames.len() > 1
-                    || finding.hostnames.iter().all(|it| matcher.accepts(it))
+                    || finding
+                        .hostnames
+                        .iter()
+                        .all(|hostname| matcher.accepts(hostname))
             }
             "priority" => true,
             _ => false,
         })
     }
 
-    /// Whether the silence covers a finding on all its hosts if it covers it on one of them. `are_several` may scan all
-    /// findings, so it is called last.
+    /// Whether a match on one host of a finding holds for all of its hosts. `are_several` says whether
+    /// the finding has several hosts. It may scan all findings, so it is called last.
     fn covers_hosts(&self, are_several: impl Fn() -> bool) -> bool {
         self.matchers.include_all_hosts() || !are_several()
     }
@@ -263,44 +270,35 @@ impl Silences {
         mut silence: Silence,
         now: UnixMillis,
     ) -> Result<(), UserActionError> {
-        // The start time of a recurring silence says at which time of the day its periods begin.
+        // The start time of a recurring silence says at which time of the day its periods begin, so it
+        // may be in the past.
         let keeps_start = silence.recurrence.is_some() && silence.starts_at > UnixMillis(0);
-        silence.starts_at = if keeps_start {
-            silence.starts_at
-        } else {
-            silence.starts_at.max(now)
-        };
+        if !keeps_start {
+            silence.starts_at = silence.starts_at.max(now);
+        }
         if silence.ends_at <= silence.starts_at.max(now) {
             return Err(UserActionError::EndsTooEarly);
         }
-        let is_full = self
-            .by_id
-            .values()
-            .filter(|it| it.state(now) != SilenceState::Expired)
-            .count()
-            >= SILENCES_MAX;
-        match self.by_id.get_mut(&silence.id) {
-            Some(known)
-                if known.state(now) == SilenceState::Expired
-                    || known.matchers != silence.matchers =>
-            {
+
+        if let Some(known) = self.by_id.get(&silence.id) {
+            if known.state(now) == SilenceState::Expired || known.matchers != silence.matchers {
                 return Err(UserActionError::Unchangeable);
             }
-            Some(known) => {
-                // An active silence keeps its start time.
-                silence.starts_at = if known.starts_at <= now && !keeps_start {
-                    known.starts_at
-                } else {
-                    silence.starts_at
-                };
-                silence.alerts = known.alerts;
-                *known = silence;
+            // A silence that has already started keeps its start time.
+            if known.starts_at <= now && !keeps_start {
+                silence.starts_at = known.starts_at;
             }
-            None if is_full => return Err(UserActionError::TooMany),
-            None => {
-                self.by_id.insert(silence.id, silence);
+            silence.alerts = known.alerts;
+        } else {
+            let unexpired = self
+                .iter()
+                .filter(|known| known.state(now) != SilenceState::Expired);
+            if unexpired.count() >= SILENCES_MAX {
+                return Err(UserActionError::TooMany);
             }
         }
+
+        self.by_id.insert(silence.id, silence);
         Ok(())
     }
 
@@ -339,11 +337,12 @@ impl Silences {
         now: UnixMillis,
     ) -> bool {
         let is_on_several_hosts = findings.is_on_several_hosts(alert.fingerprint);
-        self.active(now)
-            .any(|it| it.covers_hosts(|| is_on_several_hosts) && it.matchers.hold(alert))
+        self.active(now).any(|silence| {
+            silence.covers_hosts(|| is_on_several_hosts) && silence.matchers.hold(alert)
+        })
     }
 
-    /// The same for a finding of which a group keeps no alert.
+    /// Like [`Self::covers`], for a finding that a group lists without its alert.
     pub(crate) fn covers_other(
         &self,
         fingerprint: Fingerprint,
@@ -372,8 +371,9 @@ impl Silences {
         now: UnixMillis,
     ) -> bool {
         let are_on_several_hosts = || findings.are_on_several_hosts(&summary.rule, summary.since);
-        self.active(now)
-            .any(|it| it.covers_summary(summary) && it.covers_hosts(are_on_several_hosts))
+        self.active(now).any(|silence| {
+            silence.covers_summary(summary) && silence.covers_hosts(are_on_several_hosts)
+        })
     }
 
     /// Whether an active silence may cover an alert of the finding that a notification only counted.
@@ -389,8 +389,9 @@ impl Silences {
         is_on_several_hosts: impl Fn() -> bool,
         now: UnixMillis,
     ) -> bool {
-        self.active(now).any(|it| {
-            it.covers_kind(rule, hostname, priority) && it.covers_hosts(&is_on_several_hosts)
+        self.active(now).any(|silence| {
+            silence.covers_kind(rule, hostname, priority)
+                && silence.covers_hosts(&is_on_several_hosts)
         })
     }
 
@@ -414,9 +415,10 @@ impl Silences {
             .by_id
             .values()
             .filter(|silence| silence.ends_at <= now)
-            .map(|it| (it.ends_at, it.id))
+            .map(|silence| (silence.ends_at, silence.id))
             .collect();
         over.sort_unstable();
+
         let beyond_bound = over.len().saturating_sub(OVER_MAX);
         for (rank, (ended_at, id)) in over.into_iter().enumerate() {
             if (rank < beyond_bound || now.since_ms(ended_at) >= OVER_SHOWN_MS)

@@ -1,4 +1,5 @@
-//! Exceptions from rules that analysts propose. They have no effect here: accepted ones are printed as a rule file.
+//! Exceptions from rules, which analysts propose. They have no effect in the cluster: accepted
+//! exceptions are printed as a rule file for the agents.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +12,13 @@ use crate::{Author, Change, UnixMillis, UserActionError};
 /// Limit for exceptions, which have at most 8 KiB each.
 const EXCEPTIONS_MAX: usize = 1_000;
 
+/// Events for which a rule should raise no alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exception {
     pub rule: Text,
     /// Whether the rule is a correlation, which is another kind of item in a rule file.
     pub is_correlation: bool,
-    /// An event must match all of them.
+    /// An event must match all of these fields.
     pub fields: Vec<ExceptionField>,
     pub reason: Text,
     pub author: Text,
@@ -38,24 +40,25 @@ impl Exception {
         let tests = self
             .fields
             .iter()
-            .map(|it| format!("{} {} {}", it.name, it.operator, quote(&it.value)));
+            .map(|field| format!("{} {} {}", field.name, field.operator, quote(&field.value)));
         tests.collect::<Vec<_>>().join(" and ")
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExceptionChange {
-    /// Author and time are those of the action.
+    /// Adds an exception. The state replaces its author and time by those of the action.
     Propose(Exception),
     Accept,
     Remove,
 }
 
-/// By ID.
+/// All exceptions by ID.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Exceptions(pub(crate) BTreeMap<Text, Exception>);
 
 impl Exceptions {
+    /// Applies a change and describes it for the audit log.
     pub(crate) fn apply(
         &mut self,
         id: Text,
@@ -93,6 +96,7 @@ impl Exceptions {
                 self.0.remove(&id).ok_or(UserActionError::Unknown)?,
             ),
         };
+
         Ok(Change::new(
             action,
             id,

@@ -31,7 +31,8 @@ const FINDINGS_MAX: usize = 64;
 /// Limit for its hosts and pods.
 const PLACES_MAX: usize = 16;
 
-/// The record of a scope. Not every record [becomes an incident](Self::is_incident).
+/// The findings of one scope. It is only a candidate until it [becomes an incident](Self::is_incident).
+/// This module says "record" for both.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
     /// The ID of its first alert.
@@ -65,9 +66,9 @@ pub struct IncidentFinding {
     pub first_at: UnixMillis,
 }
 
-/// The record that an alert was added to.
+/// The incident or candidate that an alert was added to.
 #[derive(Debug, Clone)]
-pub(crate) struct Membership {
+pub(crate) struct Placement {
     pub(crate) id: AlertId,
     pub(crate) labels: Arc<IncidentLabels>,
     /// Whether the record has reached another pod or host with this alert.
@@ -174,7 +175,7 @@ impl Incidents {
         counts: bool,
         now: UnixMillis,
         incidents_total: &mut u64,
-    ) -> Option<Membership> {
+    ) -> Option<Placement> {
         let scope = labels.scope.key;
         let running = self.running.get(scope).copied();
         let id = match running.filter(|id| {
@@ -197,7 +198,7 @@ impl Incidents {
         record.alerts += 1;
         let is_new_place = counts && record.count(alert, &labels, now);
         *incidents_total += u64::from(record.is_incident() && !was_incident);
-        Some(Membership {
+        Some(Placement {
             id,
             labels,
             is_new_place,

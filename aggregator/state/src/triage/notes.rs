@@ -15,11 +15,11 @@ const NOTES_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
-    /// What it is about.
+    /// What the note is about.
     pub subject: NoteSubject,
-    /// User who wrote it.
+    /// The user who wrote the note.
     pub author: Text,
-    /// When it was written.
+    /// When the note was written.
     pub at: UnixMillis,
     pub text: Text,
 }

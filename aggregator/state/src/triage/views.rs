@@ -51,7 +51,8 @@ impl Views {
         self.0.remove(&(owner, name))
     }
 
-    /// Removes the views of a user and of his tokens, which the next user with this name would get.
+    /// Removes the views of a user and of the user's tokens. Otherwise the next user with this name
+    /// would get them.
     pub(crate) fn remove_user(&mut self, user: &str) {
         let tokens = Author::new(AuthorKind::Token, format!("{user}/")).to_string();
         self.0

@@ -14,7 +14,8 @@ use tiercel_proto::v1::SignedBundle;
 use super::agents::AGENTS_MAX;
 use crate::{AgentState, Agents, Author, Change, Matchers, UnixMillis, UserActionError};
 
-/// Limit for stored bundles, 11 MiB at their largest size. The oldest one is evicted that its pool does not need.
+/// Limit for stored bundles, together at most 11 MiB. Beyond it, the oldest bundle that its pool does
+/// not need is evicted.
 const BUNDLES_MAX: usize = 64;
 
 /// Bundles that each pool needs: a new one, the current one, and one for a rollback.
@@ -29,7 +30,7 @@ pub struct Bundle {
     pub version: u64,
     /// Selects the nodes. Bundles with the same selector belong to one pool.
     pub selector: Matchers,
-    /// Selects those of them that get it first.
+    /// Selects the nodes of the pool that get the bundle first.
     pub canary: Matchers,
     /// Duration of the trial on each node.
     pub trial_ms: u64,
@@ -45,45 +46,47 @@ pub struct Bundle {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Rollout {
     pub bundle: Bundle,
-    /// The version that its pool had when it was pushed.
+    /// The current version of the pool when the bundle was pushed.
     pub previous: Option<u64>,
-    /// When it was pushed.
+    /// When the bundle was pushed.
     pub at: UnixMillis,
-    /// Who pushed it.
+    /// Who pushed the bundle.
     pub author: Author,
-    /// Which nodes get it.
+    /// Which nodes get the bundle.
     pub stage: Stage,
 }
 
 /// Which nodes get a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
+    /// Only the canary nodes get the bundle.
     Canary,
-    /// All nodes of the pool since this time, unless it has a later bundle.
+    /// Since this time, all nodes of the pool get the bundle, unless the pool has a later one.
     Released(UnixMillis),
-    /// No node, for this reason.
+    /// No node gets the bundle, for this reason.
     Withdrawn(Text),
 }
 
 /// The bundle of an agent. Version 0 stands for the rules in its configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BundleReport {
-    /// The version that it uses.
+    /// The version that the agent uses.
     pub active: u64,
-    /// The version that it must use.
+    /// The version that the agent must use.
     pub assigned: u64,
-    /// Its result for the assigned version.
+    /// The result of the assigned version on the agent.
     pub result: BundleResult,
 }
 
+/// The result of a bundle on one agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BundleResult {
-    /// It has not loaded the bundle yet, or the trial is running.
+    /// The agent has not loaded the bundle yet, or the trial is running.
     Pending,
-    /// It keeps the bundle.
+    /// The agent keeps the bundle.
     #[default]
     Passed,
-    /// It does not use the bundle, for this reason.
+    /// The agent does not use the bundle, for this reason.
     Failed(Text),
 }
 
@@ -98,7 +101,7 @@ pub enum BundleChange {
         /// Whether all other bundles of its pool are withdrawn too.
         pool: bool,
     },
-    /// Sets the report of the agent that is the author.
+    /// Stores the report of an agent. The agent is the author of the action.
     Report(BundleReport),
 }
 
@@ -167,8 +170,10 @@ impl RuleBundles {
             .find(|rollout| rollout.stage != Stage::Canary)
     }
 
-    /// Returns the bundle that a node must use. Its pool is the one with the most matchers, then the first in the alphabet,
-    /// so that a new version never moves nodes between two pools.
+    /// Returns the bundle that a node must use: the latest one of its pool.
+    ///
+    /// If several pools select the node, the pool with the most matchers wins, then the first in the
+    /// alphabet. Versions play no part in that, so a new version never moves nodes to another pool.
     pub fn assigned_to(&self, labels: &Labels) -> Option<&Rollout> {
         self.iter()
             .filter(|rollout| rollout.is_for(labels))
@@ -192,7 +197,7 @@ impl RuleBundles {
         self.reports.iter().filter(|(name, _)| {
             agents
                 .get(name)
-                .is_some_and(|it| it.state != AgentState::Stopped)
+                .is_some_and(|agent| agent.state != AgentState::Stopped)
         })
     }
 
@@ -218,54 +223,50 @@ impl RuleBundles {
                 Ok(Some(audit("release", version, "")))
             }
             BundleChange::Withdraw { version, pool } => {
-                let selector = self
-                    .get(version)
-                    .ok_or(UserActionError::Unknown)?
-                    .bundle
-                    .selector
-                    .clone();
-                let is_meant = |it: &Rollout| {
-                    it.bundle.version == version || pool && it.bundle.selector == selector
+                let rollout = self.get(version).ok_or(UserActionError::Unknown)?;
+                let selector = rollout.bundle.selector.clone();
+                let is_selected = |Rollout { bundle, .. }: &Rollout| {
+                    bundle.version == version || (pool && bundle.selector == selector)
                 };
-                if self.withdraw(is_meant, &format!("rolled back by {author}")) == 0 {
+                if self.withdraw(is_selected, &format!("rolled back by {author}")) == 0 {
                     return Err(UserActionError::Outdated);
                 }
-                Ok(Some(audit(
-                    "withdraw",
-                    version,
-                    if pool {
-                        "with all bundles of its pool"
-                    } else {
-                        ""
-                    },
-                )))
+
+                let details = if pool {
+                    "with all bundles of its pool"
+                } else {
+                    ""
+                };
+                Ok(Some(audit("withdraw", version, details)))
             }
             BundleChange::Report(report) => self.set_report(&author.name, report, agents, now),
         }
     }
 
-    /// Releases the bundles that have passed the trial on all of their canary nodes, of which there must be one.
+    /// Releases the bundles whose trial is over and has passed on the canary nodes.
     pub(crate) fn release_passed(&mut self, agents: &Agents, now: UnixMillis) {
-        let has_passed = |version: &u64| {
-            let mut canaries = self
-                .reports(agents)
-                .filter(|(_, report)| report.assigned == *version)
-                .peekable();
-            canaries.peek().is_some()
-                && canaries.all(|(_, report)| report.result == BundleResult::Passed)
-        };
-        let due = self
+        let passed: Vec<u64> = self
             .iter()
-            .filter(|it| it.stage == Stage::Canary && now >= it.at.plus_ms(it.bundle.trial_ms));
-        let passed: Vec<u64> = due
+            .filter(|rollout| rollout.stage == Stage::Canary)
+            .filter(|rollout| now >= rollout.at.plus_ms(rollout.bundle.trial_ms))
             .map(|rollout| rollout.bundle.version)
-            .filter(has_passed)
+            .filter(|version| self.has_passed(*version, agents))
             .collect();
         for version in passed {
             self.rollouts
                 .entry(version)
                 .and_modify(|rollout| rollout.stage = Stage::Released(now));
         }
+    }
+
+    /// Whether at least one agent is assigned this version, and it has passed on all of them.
+    fn has_passed(&self, version: u64, agents: &Agents) -> bool {
+        let mut canaries = self
+            .reports(agents)
+            .filter(|(_, report)| report.assigned == version)
+            .peekable();
+        canaries.peek().is_some()
+            && canaries.all(|(_, report)| report.result == BundleResult::Passed)
     }
 
     /// Removes the reports of agents that are no longer listed.
@@ -283,6 +284,7 @@ impl RuleBundles {
         if version != self.iter().next().map_or(0, |latest| latest.bundle.version) + 1 {
             return Err(UserActionError::Outdated);
         }
+
         if self.rollouts.len() >= BUNDLES_MAX {
             let evicted = self
                 .rollouts
@@ -291,12 +293,16 @@ impl RuleBundles {
             let evicted = evicted.ok_or(UserActionError::TooMany)?.bundle.version;
             self.rollouts.remove(&evicted);
         }
-        let is_unfinished =
-            |it: &Rollout| it.stage == Stage::Canary && it.bundle.selector == bundle.selector;
+
+        // The new bundle replaces a bundle of its pool that is still on the canary nodes.
+        let is_unfinished = |rollout: &Rollout| {
+            rollout.stage == Stage::Canary && rollout.bundle.selector == bundle.selector
+        };
         self.withdraw(
             is_unfinished,
             &format!("version {version} was pushed before its release"),
         );
+
         let previous = self
             .current(&bundle.selector)
             .map(|rollout| rollout.bundle.version);
@@ -325,13 +331,13 @@ impl RuleBundles {
             .any(|needed| needed.bundle.version == bundle.version)
     }
 
-    /// Returns the number of bundles that were not withdrawn before.
-    fn withdraw(&mut self, is_meant: impl Fn(&Rollout) -> bool, reason: &str) -> usize {
+    /// Withdraws the selected bundles, and returns how many of them were not withdrawn before.
+    fn withdraw(&mut self, is_selected: impl Fn(&Rollout) -> bool, reason: &str) -> usize {
         let mut count = 0;
         for rollout in self
             .rollouts
             .values_mut()
-            .filter(|rollout| is_meant(rollout) && !rollout.is_withdrawn())
+            .filter(|rollout| is_selected(rollout) && !rollout.is_withdrawn())
         {
             rollout.stage = Stage::Withdrawn(reason.into());
             count += 1;
@@ -339,6 +345,7 @@ impl RuleBundles {
         count
     }
 
+    /// Stores the report of an agent, and withdraws or releases its bundle if the result decides that.
     fn set_report(
         &mut self,
         agent: &Text,
@@ -350,6 +357,7 @@ impl RuleBundles {
             return Err(UserActionError::TooMany);
         }
         self.reports.insert(agent.clone(), report.clone());
+
         let Some(rollout) = self.rollouts.get_mut(&report.assigned) else {
             return Ok(None);
         };
