@@ -46,8 +46,8 @@ fn advice() -> String {
 fn samples() -> TracerConfig {
     TracerConfig::default()
         .default_borrowed_bytes_value(&[0; 16])
-        // Some numbers must not be zero.
-        .default_u64_value(1)
+        // Some numbers must not be zero, and a low one would be the ID of a notification.
+        .default_u64_value(1_000)
         .default_string_value("rule=x".to_owned())
 }
 
