@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
-use tiercel_alert::{Alert, Priority, ProcessSummary, Timestamp};
+use tiercel_alert::{Alert, Fingerprint, Priority, ProcessSummary, Timestamp};
 use tiercel_detection::FieldMap;
 use tiercel_detection::condition::{Condition, DEPTH_MAX};
 use tiercel_detection::field::{ArgumentRule, FieldFlags, FieldId, FieldRef, FieldType};
