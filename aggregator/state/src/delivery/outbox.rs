@@ -220,11 +220,11 @@ impl Outbox {
     /// Whether a rate-limit summary of the rule can be enqueued or merged.
     pub(crate) fn has_room_for(&self, receiver: &Text, rule: &Text) -> bool {
         let topic = Topic::RateLimitSummary(rule.clone());
-        newest(&self.mergeable, receiver, topic)
-            .is_some()
-            .loads
-            .get(receiver)
-            .is_none_or(|load| load.summaries < SUMMARIES_PER_RECEIVER_MAX)
+        newest(&self.mergeable, receiver, topic).is_some()
+            || self
+                .loads
+                .get(receiver)
+                .is_none_or(|load| load.summaries < SUMMARIES_PER_RECEIVER_MAX)
     }
 
     /// Adds a notification that is due immediately.

@@ -88,7 +88,7 @@ fn describe(notification: &Notification) -> String {
                 ..
             }),
         ) => {
-            let root = String::from_utf8_lossy(&root.to_be_bytes())
+            let root = String::from_utf8_lossy(&root.0.to_be_bytes())
                 .trim_start_matches('\0')
                 .to_owned();
             format!(
