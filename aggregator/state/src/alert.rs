@@ -6,12 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Alert, Fingerprint, Priority, Scope, Tactics, Text, Timestamp};
+use tiercel_alert::{Alert, Fingerprint, Priority, Scope, SpreadKey, Tactics, Text, Timestamp};
 use tiercel_proto::{AlertId, ConvertError, v1};
 
-use crate::{UnixMillis, rfc3339};
+use crate::{GroupKey, InhibitionKey, UnixMillis, rfc3339};
 
-/// Who delivered an alert to the cluster, as the cluster itself knows it. The alert can claim anything.
+/// Who delivered an alert to the cluster. The cluster determines this itself, because the fields of
+/// an alert can claim anything.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sender {
     /// The way on which the alert arrived.
@@ -62,14 +63,14 @@ pub struct StoredAlert {
     pub priority: Priority,
     /// Name of the node where the event happened.
     pub hostname: Text,
-    /// Who sent it.
+    /// Who delivered the alert to the cluster.
     pub sender: Sender,
     /// Where it happened: a Kubernetes workload, a container image on a host, or a host.
     pub resource: Text,
-    /// Identity of the finding ([`Fingerprint`]).
-    pub fingerprint: u128,
+    /// Identity of the finding.
+    pub fingerprint: Fingerprint,
     /// Identity of the finding without its resource: the same act on another resource has the same key.
-    pub spread_key: u128,
+    pub spread_key: SpreadKey,
     /// Receivers selected by the route tree, in its order, each once.
     pub targets: Arc<[Target]>,
     /// Time interval that mutes the selected routes, if the alert has no receiver for this reason.
@@ -81,17 +82,16 @@ pub struct StoredAlert {
     /// The processes of the alert as an encoded [`v1::AlertProcesses`]. Only the history stores them: in the state this is
     /// empty.
     pub processes: Bytes,
-    /// `None` if the alert has no scope, and in the state. New in format 4, so only the codec stores it.
-    #[serde(skip)]
+    /// `None` if the alert has no scope. The state takes it out when it accepts the alert.
     pub incident: Option<Arc<IncidentLabels>>,
 }
 
-/// What decides about the incident of an alert.
+/// The properties of an alert that decide which incident it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentLabels {
     pub scope: Scope,
     pub tactics: Tactics,
-    /// Those of its receivers that get one thread for an incident.
+    /// The receivers of the alert that get one thread for an incident.
     pub receivers: Vec<Text>,
 }
 
@@ -120,7 +120,7 @@ impl Target {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grouping {
     /// Hash of receiver, route and label values.
-    pub key: u128,
+    pub key: GroupKey,
     /// Labels shared by all findings of the group, for display.
     pub labels: Vec<(Text, Text)>,
     /// `group_wait`: delay between the first finding and the first notification.
@@ -145,17 +145,17 @@ pub(super) struct PendingFinding {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inhibition {
     /// Hash of the rule and the values of its `equal` labels.
-    pub key: u128,
+    pub key: InhibitionKey,
     /// How long the alert inhibits targets, if it is a source.
     pub source_for_ms: Option<u64>,
     /// Whether the alert is suppressed while a source is active.
     pub is_target: bool,
 }
 
-/// A finding without its alert.
+/// A finding that a group lists without keeping its alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct OtherFinding {
-    pub(super) spread_key: u128,
+    pub(super) spread_key: SpreadKey,
     pub(super) rule: Text,
     pub(super) priority: Priority,
     pub(super) hostname: Text,
@@ -163,8 +163,8 @@ pub(super) struct OtherFinding {
 }
 
 impl PendingFinding {
-    /// Replaces the alert by a later one of the same finding, unless that has a lower priority, and counts the other one
-    /// as suppressed.
+    /// Merges a later alert of the same finding. The later alert is kept unless it has a lower
+    /// priority, and the alert that is not kept counts as suppressed.
     pub(super) fn renew(&mut self, later: Self) {
         let suppressed = self.suppressed + 1 + later.suppressed;
         if later.alert.priority <= self.alert.priority {
@@ -175,13 +175,8 @@ impl PendingFinding {
 }
 
 impl StoredAlert {
-    /// Returns the fingerprint of the finding.
-    pub fn fingerprint(&self) -> Fingerprint {
-        Fingerprint(self.fingerprint)
-    }
-
-    /// Returns whose share of the limits the alert uses: that of its sender or, if the cluster sent it, of the node that it is
-    /// about.
+    /// Returns whose share of the rate limits the alert uses. That is its sender or, for an alert of
+    /// the cluster itself, the node that the alert is about.
     pub(super) fn originator(&self) -> Sender {
         match self.sender.kind {
             SenderKind::Agent | SenderKind::HttpInput => self.sender.clone(),

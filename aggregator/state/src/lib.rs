@@ -3,6 +3,25 @@
 //! The code here does no I/O, reads no clock, uses no random numbers and does not depend on the order of a hash map or
 //! on the configuration of this node: a command contains everything that a decision needs. So replicas that applied the
 //! same commands have identical states.
+//!
+//! # Main types
+//!
+//! - [`State`] has all tables. [`State::apply`] is the way to change them.
+//! - A [`Command`] is an entry of the Raft log. It yields a [`Reply`] for its proposer, and
+//!   [`Effect`]s for this node: alerts for the history, and notifications to send.
+//! - A [`StoredAlert`] is an alert that the leader has parsed and routed with the [`Route`] tree. Each
+//!   accepted alert gets exactly one [`AlertOutcome`].
+//! - A [`TrackedFinding`] has all alerts with one fingerprint. An [`Incident`] has the findings of one
+//!   scope, such as a login or a workload; until it has two findings, it is only a *candidate*.
+//! - A [`Notification`] is what a receiver is sent.
+//!
+//! Priorities are ordered as in syslog, so `a < b` means that `a` is more severe than `b`.
+//!
+//! # Where to start reading
+//!
+//! Begin with `command.rs` and `apply/mod.rs`. Then follow an alert through `apply/decide.rs`, and its
+//! notification through `apply/delivery.rs`. Only `apply/` changes several tables together; the other
+//! folders define the tables. Read [`codec`] before you change a stored type.
 
 mod accounts;
 mod alert;
@@ -18,6 +37,7 @@ mod effect;
 mod error;
 mod fleet;
 mod format;
+mod keys;
 mod notification;
 mod policy;
 mod routing;
@@ -61,7 +81,7 @@ pub use fleet::rule_bundles::{
     Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage,
 };
 pub use fleet::rule_sets::{RuleSet, RuleSets};
-pub use format::{AGENT_HEALTH_FORMAT, INCIDENTS_FORMAT};
+pub use keys::{GroupKey, InhibitionKey};
 pub use notification::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, LinkKey,
     Notification, NotificationEvent, NotificationId, RateLimitSummary,
@@ -70,6 +90,7 @@ pub use policy::{PendingPolicy, PendingPolicyError, Policy};
 pub use routing::route::{GroupBy, InhibitRule, Route, RouteResult, Targets};
 pub use routing::time_interval::{Period, TimeInterval};
 pub use suppress::silences::{Matchers, Recurrence, Silence, SilenceState};
+pub use tiercel_alert::{Fingerprint, SpreadKey};
 pub use time::{UnixMillis, rfc3339};
 pub use triage::exceptions::{Exception, ExceptionChange, ExceptionField};
 pub use triage::findings::{

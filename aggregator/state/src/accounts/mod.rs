@@ -8,11 +8,11 @@ use tiercel_alert::Text;
 use tiercel_tls::ClientRole;
 
 use super::{Change, UnixMillis, UserActionError};
-use crate::format::ACCOUNTS_FORMAT;
 
 /// Limit for users. Every member keeps them in memory, with all their sessions.
 const USERS_MAX: usize = 10_000;
-/// Limit for the sessions of a user: one for each browser and command line. The one that was not used for longest ends.
+/// Limit for the sessions of a user: one for each browser and command line. Beyond it, the session
+/// that has been unused for longest ends.
 const SESSIONS_PER_USER_MAX: usize = 20;
 /// Limit for the tokens of a user.
 const TOKENS_PER_USER_MAX: usize = 50;
@@ -24,7 +24,8 @@ const SESSION_IDLE_MS: u64 = 12 * 3_600_000;
 /// A session ends after this time in any case.
 const SESSION_AGE_MAX_MS: u64 = 7 * 24 * 3_600_000;
 
-/// The use of a secret is recorded this often, because each record is an entry of the log.
+/// The use of a session or token is recorded at most this often, because each time needs an entry in
+/// the Raft log.
 const USE_INTERVAL_MS: u64 = 600_000;
 
 /// SHA-256 of a random secret, from which the secret cannot be guessed.
@@ -49,7 +50,7 @@ pub struct Access {
 }
 
 impl Access {
-    /// Returns what both permit.
+    /// Returns the access that both permit: the lower role, and the alerts in both scopes.
     pub fn and(&self, other: &Self) -> Self {
         let scope = match (&*self.scope, &*other.scope) {
             (scope, "") | ("", scope) => scope.into(),
@@ -76,7 +77,7 @@ impl fmt::Display for Access {
 /// How a user logs in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LoginMethod {
-    /// Not at all: only tokens of the user are valid.
+    /// The user cannot log in. Only the tokens of the user are valid.
     None,
     Password(PasswordHash),
     /// With a one-time link, to set a password.
@@ -86,8 +87,6 @@ pub enum LoginMethod {
         /// Expiration.
         expires_at: UnixMillis,
     },
-    /// Gives no access any more: format 2 identified people at the provider by their names.
-    OidcByName,
     /// With the OpenID Connect provider.
     Oidc(OidcIdentity),
 }
@@ -97,7 +96,7 @@ pub enum LoginMethod {
 pub struct OidcIdentity {
     pub issuer: Text,
     pub subject: Text,
-    /// As of the latest login. It is only shown, because the person may be able to choose it.
+    /// The name at the latest login. It is only for display, because the person may be able to choose it.
     pub name: Text,
 }
 
@@ -115,7 +114,7 @@ impl LoginMethod {
     /// Returns the name used in the REST API.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::None | Self::OidcByName => "none",
+            Self::None => "none",
             Self::Password(_) => "password",
             Self::Link { .. } => "link",
             Self::Oidc(_) => "oidc",
@@ -145,7 +144,8 @@ pub struct User {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiToken {
     pub hash: SecretHash,
-    /// What was requested, limited by the earlier permissions of the user. The current ones limit it too.
+    /// The requested access, limited by all earlier permissions of the user. The current permissions
+    /// limit it further when the token is used.
     pub access: Access,
     pub created_at: UnixMillis,
     /// Expiration.
@@ -175,21 +175,20 @@ pub struct Authenticated {
     pub token: Option<Text>,
     /// Permissions.
     pub access: Access,
-    /// Whether [`AccountChange::Use`] is due.
+    /// Whether this use should be recorded with [`AccountChange::Use`].
     pub is_use_due: bool,
 }
 
 impl User {
     fn new(access: Access, login: LoginMethod, now: UnixMillis) -> Self {
-        let (tokens, sessions) = Default::default();
         Self {
             access,
             login,
             is_disabled: false,
             created_at: now,
             last_used_at: None,
-            tokens,
-            sessions,
+            tokens: BTreeMap::new(),
+            sessions: BTreeMap::new(),
         }
     }
 
@@ -217,56 +216,88 @@ impl User {
 
     /// Returns the permissions of the session or token with this secret.
     pub fn authenticate(&self, secret: &SecretHash, now: UnixMillis) -> Option<Authenticated> {
-        if self.is_disabled || self.login == LoginMethod::OidcByName {
+        if self.is_disabled {
             return None;
         }
-        let is_use_due = |last: Option<UnixMillis>| {
-            last.is_none_or(|last| now.since_ms(last) >= USE_INTERVAL_MS)
-        };
-        if let Some(session) = self
-            .sessions
-            .get(secret)
-            .filter(|session| now < session.ends_at())
+
+        if let Some(session) = self.sessions.get(secret)
+            && now < session.ends_at()
         {
-            let is_use_due = is_use_due(Some(session.last_used_at));
             return Some(Authenticated {
                 token: None,
                 access: self.access.clone(),
-                is_use_due,
+                is_use_due: is_use_due(Some(session.last_used_at), now),
             });
         }
+
         let (name, token) = self
             .tokens
             .iter()
             .find(|(_, token)| token.hash == *secret && now < token.expires_at)?;
-        let access = self.access.and(&token.access);
         Some(Authenticated {
             token: Some(name.clone()),
-            access,
-            is_use_due: is_use_due(token.last_used_at),
+            access: self.access.and(&token.access),
+            is_use_due: is_use_due(token.last_used_at, now),
         })
     }
 
-    /// Ends the sessions. Tokens lose what the user loses, and do not get it back.
-    fn set_access(&mut self, access: Access, is_old: bool) {
+    /// Changes the permissions and ends all sessions. Tokens never gain permissions.
+    fn set_access(&mut self, access: Access) {
         self.sessions.clear();
-        if !is_old {
-            let scope = if access.scope == self.access.scope {
-                "".into()
-            } else {
-                self.access.scope.clone()
-            };
-            let earlier = Access {
-                role: self.access.role,
-                scope,
-            };
-            self.tokens
-                .values_mut()
-                .for_each(|token| token.access = earlier.and(&token.access));
-            self.tokens
-                .retain(|_, token| token.access.scope.len() <= TOKEN_SCOPE_BYTES_MAX);
+
+        // The permissions so far become part of each token. A scope that stays the same is left out,
+        // because it still applies through the user.
+        let scope = if access.scope == self.access.scope {
+            "".into()
+        } else {
+            self.access.scope.clone()
+        };
+        let earlier = Access {
+            role: self.access.role,
+            scope,
+        };
+        for token in self.tokens.values_mut() {
+            token.access = earlier.and(&token.access);
         }
+        self.tokens
+            .retain(|_, token| token.access.scope.len() <= TOKEN_SCOPE_BYTES_MAX);
+
         self.access = access;
+    }
+
+    fn can_log_in(&self, now: UnixMillis) -> bool {
+        match &self.login {
+            LoginMethod::Password(_) | LoginMethod::Oidc(_) => true,
+            LoginMethod::Link { expires_at, .. } => now < *expires_at,
+            LoginMethod::None => false,
+        }
+    }
+
+    fn add_token(
+        &mut self,
+        name: Text,
+        token: ApiToken,
+        now: UnixMillis,
+    ) -> Result<(), UserActionError> {
+        if token.access.role > self.access.role {
+            return Err(UserActionError::ExceedsRole);
+        }
+
+        self.tokens.retain(|_, token| now < token.expires_at);
+        if self.tokens.contains_key(&name) {
+            return Err(UserActionError::Exists);
+        }
+        if self.tokens.len() >= TOKENS_PER_USER_MAX {
+            return Err(UserActionError::TooMany);
+        }
+
+        let token = ApiToken {
+            created_at: now,
+            last_used_at: None,
+            ..token
+        };
+        self.tokens.insert(name, token);
+        Ok(())
     }
 
     fn add_session(&mut self, secret: SecretHash, now: UnixMillis) {
@@ -277,8 +308,11 @@ impl User {
                 .iter()
                 .min_by_key(|(_, session)| session.last_used_at)
                 .map(|(hash, _)| *hash);
-            oldest.and_then(|hash| self.sessions.remove(&hash));
+            if let Some(hash) = oldest {
+                self.sessions.remove(&hash);
+            }
         }
+
         self.sessions.insert(
             secret,
             Session {
@@ -300,6 +334,10 @@ impl User {
     }
 }
 
+fn is_use_due(last_used_at: Option<UnixMillis>, now: UnixMillis) -> bool {
+    last_used_at.is_none_or(|last| now.since_ms(last) >= USE_INTERVAL_MS)
+}
+
 impl fmt::Display for User {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = if self.is_disabled { "disabled " } else { "" };
@@ -310,20 +348,16 @@ impl fmt::Display for User {
 /// A change of a user, a session or a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountChange {
-    /// Adds the first user, or replaces his expired link. Rejected if anybody can log in.
-    AddFirstUser {
-        user: Text,
-        /// How he logs in.
-        login: LoginMethod,
-    },
+    /// Adds the first user as an admin, or replaces the expired link of that user. Rejected if anybody
+    /// can log in.
+    AddFirstUser { user: Text, login: LoginMethod },
     AddUser {
         user: Text,
         /// Permissions.
         access: Access,
-        /// How he logs in.
         login: LoginMethod,
     },
-    /// Changes what a user may do. His sessions end.
+    /// Changes what a user may do, and ends the sessions of the user.
     UpdateUser {
         user: Text,
         /// Permissions.
@@ -333,24 +367,20 @@ pub enum AccountChange {
     },
     /// Removes a user with all sessions and tokens.
     RemoveUser { user: Text },
-    /// Changes how a user logs in. His sessions end.
+    /// Changes how a user logs in, and ends the sessions of the user.
     SetLogin {
         user: Text,
-        /// What the user has proved. Rejected if it has changed since. `None` if an admin resets the password.
+        /// The password or link that the user has presented, or `None` if an admin resets the password.
+        /// The change is rejected if the user has another login method by now.
         proved: Option<LoginMethod>,
         login: LoginMethod,
     },
     /// Starts a session.
     LogIn {
         user: Text,
-        /// What the user has proved. Rejected if it has changed since.
+        /// The password or link that the user has presented. The login is rejected if the user has
+        /// another login method by now.
         proved: LoginMethod,
-        session: SecretHash,
-    },
-    /// The login with OpenID Connect of format 2.
-    LogInByName {
-        user: Text,
-        access: Access,
         session: SecretHash,
     },
     /// Ends one or all sessions.
@@ -376,7 +406,8 @@ pub enum AccountChange {
     /// Starts a session of a user that the OpenID Connect provider has authenticated. Adds and updates the user.
     LogInWithOidc {
         user: Text,
-        /// Rejected if the user is another person, or this person is another user.
+        /// The person. The login is rejected if `user` belongs to another person, or if this person
+        /// already has another account.
         identity: OidcIdentity,
         /// Permissions, from the groups of the user.
         access: Access,
@@ -397,24 +428,15 @@ impl Accounts {
         self.0.get(user)
     }
 
-    /// Applies a change and describes it for the audit log, unless it is a mere use.
+    /// Applies a change. Returns its entry for the audit log, or `None` for [`AccountChange::Use`].
     pub(super) fn apply(
         &mut self,
         change: AccountChange,
         now: UnixMillis,
-        format: u32,
     ) -> Result<Option<Change>, UserActionError> {
-        // All members must reach the same state, also those of an earlier release, and those that replay an earlier log.
-        let is_old = format < ACCOUNTS_FORMAT;
         let change = match change {
             AccountChange::AddFirstUser { user, login } => {
-                let can_log_in = |known: &User| match &known.login {
-                    LoginMethod::Password(_) | LoginMethod::Oidc(_) => true,
-                    LoginMethod::Link { expires_at, .. } => now < *expires_at,
-                    LoginMethod::OidcByName => is_old,
-                    LoginMethod::None => false,
-                };
-                if self.0.values().any(can_log_in) {
+                if self.0.values().any(|known| known.can_log_in(now)) {
                     return Err(UserActionError::Exists);
                 }
                 let access = Access {
@@ -436,7 +458,7 @@ impl Accounts {
             } => {
                 let known = self.find(&user)?;
                 let before = known.to_string();
-                known.set_access(access, is_old);
+                known.set_access(access);
                 known.is_disabled = is_disabled;
                 Change::new("update user", user, before, known)
             }
@@ -450,8 +472,7 @@ impl Accounts {
                 login,
             } => {
                 let known = self.find(&user)?;
-                if !is_old && matches!(known.login, LoginMethod::Oidc(_) | LoginMethod::OidcByName)
-                {
+                if known.oidc().is_some() {
                     return Err(UserActionError::UsesOidc);
                 }
                 if proved.is_some_and(|proved| proved != known.login || known.is_disabled) {
@@ -473,35 +494,13 @@ impl Accounts {
                 known.add_session(session, now);
                 Change::new("log in", user, "", "")
             }
-            AccountChange::LogInByName {
-                user,
-                access,
-                session,
-            } => {
-                let known =
-                    self.log_in_with_oidc(&user, LoginMethod::OidcByName, access, session, now)?;
-                Change::new("log in", user, "", &known.access)
-            }
             AccountChange::LogInWithOidc {
                 user,
                 identity,
                 access,
                 session,
             } => {
-                if self
-                    .0
-                    .iter()
-                    .any(|(name, known)| known.is(&identity) && *name != user)
-                {
-                    return Err(UserActionError::Outdated);
-                }
-                let known = self.log_in_with_oidc(
-                    &user,
-                    LoginMethod::Oidc(identity.clone()),
-                    access,
-                    session,
-                    now,
-                )?;
+                let known = self.log_in_with_oidc(&user, &identity, access, session, now)?;
                 Change::new(
                     "log in",
                     user,
@@ -518,31 +517,13 @@ impl Accounts {
                 Change::new("log out", user, "", "")
             }
             AccountChange::AddToken { user, name, token } => {
-                let User { access, tokens, .. } = self.find(&user)?;
-                if !is_old && token.access.role > access.role {
-                    return Err(UserActionError::ExceedsRole);
-                }
-                tokens.retain(|_, token| now < token.expires_at);
-                if tokens.contains_key(&name) {
-                    return Err(UserActionError::Exists);
-                }
-                if tokens.len() >= TOKENS_PER_USER_MAX {
-                    return Err(UserActionError::TooMany);
-                }
                 let change = Change::new(
                     "create token",
                     format_args!("{user}/{name}"),
                     "",
                     &token.access,
                 );
-                tokens.insert(
-                    name,
-                    ApiToken {
-                        created_at: now,
-                        last_used_at: None,
-                        ..token
-                    },
-                );
+                self.find(&user)?.add_token(name, token, now)?;
                 change
             }
             AccountChange::RemoveToken { user, name } => {
@@ -566,7 +547,7 @@ impl Accounts {
         Ok(Some(change))
     }
 
-    /// Ends all sessions: a restored state does not contain who was disabled since.
+    /// Ends all sessions. A state from a backup does not know which users were disabled since.
     pub(super) fn end_sessions(&mut self) {
         self.0.values_mut().for_each(|user| user.sessions.clear());
     }
@@ -583,29 +564,35 @@ impl Accounts {
         Ok(change)
     }
 
-    /// Adds the user at the first login, and updates permissions and name at each.
+    /// Starts a session. Adds the user at the first login, and updates permissions and name at each.
     fn log_in_with_oidc(
         &mut self,
         user: &Text,
-        login: LoginMethod,
+        identity: &OidcIdentity,
         access: Access,
         session: SecretHash,
         now: UnixMillis,
     ) -> Result<&User, UserActionError> {
+        let has_other_account = self
+            .0
+            .iter()
+            .any(|(name, known)| known.is(identity) && name != user);
+        if has_other_account {
+            return Err(UserActionError::Outdated);
+        }
+
+        let login = LoginMethod::Oidc(identity.clone());
         if !self.0.contains_key(user) {
             self.add(user.clone(), User::new(access.clone(), login.clone(), now))?;
         }
+
         let known = self.find(user)?;
-        let is_same = if let LoginMethod::Oidc(identity) = &login {
-            known.is(identity)
-        } else {
-            known.login == login
-        };
-        if !is_same || known.is_disabled {
+        if !known.is(identity) || known.is_disabled {
             return Err(UserActionError::Outdated);
         }
+
         if known.access != access {
-            known.set_access(access, login == LoginMethod::OidcByName);
+            known.set_access(access);
         }
         known.login = login;
         known.add_session(session, now);
@@ -664,7 +651,7 @@ mod tests {
             },
         ];
         for change in changes {
-            accounts.apply(change, NOW, ACCOUNTS_FORMAT).unwrap();
+            accounts.apply(change, NOW).unwrap();
         }
         accounts
     }
@@ -701,9 +688,7 @@ mod tests {
                     .authenticate(&SECRET, NOW)
                     .is_some()
             );
-            accounts
-                .apply(change.clone(), NOW, ACCOUNTS_FORMAT)
-                .unwrap();
+            accounts.apply(change.clone(), NOW).unwrap();
             let user = accounts.get("ada").unwrap();
             assert_eq!(user.authenticate(&SECRET, NOW), None, "{change:?}");
             assert!(
@@ -717,7 +702,7 @@ mod tests {
             access: Access::default(),
             is_disabled: true,
         };
-        accounts.apply(disable, NOW, ACCOUNTS_FORMAT).unwrap();
+        accounts.apply(disable, NOW).unwrap();
         assert_eq!(
             accounts.get("ada").unwrap().authenticate(&[2; 32], NOW),
             None
@@ -745,7 +730,6 @@ mod tests {
                         secret: SECRET,
                     },
                     now,
-                    ACCOUNTS_FORMAT,
                 )
                 .unwrap();
             now = now.plus_ms(SESSION_IDLE_MS / 2);
@@ -785,7 +769,6 @@ mod tests {
                         is_disabled: false,
                     },
                     NOW,
-                    ACCOUNTS_FORMAT,
                 )
                 .unwrap();
             accounts
@@ -815,19 +798,6 @@ mod tests {
     }
 
     #[test]
-    fn account_that_was_identified_by_its_name_has_no_access() {
-        let user = accounts().get("ada").unwrap().clone();
-        let by_name = User {
-            login: LoginMethod::OidcByName,
-            ..user.clone()
-        };
-        for secret in [SECRET, [2; 32]] {
-            assert!(user.authenticate(&secret, NOW).is_some());
-            assert_eq!(by_name.authenticate(&secret, NOW), None);
-        }
-    }
-
-    #[test]
     fn proof_of_a_changed_password_is_rejected() {
         let mut accounts = accounts();
         let change = AccountChange::SetLogin {
@@ -835,16 +805,13 @@ mod tests {
             proved: None,
             login: password("second"),
         };
-        accounts.apply(change, NOW, ACCOUNTS_FORMAT).unwrap();
+        accounts.apply(change, NOW).unwrap();
         let log_in = AccountChange::LogIn {
             user: "ada".into(),
             proved: password("first"),
             session: SECRET,
         };
-        assert_eq!(
-            accounts.apply(log_in, NOW, ACCOUNTS_FORMAT),
-            Err(UserActionError::Outdated)
-        );
+        assert_eq!(accounts.apply(log_in, NOW), Err(UserActionError::Outdated));
     }
 
     #[test]
@@ -866,7 +833,6 @@ mod tests {
                         session: SECRET,
                     },
                     NOW,
-                    ACCOUNTS_FORMAT,
                 )
                 .is_ok()
         };
@@ -893,16 +859,12 @@ mod tests {
             },
         };
         let mut accounts = Accounts::default();
-        accounts
-            .apply(add(NOW.plus_ms(1)), NOW, ACCOUNTS_FORMAT)
-            .unwrap();
+        accounts.apply(add(NOW.plus_ms(1)), NOW).unwrap();
         assert_eq!(
-            accounts.apply(add(NOW.plus_ms(9)), NOW, ACCOUNTS_FORMAT),
+            accounts.apply(add(NOW.plus_ms(9)), NOW),
             Err(UserActionError::Exists)
         );
-        accounts
-            .apply(add(NOW.plus_ms(9)), NOW.plus_ms(1), ACCOUNTS_FORMAT)
-            .unwrap();
+        accounts.apply(add(NOW.plus_ms(9)), NOW.plus_ms(1)).unwrap();
         assert_eq!(accounts.iter().count(), 1);
     }
 

@@ -5,12 +5,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use sha1::{Digest as _, Sha1};
 use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_detection::search::SearchCondition;
 use tiercel_detection::search::matcher::Matcher;
 
-use crate::{Grouping, Inhibition, SenderKind, Target, TimeInterval, UnixMillis};
+use crate::keys::hash_texts;
+use crate::{
+    GroupKey, Grouping, Inhibition, InhibitionKey, SenderKind, Target, TimeInterval, UnixMillis,
+};
 
 /// Limit for label values in notifications. The group is identified by the complete values.
 const LABEL_BYTES_MAX: usize = 256;
@@ -18,13 +20,13 @@ const LABEL_BYTES_MAX: usize = 256;
 /// A route and its child routes.
 #[derive(Debug, Clone)]
 pub struct Route {
-    /// All must match. The root has none, so it matches every alert.
+    /// All matchers must match an alert. The root has none, so it matches every alert.
     pub matchers: Vec<Matcher>,
     /// A condition on the output fields that must match too.
     pub condition: Option<Arc<SearchCondition>>,
-    /// If there are any, the route is muted outside of them.
+    /// If there are any active intervals, the route is muted outside of them.
     pub active_time_intervals: Vec<Arc<TimeInterval>>,
-    /// The route is muted in them. A muted route matches as usual, but does not notify its receiver.
+    /// The route is muted in these intervals. A muted route matches as usual, but does not notify its receiver.
     pub mute_time_intervals: Vec<Arc<TimeInterval>>,
     /// Receiver of alerts that no child matches.
     pub receiver: Text,
@@ -41,8 +43,8 @@ pub struct Route {
 /// How the findings of a route are grouped, and the timers of the groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupBy {
-    /// `rule`, `priority`, `hostname`, `source`, `tags` or names of output fields. Findings with equal values form a group,
-    /// also those that lack a label.
+    /// `rule`, `priority`, `hostname`, `source`, `tags` or names of output fields. Findings with equal
+    /// values form a group. A missing label counts as empty.
     pub labels: Vec<Text>,
     /// `group_wait`: delay between the first finding and the first notification.
     pub wait_ms: u64,
@@ -55,7 +57,7 @@ pub struct GroupBy {
 /// The receivers of an alert.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Targets {
-    /// In the order of the tree, each once.
+    /// The receivers in the order of the tree, each once.
     pub receivers: Vec<Target>,
     /// Time interval that mutes the selected routes, if no receiver is left.
     pub muted_by: Option<Text>,
@@ -66,10 +68,11 @@ pub struct Targets {
 /// What a route does with an alert.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RouteResult {
-    /// It selects its receiver.
+    /// The route selects its receiver.
     Selected(Target),
-    /// It would select its receiver, but this time interval mutes it.
+    /// The route would select its receiver, but this time interval mutes it.
     Muted(Text),
+    /// The route matches, but one of its children selects the receiver.
     ChildMatched,
     /// This matcher or condition does not match.
     NotMatched(String),
@@ -96,15 +99,22 @@ impl Route {
     /// Returns the receivers that are notified about the alert at this time.
     pub fn targets(&self, alert: &Alert, now: UnixMillis) -> Targets {
         let mut receivers: Vec<Target> = Vec::new();
-        let (mut muted_by, mut with_incidents) = (None, Vec::new());
-        self.select(alert, &mut |route| match route.muted_by(now) {
-            Some(interval) => muted_by = muted_by.take().or_else(|| Some(interval.clone())),
-            None if receivers.iter().any(|it| it.receiver == route.receiver) => {}
-            None => {
+        let mut with_incidents = Vec::new();
+        let mut muted_by = None;
+        self.select(alert, &mut |route| {
+            if let Some(interval) = route.muted_by(now) {
+                muted_by.get_or_insert_with(|| interval.clone());
+            } else if !receivers
+                .iter()
+                .any(|known| known.receiver == route.receiver)
+            {
                 receivers.push(route.target(alert));
-                with_incidents.extend(route.incidents.then(|| route.receiver.clone()));
+                if route.incidents {
+                    with_incidents.push(route.receiver.clone());
+                }
             }
         });
+
         Targets {
             muted_by: muted_by.filter(|_| receivers.is_empty()),
             receivers,
@@ -112,8 +122,8 @@ impl Route {
         }
     }
 
-    /// Returns this route and all routes below it, with the conditions of the routes from the root to each. Those below a
-    /// route come before it, because it selects its receiver only if none of them matches.
+    /// Returns this route and all routes below it, each with the conditions on its path from the root.
+    /// Children come before their parent, which selects its receiver only if no child matches.
     pub fn all(&self) -> Vec<(Vec<String>, &Self)> {
         let path = vec![self.conditions()];
         let below = self.children.iter().flat_map(Self::all);
@@ -129,6 +139,7 @@ impl Route {
         if self.mismatch(alert).is_some() {
             return false;
         }
+
         let mut is_taken = false;
         for child in &self.children {
             if child.select(alert, visit) {
@@ -144,14 +155,16 @@ impl Route {
         true
     }
 
-    /// Returns what each route does with the alert, in the order of the tree, with the conditions of the routes from the
-    /// root to it. Routes below one that does not match are left out.
+    /// Returns what each route does with the alert, in the order of the tree. Each result comes with the
+    /// conditions on the path from the root, and with the receiver. The children of a route that does
+    /// not match are left out.
     pub fn explain(&self, alert: &Alert, now: UnixMillis) -> Vec<(Vec<String>, Text, RouteResult)> {
         let mut results = Vec::new();
         self.explain_below(alert, now, &[], &mut results);
         results
     }
 
+    /// Appends the results of this route and its children. Returns whether this route matches.
     fn explain_below(
         &self,
         alert: &Alert,
@@ -173,6 +186,7 @@ impl Route {
         if !is_match {
             return false;
         }
+
         let mut is_taken = false;
         let mut is_done = false;
         for child in &self.children {
@@ -184,6 +198,8 @@ impl Route {
                 is_done = !child.continue_matching;
             }
         }
+
+        // Without a matching child, the route itself selects the receiver.
         if !is_taken {
             results[index].2 = match self.muted_by(now) {
                 Some(interval) => RouteResult::Muted(interval.clone()),
@@ -195,18 +211,17 @@ impl Route {
 
     /// Returns the first matcher or the condition that does not match.
     fn mismatch(&self, alert: &Alert) -> Option<&dyn fmt::Display> {
-        let matcher = self.matchers.iter().find(|matcher| !matcher.matches(alert));
-        let condition = || {
-            self.condition
-                .as_deref()
-                .filter(|condition| !condition.holds(alert))
-        };
-        matcher
-            .map(|it| it as &dyn fmt::Display)
-            .or_else(|| condition().map(|it| it as &dyn fmt::Display))
+        if let Some(matcher) = self.matchers.iter().find(|matcher| !matcher.matches(alert)) {
+            return Some(matcher);
+        }
+        match self.condition.as_deref() {
+            Some(condition) if !condition.holds(alert) => Some(condition),
+            Some(_) | None => None,
+        }
     }
 
-    /// Returns the time interval that mutes the route: one that contains the time, or the first active one if none does.
+    /// Returns the name of the interval that mutes the route now: a mute interval that contains the
+    /// time, or the first active interval if no active interval contains it.
     fn muted_by(&self, now: UnixMillis) -> Option<&Text> {
         let mute = self
             .mute_time_intervals
@@ -232,18 +247,23 @@ impl Route {
         }
     }
 
+    /// Returns the group of the alert. Its key follows from receiver, conditions and label values.
     fn grouping(&self, group_by: &GroupBy, alert: &Alert) -> Grouping {
         let labels: Vec<(Text, Text)> = group_by
             .labels
             .iter()
             .map(|name| (name.clone(), label(alert, name)))
             .collect();
+
         let conditions = self.conditions();
         let texts = labels
             .iter()
             .flat_map(|(name, value)| [name, value])
             .map(AsRef::as_ref);
-        let key = key([&*self.receiver, &conditions].into_iter().chain(texts));
+        let key = GroupKey(hash_texts(
+            [&*self.receiver, &conditions].into_iter().chain(texts),
+        ));
+
         let shown = |text: Text| text[..text.floor_char_boundary(LABEL_BYTES_MAX)].into();
         Grouping {
             key,
@@ -280,8 +300,10 @@ pub struct InhibitRule {
 }
 
 impl InhibitRule {
-    /// Evaluates the rule; returns `None` if the alert is neither source nor target. Source and target have the same kind
-    /// of sender: an alert that anybody can post must not inhibit one of an agent.
+    /// Evaluates the rule. Returns `None` if the alert is neither source nor target.
+    ///
+    /// The kind of sender is part of the key: an alert that anybody can post must not inhibit an alert
+    /// of an agent.
     pub fn evaluate(&self, alert: &Alert, sender: SenderKind) -> Option<Inhibition> {
         let matches = |matchers: &[Matcher]| matchers.iter().all(|matcher| matcher.matches(alert));
         let is_source = matches(&self.source);
@@ -289,6 +311,7 @@ impl InhibitRule {
         if !is_source && !is_target {
             return None;
         }
+
         let conditions = self
             .source
             .iter()
@@ -302,10 +325,13 @@ impl InhibitRule {
         if !self.equal_if_missing && values.iter().any(String::is_empty) {
             return None;
         }
+
         let texts: Vec<String> = conditions.chain(values).collect();
-        let key = key([sender.name()]
-            .into_iter()
-            .chain(texts.iter().map(String::as_str)));
+        let key = InhibitionKey(hash_texts(
+            [sender.name()]
+                .into_iter()
+                .chain(texts.iter().map(String::as_str)),
+        ));
         Some(Inhibition {
             key,
             source_for_ms: is_source.then_some(self.for_ms),
@@ -329,28 +355,6 @@ fn label(alert: &Alert, name: &str) -> Text {
             Some(value) => value.to_string().into(),
         },
     }
-}
-
-/// Hash of texts in their order.
-pub(crate) fn key<'a>(texts: impl IntoIterator<Item = &'a str>) -> u128 {
-    hash(0, |hasher| {
-        for text in texts {
-            hasher.update(text.len().to_be_bytes());
-            hasher.update(text);
-        }
-    })
-}
-
-/// Returns the UUID of version 5 for the name that `write` writes. The state stores such keys. Each alert needs five, and
-/// `Uuid::new_v5` does not use the instructions that processors have for SHA-1.
-pub(crate) fn hash(namespace: u128, write: impl FnOnce(&mut Sha1)) -> u128 {
-    let mut hasher = Sha1::new_with_prefix(namespace.to_be_bytes());
-    write(&mut hasher);
-    let bytes = *hasher
-        .finalize()
-        .first_chunk()
-        .expect("the hash has 20 bytes");
-    uuid::Builder::from_sha1_bytes(bytes).into_uuid().as_u128()
 }
 
 #[cfg(test)]
@@ -594,21 +598,6 @@ mod tests {
         assert_ne!(evaluate("B", "other").unwrap().key, source.key);
         assert_ne!(by(SenderKind::HttpInput, "A", "h").unwrap().key, target.key);
         assert_eq!(evaluate("C", "h"), None);
-    }
-
-    #[test]
-    fn keys_are_those_that_earlier_releases_have_stored() {
-        let namespace = uuid::Uuid::from_u128(7 << 100);
-        let expected = uuid::Uuid::new_v5(&namespace, b"pager").as_u128();
-        assert_eq!(
-            hash(namespace.as_u128(), |hasher| hasher.update("pager")),
-            expected
-        );
-        assert_eq!(
-            key(["a", ""]),
-            uuid::Uuid::new_v5(&uuid::Uuid::nil(), b"\0\0\0\0\0\0\0\x01a\0\0\0\0\0\0\0\0")
-                .as_u128()
-        );
     }
 
     #[test]

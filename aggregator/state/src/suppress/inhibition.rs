@@ -4,15 +4,15 @@ use serde::{Deserialize, Serialize};
 use tiercel_proto::AlertId;
 
 use crate::collections::expiring::Expiring;
-use crate::{Inhibition, StoredAlert, UnixMillis};
+use crate::{Inhibition, InhibitionKey, StoredAlert, UnixMillis};
 
 /// Limit for source alerts. Beyond it the one that expires first is evicted, and its targets trigger notifications
 /// again.
 const SOURCES_MAX: usize = 10_000;
 
 impl Inhibition {
-    /// Alerts that match both sides do not inhibit each other, as in Alertmanager: one of them must trigger a
-    /// notification.
+    /// Whether the alert is both source and target of the rule. Such alerts do not inhibit each other,
+    /// as in Alertmanager: one of them must trigger a notification.
     fn is_both(&self) -> bool {
         self.is_target && self.source_for_ms.is_some()
     }
@@ -21,7 +21,7 @@ impl Inhibition {
 /// Active source alerts, by key and whether they are targets too.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct InhibitionSources {
-    sources: Expiring<(u128, bool), AlertId>,
+    sources: Expiring<(InhibitionKey, bool), AlertId>,
 }
 
 impl InhibitionSources {
@@ -46,13 +46,13 @@ impl InhibitionSources {
             .iter()
             .filter(|inhibition| inhibition.is_target)
             .find_map(|inhibition| {
-                let pure = self.sources.get((inhibition.key, false), now);
-                let source = pure.or_else(|| {
-                    self.sources
-                        .get((inhibition.key, true), now)
-                        .filter(|_| !inhibition.is_both())
-                });
-                source.copied()
+                if let Some(only_source) = self.sources.get((inhibition.key, false), now) {
+                    return Some(*only_source);
+                }
+                if inhibition.is_both() {
+                    return None;
+                }
+                self.sources.get((inhibition.key, true), now).copied()
             })
     }
 
@@ -61,7 +61,7 @@ impl InhibitionSources {
     }
 
     #[cfg(test)]
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u128, UnixMillis, AlertId)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (InhibitionKey, UnixMillis, AlertId)> {
         self.sources
             .iter()
             .map(|((key, _), ends_at, id)| (*key, ends_at, *id))

@@ -5,12 +5,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{Fingerprint, Priority, SpreadKey, Text};
 use tiercel_proto::AlertId;
 use uuid::Uuid;
 
 use crate::collections::persistent_map::PersistentMap;
-use crate::format::{INCIDENTS_FORMAT, RETURNING_ATTACKS_FORMAT};
 use crate::policy::summarises;
 use crate::{AlertOutcome, StoredAlert, UnixMillis};
 
@@ -32,9 +31,6 @@ const CHANGES_MAX: usize = 4_096;
 
 /// Findings need attention from this priority on.
 const OPEN_PRIORITY: Priority = Priority::Warning;
-
-/// Before format 4, a resolved finding reopens when it is this many times as frequent as before.
-const REOPEN_FACTOR: u32 = 10;
 
 const HOUR_MS: u64 = 3_600_000;
 const TREND_HOURS: usize = 24;
@@ -62,10 +58,8 @@ pub struct TrackedFinding {
     pub decision: Option<Decision>,
     /// The last silence that matched. The finding is silenced while that silence is active.
     pub silence: Option<Uuid>,
-    /// The same for the same activity on other resources. New in format 4, so only the codec stores it, and it is 0 until the
-    /// first alert after the upgrade.
-    #[serde(skip)]
-    pub spread_key: u128,
+    /// The same for the same activity on other resources.
+    pub spread_key: SpreadKey,
     /// Alerts per hour, beginning with the hour of `last_at` and going back.
     trend: [u32; TREND_HOURS],
 }
@@ -156,8 +150,6 @@ pub struct Resolution {
     pub since: UnixMillis,
     /// The assessment.
     pub classification: Classification,
-    /// Alerts on the day before.
-    daily_alerts: u32,
 }
 
 /// Whether an alert was right.
@@ -277,7 +269,7 @@ impl TrackedFinding {
             decision: None,
             trend: [0; TREND_HOURS],
             silence: None,
-            spread_key: 0,
+            spread_key: alert.spread_key,
         }
     }
 
@@ -356,7 +348,7 @@ impl TrackedFinding {
         alert: &StoredAlert,
         outcome: &AlertOutcome,
         is_partial: bool,
-        (now, format): (UnixMillis, u32),
+        now: UnixMillis,
     ) -> bool {
         let is_worse = alert.priority < self.priority;
         shift(&mut self.trend, self.last_at, now);
@@ -364,11 +356,6 @@ impl TrackedFinding {
         self.priority = self.priority.min(alert.priority);
         (self.latest, self.last_at) = (id, now);
         self.alerts += 1;
-        self.spread_key = if format >= INCIDENTS_FORMAT {
-            alert.spread_key
-        } else {
-            0
-        };
         if self.hostnames.len() < HOSTNAMES_MAX && !self.hostnames.contains(&alert.hostname) {
             self.hostnames.push(alert.hostname.clone());
         }
@@ -393,12 +380,8 @@ impl TrackedFinding {
             }
             Some(Decision::Resolved(resolution)) => {
                 // The clean-up has failed.
-                let has_returned = resolution.classification == Classification::TruePositive
-                    && format >= RETURNING_ATTACKS_FORMAT;
-                let is_frequent = || {
-                    sum(&self.trend) >= resolution.daily_alerts.max(1).saturating_mul(REOPEN_FACTOR)
-                };
-                has_returned || is_worse || (format < INCIDENTS_FORMAT && is_frequent())
+                let has_returned = resolution.classification == Classification::TruePositive;
+                has_returned || is_worse
             }
             None => false,
         };
@@ -416,12 +399,6 @@ impl TrackedFinding {
     }
 }
 
-fn sum(trend: &[u32; TREND_HOURS]) -> u32 {
-    trend
-        .iter()
-        .fold(0, |sum, alerts| sum.saturating_add(*alerts))
-}
-
 /// Moves the hours so that the first one is that of `now`.
 fn shift(trend: &mut [u32; TREND_HOURS], last_at: UnixMillis, now: UnixMillis) {
     let hours = usize::try_from((now.0 / HOUR_MS).saturating_sub(last_at.0 / HOUR_MS))
@@ -434,19 +411,19 @@ fn shift(trend: &mut [u32; TREND_HOURS], last_at: UnixMillis, now: UnixMillis) {
 /// All findings, and which of them changed their status last.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct TrackedFindings {
-    by_fingerprint: PersistentMap<u128, Arc<TrackedFinding>>,
+    by_fingerprint: PersistentMap<Fingerprint, Arc<TrackedFinding>>,
     /// Number and fingerprint of the latest changes.
-    changes: VecDeque<(u64, u128)>,
+    changes: VecDeque<(u64, Fingerprint)>,
     last_change: u64,
 }
 
 impl TrackedFindings {
-    pub(crate) fn get(&self, fingerprint: u128) -> Option<&Arc<TrackedFinding>> {
+    pub(crate) fn get(&self, fingerprint: Fingerprint) -> Option<&Arc<TrackedFinding>> {
         self.by_fingerprint.get(fingerprint)
     }
 
     /// Whether several hosts may have the finding, for example because its workload runs on them.
-    pub(crate) fn is_on_several_hosts(&self, fingerprint: u128) -> bool {
+    pub(crate) fn is_on_several_hosts(&self, fingerprint: Fingerprint) -> bool {
         self.get(fingerprint)
             .is_none_or(|finding| finding.hostnames.len() > 1)
     }
@@ -459,7 +436,7 @@ impl TrackedFindings {
         })
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u128, &Arc<TrackedFinding>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Fingerprint, &Arc<TrackedFinding>)> {
         self.by_fingerprint
             .iter()
             .map(|(fingerprint, finding)| (*fingerprint, finding))
@@ -471,7 +448,7 @@ impl TrackedFindings {
     }
 
     /// Findings that changed after this change, or `None` if too many did.
-    pub(crate) fn changed_after(&self, change: u64) -> Option<impl Iterator<Item = u128>> {
+    pub(crate) fn changed_after(&self, change: u64) -> Option<impl Iterator<Item = Fingerprint>> {
         let oldest = self
             .changes
             .front()
@@ -490,13 +467,12 @@ impl TrackedFindings {
         &mut self,
         alert: &StoredAlert,
         now: UnixMillis,
-        format: u32,
     ) -> Option<AlertOutcome> {
         let finding = self
             .by_fingerprint
             .get_mut(alert.fingerprint)
             .filter(|it| alert.priority >= it.priority)?;
-        if let Some(resolution) = finding.expectation().filter(|_| format >= INCIDENTS_FORMAT) {
+        if let Some(resolution) = finding.expectation() {
             return Some(AlertOutcome::Expected {
                 by: resolution.owner.clone(),
             });
@@ -513,17 +489,6 @@ impl TrackedFindings {
         })
     }
 
-    /// Sets [`TrackedFinding::spread_key`] of all findings, in the order of their fingerprints.
-    pub(crate) fn set_spread_keys(&mut self, keys: Vec<u128>) {
-        let fingerprints: Vec<u128> = self.iter().map(|(fingerprint, _)| fingerprint).collect();
-        for (fingerprint, key) in fingerprints.into_iter().zip(keys) {
-            self.by_fingerprint
-                .get_mut(fingerprint)
-                .into_iter()
-                .for_each(|it| Arc::make_mut(it).spread_key = key);
-        }
-    }
-
     /// Counts an alert, and returns how many other findings were evicted for it. `is_partial` says that a silence for some hosts
     /// has matched it, which must not hide the finding if it has others.
     pub(crate) fn count(
@@ -532,7 +497,7 @@ impl TrackedFindings {
         alert: &StoredAlert,
         outcome: &AlertOutcome,
         is_partial: bool,
-        (now, format): (UnixMillis, u32),
+        now: UnixMillis,
     ) -> u64 {
         let fingerprint = alert.fingerprint;
         let is_new = self.by_fingerprint.get(fingerprint).is_none();
@@ -545,7 +510,7 @@ impl TrackedFindings {
             .by_fingerprint
             .get_mut(fingerprint)
             .expect("it was inserted");
-        if Arc::make_mut(finding).count(id, alert, outcome, is_partial, (now, format)) || is_new {
+        if Arc::make_mut(finding).count(id, alert, outcome, is_partial, now) || is_new {
             self.record_change(fingerprint);
         }
         evicted
@@ -554,7 +519,7 @@ impl TrackedFindings {
     /// Sets the status. Returns the finding before the change, or `None` if nothing changes.
     pub(crate) fn set(
         &mut self,
-        fingerprint: u128,
+        fingerprint: Fingerprint,
         status: &NewStatus,
         owner: &Text,
         now: UnixMillis,
@@ -579,16 +544,12 @@ impl TrackedFindings {
             NewStatus::Resolved {
                 classification,
                 note,
-            } => {
-                let daily_alerts = sum(&before.trend(now));
-                Some(Decision::Resolved(Resolution {
-                    owner,
-                    note,
-                    since,
-                    classification,
-                    daily_alerts,
-                }))
-            }
+            } => Some(Decision::Resolved(Resolution {
+                owner,
+                note,
+                since,
+                classification,
+            })),
         };
         if decision.is_none() && before.decision.is_none() {
             return None;
@@ -599,7 +560,7 @@ impl TrackedFindings {
     }
 
     /// Marks findings as silenced, because the silence matches their latest alerts.
-    pub(crate) fn silence(&mut self, silence: Uuid, fingerprints: &[u128]) {
+    pub(crate) fn silence(&mut self, silence: Uuid, fingerprints: &[Fingerprint]) {
         for fingerprint in fingerprints {
             if let Some(finding) = self.by_fingerprint.get_mut(*fingerprint) {
                 Arc::make_mut(finding).silence = Some(silence);
@@ -610,7 +571,7 @@ impl TrackedFindings {
 
     /// Removes findings that have been inactive for long, and acknowledgements that have expired. Returns the findings of
     /// the latter.
-    pub(crate) fn expire(&mut self, now: UnixMillis) -> Vec<u128> {
+    pub(crate) fn expire(&mut self, now: UnixMillis) -> Vec<Fingerprint> {
         let idle = self
             .iter()
             .filter(|(_, finding)| now.since_ms(finding.last_at) >= IDLE_MAX_MS);
@@ -620,7 +581,7 @@ impl TrackedFindings {
         let is_over = |finding: &TrackedFinding| {
             finding.decision.is_some() && finding.decision_at(now).is_none()
         };
-        let over: Vec<u128> = self
+        let over: Vec<Fingerprint> = self
             .iter()
             .filter(|(_, it)| is_over(it))
             .map(|(fingerprint, _)| fingerprint)
@@ -649,7 +610,7 @@ impl TrackedFindings {
         EVICTED_AT_ONCE as u64
     }
 
-    fn record_change(&mut self, fingerprint: u128) {
+    fn record_change(&mut self, fingerprint: Fingerprint) {
         self.last_change += 1;
         if self.changes.len() >= CHANGES_MAX {
             self.changes.pop_front();
@@ -660,7 +621,10 @@ impl TrackedFindings {
 
 impl TrackedFinding {
     /// Findings are evicted in this order.
-    fn eviction_order(&self, fingerprint: u128) -> (bool, Reverse<Priority>, UnixMillis, u128) {
+    fn eviction_order(
+        &self,
+        fingerprint: Fingerprint,
+    ) -> (bool, Reverse<Priority>, UnixMillis, Fingerprint) {
         let is_resolved = matches!(self.decision, Some(Decision::Resolved(_)));
         (
             !is_resolved && self.priority <= OPEN_PRIORITY,

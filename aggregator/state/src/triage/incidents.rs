@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Priority, Tactics, Text};
+use tiercel_alert::{Fingerprint, Priority, ScopeKey, Tactics, Text};
 use tiercel_proto::AlertId;
 
 use super::findings::TrackedFindings;
@@ -31,7 +31,8 @@ const FINDINGS_MAX: usize = 64;
 /// Limit for its hosts and pods.
 const PLACES_MAX: usize = 16;
 
-/// The record of a scope. Not every record [becomes an incident](Self::is_incident).
+/// The findings of one scope. It is only a candidate until it [becomes an incident](Self::is_incident).
+/// This module says "record" for both.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
     /// The ID of its first alert.
@@ -58,16 +59,16 @@ pub struct Incident {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentFinding {
-    pub fingerprint: u128,
+    pub fingerprint: Fingerprint,
     /// The most severe priority within the incident.
     pub priority: Priority,
     /// When its first alert within the incident was received.
     pub first_at: UnixMillis,
 }
 
-/// The record that an alert was added to.
+/// The incident or candidate that an alert was added to.
 #[derive(Debug, Clone)]
-pub(crate) struct Membership {
+pub(crate) struct Placement {
     pub(crate) id: AlertId,
     pub(crate) labels: Arc<IncidentLabels>,
     /// Whether the record has reached another pod or host with this alert.
@@ -150,7 +151,7 @@ impl Incident {
 pub(crate) struct Incidents {
     by_id: PersistentMap<AlertId, Arc<Incident>>,
     /// By the key of their scope. A record stays here for up to an hour after its end.
-    running: PersistentMap<u128, AlertId>,
+    running: PersistentMap<ScopeKey, AlertId>,
 }
 
 impl Incidents {
@@ -174,7 +175,7 @@ impl Incidents {
         counts: bool,
         now: UnixMillis,
         incidents_total: &mut u64,
-    ) -> Option<Membership> {
+    ) -> Option<Placement> {
         let scope = labels.scope.key;
         let running = self.running.get(scope).copied();
         let id = match running.filter(|id| {
@@ -197,7 +198,7 @@ impl Incidents {
         record.alerts += 1;
         let is_new_place = counts && record.count(alert, &labels, now);
         *incidents_total += u64::from(record.is_incident() && !was_incident);
-        Some(Membership {
+        Some(Placement {
             id,
             labels,
             is_new_place,
@@ -229,7 +230,7 @@ impl Incidents {
         evicted.len() as u64 + self.remove_ended(now, findings)
     }
 
-    fn end(&mut self, scope: u128) {
+    fn end(&mut self, scope: ScopeKey) {
         if let Some(id) = self
             .running
             .remove(scope)
@@ -275,7 +276,7 @@ impl Incidents {
 }
 
 /// Returns the scopes of `count` records: each is the oldest one of the sender that has the most.
-fn unfair(mut records: Vec<(u128, &Arc<Incident>)>, count: usize) -> Vec<u128> {
+fn unfair(mut records: Vec<(ScopeKey, &Arc<Incident>)>, count: usize) -> Vec<ScopeKey> {
     records
         .sort_unstable_by_key(|(scope, record)| (&record.sender, Reverse(record.last_at), *scope));
     let by_sender = records.chunk_by(|(_, left), (_, right)| left.sender == right.sender);
