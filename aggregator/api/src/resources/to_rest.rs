@@ -163,7 +163,7 @@ pub(crate) fn author_kind(kind: AuthorKind) -> rest::AuthorKind {
 
 pub(crate) fn login_method(method: &LoginMethod) -> rest::LoginMethod {
     match method {
-        LoginMethod::None | LoginMethod::OidcByName => rest::LoginMethod::None,
+        LoginMethod::None => rest::LoginMethod::None,
         LoginMethod::Password(_) => rest::LoginMethod::Password,
         LoginMethod::Link { .. } => rest::LoginMethod::Link,
         LoginMethod::Oidc(_) => rest::LoginMethod::Oidc,
