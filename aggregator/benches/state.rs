@@ -1,7 +1,8 @@
-//! Cost of a million findings in the replicated state: memory, and the time for which a copy blocks the state.
+//! Cost of a million findings in the replicated state: memory, and the time for which a copy blocks
+//! the state.
 //!
-//! `cargo bench -p tiercel-aggregator --bench state`. Most times are processor times, which other programs affect
-//! little.
+//! `cargo bench -p tiercel-aggregator --bench state`. Most times are processor times, which other
+//! programs affect little.
 
 #![expect(clippy::print_stdout, reason = "the figures are the result")]
 
@@ -84,7 +85,8 @@ fn main() {
     figure("decoding it", milliseconds(decoding), "ms");
 }
 
-/// Measures wall-clock time: a copy is shorter than the milliseconds in which the kernel counts processor time.
+/// Measures wall-clock time: a copy is shorter than the milliseconds in which the kernel counts
+/// processor time.
 fn copying_time(state: &State) -> Duration {
     let began_at = Instant::now();
     let copy = state.clone();
@@ -150,7 +152,8 @@ fn alert(number: u64) -> StoredAlert {
             name: alert.hostname.clone(),
         },
         resource: alert.hostname.clone(),
-        // An odd factor keeps the fingerprints distinct, and the product is distributed like a hash.
+        // An odd factor keeps the fingerprints distinct, and the product is distributed like a
+        // hash.
         fingerprint: Fingerprint(
             u128::from(number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
         ),

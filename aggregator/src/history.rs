@@ -1,4 +1,5 @@
-//! Keeps the history of this node complete: copies what it lacks from the other members, and compares it with theirs.
+//! Keeps the history of this node complete: copies what it lacks from the other members, and
+//! compares it with theirs.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,8 +14,8 @@ use tracing::{info, warn};
 
 const COMPONENT: &str = "history_replica";
 
-/// Limit for copying, so that the disks and the network remain available for the log. A full history of the default size
-/// takes about a minute.
+/// Limit for copying, so that the disks and the network remain available for the log. A full
+/// history of the default size takes about a minute.
 const COPIED_BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 
 /// Pause after each block that was compared with other members. It limits the check to about 2 MB

@@ -10,8 +10,8 @@ mod cli;
 
 use std::process::ExitCode;
 
-/// Alerts are allocated on one thread and freed on another. The allocator of glibc is slow at this, and keeps the freed
-/// memory.
+/// Alerts are allocated on one thread and freed on another. The allocator of glibc is slow at this,
+/// and keeps the freed memory.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

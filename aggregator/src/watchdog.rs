@@ -1,6 +1,6 @@
-//! The watchdog: sends a notification at intervals to an external service, which raises an alarm when they stop. It
-//! takes the same path as every other notification, so it stops when there is no leader, no quorum or no connection to
-//! the receiver.
+//! The watchdog: sends a notification at intervals to an external service, which raises an alarm
+//! when they stop. It takes the same path as every other notification, so it stops when there is no
+//! leader, no quorum or no connection to the receiver.
 
 use std::time::{Duration, Instant};
 
@@ -20,8 +20,8 @@ const RULE: &str = "Tiercel internal: watchdog";
 /// How often the leader checks whether a notification is due. The leader can change at any time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Sends watchdog notifications while this node is the leader, until `stop` is cancelled. Must be called inside a tokio
-/// runtime.
+/// Sends watchdog notifications while this node is the leader, until `stop` is cancelled. Must be
+/// called inside a tokio runtime.
 pub fn start(cluster: Cluster, parser: Parser, stop: CancellationToken) {
     tokio::spawn(async move {
         let mut sent_at: Option<Instant> = None;

@@ -40,8 +40,9 @@ impl Ca {
         Self::self_signed(params, KeyPair::generate()?, trust_domain, validity)
     }
 
-    /// Creates the CA with which aggregators issue certificates to agents that join, and writes `agent-ca.pem` and
-    /// `agent-ca.key`. Its certificate limits it to agents, so a stolen key does not endanger the cluster.
+    /// Creates the CA with which aggregators issue certificates to agents that join, and writes
+    /// `agent-ca.pem` and `agent-ca.key`. Its certificate limits it to agents, so a stolen key does
+    /// not endanger the cluster.
     pub fn create_agent_ca(
         &self,
         dir: &Path,
@@ -56,8 +57,8 @@ impl Ca {
         )];
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        // With this purpose, other programs that trust the root CA, such as browsers, accept no server
-        // certificate from the agent CA.
+        // With this purpose, other programs that trust the root CA, such as browsers, accept no
+        // server certificate from the agent CA.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
 
@@ -124,9 +125,9 @@ impl Ca {
         })
     }
 
-    /// Takes over the CA of another tool. If its certificate cannot be used as it is, creates a new one for the same name
-    /// and key, which also verifies all certificates issued before, and returns the reason. The default of `trust_domain`
-    /// is that of the certificate.
+    /// Takes over the CA of another tool. If its certificate cannot be used as it is, creates a new
+    /// one for the same name and key, which also verifies all certificates issued before, and
+    /// returns the reason. The default of `trust_domain` is that of the certificate.
     pub fn take_over(
         files: &KeyPairFiles,
         trust_domain: Option<&str>,
@@ -174,7 +175,8 @@ impl Ca {
         Ok((ca, None))
     }
 
-    /// Writes `ca.pem` and `ca.key` to a directory, which is created if needed. Never overwrites files.
+    /// Writes `ca.pem` and `ca.key` to a directory, which is created if needed. Never overwrites
+    /// files.
     pub fn save(&self, dir: &Path) -> Result<KeyPairFiles, CertsError> {
         let files = KeyPairFiles::ca(dir);
         files::create(
@@ -247,8 +249,8 @@ fn params_of(certificate: &X509Certificate<'_>) -> Option<CertificateParams> {
     Some(params)
 }
 
-/// Copies a name with its encoding, because names are compared byte by byte. Returns `None` if the library cannot
-/// represent it.
+/// Copies a name with its encoding, because names are compared byte by byte. Returns `None` if the
+/// library cannot represent it.
 fn copy_name(name: &X509Name<'_>) -> Option<DistinguishedName> {
     let mut copy = DistinguishedName::new();
     for part in name.iter() {

@@ -49,7 +49,8 @@ impl std::fmt::Debug for Issued {
 }
 
 impl Issued {
-    /// Writes `<role>-<name>.pem` and `.key` to a directory, which is created if needed. Never overwrites files.
+    /// Writes `<role>-<name>.pem` and `.key` to a directory, which is created if needed. Never
+    /// overwrites files.
     pub fn save(&self, dir: &Path, role: Role, name: &str) -> Result<KeyPairFiles, CertsError> {
         let files = KeyPairFiles::of(dir, role, name);
         files::create(&files, &self.certificate_pem, &self.key_pem)?;
@@ -58,8 +59,9 @@ impl Issued {
 }
 
 impl Ca {
-    /// Issues a certificate for a new ECDSA P-256 key. Aggregator certificates always include `localhost`, `127.0.0.1`
-    /// and `::1`, for health checks and for `tiercelctl` on the node. Clients are viewers.
+    /// Issues a certificate for a new ECDSA P-256 key. Aggregator certificates always include
+    /// `localhost`, `127.0.0.1` and `::1`, for health checks and for `tiercelctl` on the node.
+    /// Clients are viewers.
     pub fn issue(&self, request: &Request) -> Result<Issued, CertsError> {
         self.issue_with_role(request, ClientRole::Viewer)
     }

@@ -1,7 +1,8 @@
 //! PKI of an installation: creates the CA, and issues, renews and describes certificates.
 //!
-//! An installation has one CA and one trust domain, stored as SAN URI of the CA certificate. Issued certificates have
-//! the SAN URI `spiffe://<trust domain>/<role>/<name>`, which `tiercel_tls` reads.
+//! An installation has one CA and one trust domain, stored as SAN URI of the CA certificate. Issued
+//! certificates have the SAN URI `spiffe://<trust domain>/<role>/<name>`, which `tiercel_tls`
+//! reads.
 //!
 //! Start with [`Ca`], which is created, saved and loaded in `ca.rs`, and issues a certificate for a
 //! [`Request`] in `issue.rs`. [`inspect()`] and [`renew()`] work on existing files. The program

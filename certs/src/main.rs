@@ -47,13 +47,14 @@ Exit codes: 0 success, 1 error or expired certificate, 2 invalid usage.";
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create a CA: ca.pem is copied to every node, ca.key must stay on this machine. Aggregators with agent-ca.pem and
-    /// agent-ca.key can issue certificates to agents.
+    /// Create a CA: ca.pem is copied to every node, ca.key must stay on this machine. Aggregators
+    /// with agent-ca.pem and agent-ca.key can issue certificates to agents.
     Init {
         /// Directory for the two files; created if needed.
         #[arg(long)]
         dir: PathBuf,
-        /// Name of the installation. Peers of other installations are rejected [default: tiercel, or that of --ca-cert].
+        /// Name of the installation. Peers of other installations are rejected [default: tiercel,
+        /// or that of --ca-cert].
         #[arg(long)]
         trust_domain: Option<String>,
         /// Certificate of an existing CA to use instead of a new one.
@@ -81,7 +82,8 @@ enum Command {
         /// DNS name of the peer; can be repeated. Aggregator certificates always include localhost.
         #[arg(long = "dns", value_name = "NAME")]
         dns_names: Vec<String>,
-        /// IP address of the peer; can be repeated. Aggregator certificates always include 127.0.0.1 and ::1.
+        /// IP address of the peer; can be repeated. Aggregator certificates always include
+        /// 127.0.0.1 and ::1.
         #[arg(long = "ip", value_name = "ADDR")]
         addresses: Vec<IpAddr>,
         /// Validity of the certificate in days.
@@ -109,7 +111,8 @@ enum Command {
         #[arg(long = "ip", value_name = "ADDR")]
         addresses: Vec<IpAddr>,
     },
-    /// Create the certificates of a Helm release as Secrets, and renew those that expire soon. Runs in a pod of the chart.
+    /// Create the certificates of a Helm release as Secrets, and renew those that expire soon. Runs
+    /// in a pod of the chart.
     Kubernetes(kubernetes::Arguments),
     /// Show the content of certificates and when they expire.
     Inspect {
@@ -225,7 +228,8 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes the files of a new CA, or of an `existing` one that is taken over, and those of the agent CA.
+/// Writes the files of a new CA, or of an `existing` one that is taken over, and those of the agent
+/// CA.
 fn init(
     dir: &Path,
     trust_domain: Option<&str>,

@@ -17,8 +17,8 @@ pub struct Names {
     pub addresses: Vec<IpAddr>,
 }
 
-/// Replaces `certificate` and the `.key` file next to it with new ones for the same identity and names, plus
-/// `additional` names.
+/// Replaces `certificate` and the `.key` file next to it with new ones for the same identity and
+/// names, plus `additional` names.
 pub fn renew(
     ca: &Ca,
     certificate: &Path,

@@ -291,7 +291,8 @@ fn errors_name_the_cause() {
     assert!(!dir.path().join("other").exists());
 }
 
-/// CAs as other tools create them: script, options of `init`, and the expected reason for a new certificate.
+/// CAs as other tools create them: script, options of `init`, and the expected reason for a new
+/// certificate.
 #[test]
 fn existing_ca_is_taken_over() {
     let new = "is a new certificate for the same name and key as ca.crt: ";

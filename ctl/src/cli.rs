@@ -38,7 +38,8 @@ pub(crate) struct Cli {
     #[command(flatten)]
     connection: Connection,
 
-    /// Output format: a table, also with further columns, or one JSON or YAML document for each item.
+    /// Output format: a table, also with further columns, or one JSON or YAML document for each
+    /// item.
     #[arg(long, short, global = true, value_enum, default_value_t = Format::Table, env = "TIERCEL_OUTPUT")]
     output: Format,
 
@@ -83,7 +84,8 @@ enum Command {
     /// List pending and failed notifications; resend failed ones.
     #[command(subcommand, alias = "notification")]
     Notifications(notifications::NotificationsCommand),
-    /// Show and change the configuration that all aggregators share, and import that of other programs.
+    /// Show and change the configuration that all aggregators share, and import that of other
+    /// programs.
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Manage users of the web UI and the API.

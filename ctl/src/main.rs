@@ -5,8 +5,8 @@
 //!
 //! Start with [`cli`], which lists the groups of commands. Each group has a module in [`commands`]
 //! with its arguments. A command sends requests with [`client::Client`], and prints the response
-//! with [`output::Output`], either as JSON or YAML or as a [`table::Table`]. [`import`] is a part of
-//! its own: it converts the configuration of Falco, falcosidekick and Alertmanager.
+//! with [`output::Output`], either as JSON or YAML or as a [`table::Table`]. [`import`] is a part
+//! of its own: it converts the configuration of Falco, falcosidekick and Alertmanager.
 
 mod cli;
 mod client;

@@ -43,7 +43,8 @@ impl Output {
         self.format == Format::Wide
     }
 
-    /// Prints a line with control characters escaped. Flushes, so that `alerts tail` shows alerts immediately.
+    /// Prints a line with control characters escaped. Flushes, so that `alerts tail` shows alerts
+    /// immediately.
     pub(crate) fn line(&mut self, text: &str) -> io::Result<()> {
         let mut stdout = io::stdout().lock();
         writeln!(stdout, "{}", escape_controls(text))?;

@@ -21,7 +21,8 @@ fn count() {
 #[derive(Debug)]
 pub(crate) struct Counting;
 
-// SAFETY: every call is forwarded to the system allocator without changes; the counter does not allocate.
+// SAFETY: every call is forwarded to the system allocator without changes; the counter does not
+// allocate.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count();
@@ -30,7 +31,8 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: `pointer` comes from `alloc` or `realloc` above, that is from `System`, with this layout.
+        // SAFETY: `pointer` comes from `alloc` or `realloc` above, that is from `System`, with this
+        // layout.
         unsafe { System.dealloc(pointer, layout) }
     }
 

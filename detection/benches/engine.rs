@@ -1,7 +1,8 @@
 //! Measures how many events per second one core evaluates, by number of rules.
 //!
-//! `cargo bench -p tiercel-detection --bench engine`. The official rules are read from `TIERCEL_COMPAT_DIR` (or
-//! `../shared/data` beside the workspace); without them only generated rules are measured. `-- all` measures one set.
+//! `cargo bench -p tiercel-detection --bench engine`. The official rules are read from
+//! `TIERCEL_COMPAT_DIR` (or `../shared/data` beside the workspace); without them only generated
+//! rules are measured. `-- all` measures one set.
 
 #![expect(clippy::print_stdout, reason = "the table is the result")]
 
@@ -18,7 +19,8 @@ static ALLOCATOR: counting::Counting = counting::Counting;
 /// Duration of one measurement.
 const CELL_TIME: Duration = Duration::from_millis(700);
 
-/// Number of parts of a measurement. The best part counts, to reduce the influence of other programs.
+/// Number of parts of a measurement. The best part counts, to reduce the influence of other
+/// programs.
 const ROUNDS: u32 = 7;
 
 fn main() {

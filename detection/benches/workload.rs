@@ -120,7 +120,8 @@ fn process((name, exe_path, arguments): (&str, &str, &str), contained: bool) -> 
     })
 }
 
-/// Returns server processes, half of them in containers. As in the agent, events share their process.
+/// Returns server processes, half of them in containers. As in the agent, events share their
+/// process.
 fn servers() -> Vec<Arc<Process>> {
     [true, false]
         .into_iter()

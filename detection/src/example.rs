@@ -1,7 +1,7 @@
 //! An event as a map of fields: `{"evt.type": "openat", "proc.name": "cat"}`.
 //!
-//! Used by the examples in rule files, by `rules eval` and by tests. A missing key is a missing field; no field is
-//! derived from others.
+//! Used by the examples in rule files, by `rules eval` and by tests. A missing key is a missing
+//! field; no field is derived from others.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -115,10 +115,10 @@ impl FieldMap {
         }
     }
 
-    /// Converts the fields of a JSON object. A list sets several values for fields that conditions test one by one
-    /// (`fd.ip`, `proc.aname` without an argument); `null` is the same as a missing key. `{"hex": "2f70ff"}` sets bytes
-    /// that are not valid UTF-8. `evt.time` and `evt.rawtime` are in nanoseconds. With a field of `k8s_audit`, the
-    /// event belongs to that source.
+    /// Converts the fields of a JSON object. A list sets several values for fields that conditions
+    /// test one by one (`fd.ip`, `proc.aname` without an argument); `null` is the same as a missing
+    /// key. `{"hex": "2f70ff"}` sets bytes that are not valid UTF-8. `evt.time` and `evt.rawtime`
+    /// are in nanoseconds. With a field of `k8s_audit`, the event belongs to that source.
     pub fn from_json(fields: &serde_json::Map<String, Json>) -> Result<Self, ExampleError> {
         let mut map = Self::default();
         for (name, value) in fields {

@@ -1,7 +1,7 @@
 //! The rule engine: events and rules in, alerts out.
 //!
-//! The crate does no IO, reads no clock and uses no randomness; time zone, host name and rule texts are arguments. A
-//! replayed capture file therefore always produces the same alerts.
+//! The crate does no IO, reads no clock and uses no randomness; time zone, host name and rule texts
+//! are arguments. A replayed capture file therefore always produces the same alerts.
 //!
 //! [`RuleSet::load`] turns rule files, in the format of Falco or of Sigma, into a [`RuleSet`] and a
 //! [`LoadReport`] with the errors and warnings. An [`Engine`] evaluates each [`Event`] against the

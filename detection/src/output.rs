@@ -39,7 +39,8 @@ enum Token {
         /// The fields in a transformer, which are also included in `output_fields`.
         fields: Vec<(Text, FieldRef)>,
     },
-    /// A value that the caller provides because the event does not have it, such as `step1.fd.name`.
+    /// A value that the caller provides because the event does not have it, such as
+    /// `step1.fd.name`.
     Given(Text),
 }
 
@@ -52,8 +53,8 @@ pub struct RenderedOutput {
 }
 
 impl Format {
-    /// Parses a format string. With a leading `*`, missing fields are printed as `<NA>`; otherwise a missing field
-    /// suppresses the text.
+    /// Parses a format string. With a leading `*`, missing fields are printed as `<NA>`; otherwise
+    /// a missing field suppresses the text.
     pub fn parse(text: &str) -> Result<Self, FormatError> {
         Self::parse_with(text, |_| None)
     }
@@ -93,7 +94,8 @@ impl Format {
         })
     }
 
-    /// Renders the values of an event. Returns `None` if a field is missing and the format has no leading `*`.
+    /// Renders the values of an event. Returns `None` if a field is missing and the format has no
+    /// leading `*`.
     pub fn render<F: Fields>(&self, fields: &F) -> Option<RenderedOutput> {
         self.render_with(fields, &[])
     }
@@ -193,7 +195,8 @@ fn format_error(offset: usize, rest: &str, message: Option<String>) -> FormatErr
     }
 }
 
-/// Returns the value for `output_fields`: times of the event in nanoseconds since the epoch, other values unchanged.
+/// Returns the value for `output_fields`: times of the event in nanoseconds since the epoch, other
+/// values unchanged.
 fn output_value<F: Fields>(source: &Source, value: FieldValue, fields: &F) -> FieldValue {
     match source {
         Source::Field(field) if is_event_time(field.id) => FieldValue::Unsigned(fields.time().0),
@@ -277,7 +280,8 @@ fn plain(text: &str, width: Option<usize>) -> Result<(Token, usize), Option<Stri
     Ok((token, length))
 }
 
-/// Returns the key of a transformed value in `output_fields`: the expression without spaces and quotes.
+/// Returns the key of a transformed value in `output_fields`: the expression without spaces and
+/// quotes.
 fn key(operand: &Operand) -> String {
     match operand {
         Operand::Field(field) => field.to_string(),

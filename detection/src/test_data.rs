@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-/// Returns a part of the directory in `TIERCEL_COMPAT_DIR` or the default one; prints `SKIPPED` if it does not exist.
+/// Returns a part of the directory in `TIERCEL_COMPAT_DIR` or the default one; prints `SKIPPED` if
+/// it does not exist.
 pub(crate) fn directory(part: &str) -> Option<PathBuf> {
     let named = std::env::var_os("TIERCEL_COMPAT_DIR").map(PathBuf::from);
     let default = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");

@@ -1,4 +1,5 @@
-//! Generates `docs/coverage.md` from the default rules. Run with `UPDATE_EXPECT=1` after changing them.
+//! Generates `docs/coverage.md` from the default rules. Run with `UPDATE_EXPECT=1` after changing
+//! them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

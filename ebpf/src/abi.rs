@@ -1,7 +1,9 @@
-//! Records that the BPF programs write (`src/bpf/records.h`) and maps that they read (`src/bpf/maps.h`).
+//! Records that the BPF programs write (`src/bpf/records.h`) and maps that they read
+//! (`src/bpf/maps.h`).
 //!
-//! A record is a fixed part followed by a tail of bytes; a [`Span`] refers to a part of the tail. The C side uses the
-//! same names; `tests/layout.rs` compares every size and offset with the BTF of the compiled object.
+//! A record is a fixed part followed by a tail of bytes; a [`Span`] refers to a part of the tail.
+//! The C side uses the same names; `tests/layout.rs` compares every size and offset with the BTF of
+//! the compiled object.
 
 /// Size and fields of a structure, for the comparison with the C side.
 #[derive(Debug, Clone, Copy)]
@@ -14,8 +16,8 @@ pub struct Layout {
     pub fields: &'static [(&'static str, usize)],
 }
 
-/// Declares `#[repr(C)]` structures with their C name and size. Fields are integers, arrays of integers or such
-/// structures, so that every sequence of bytes is a valid value.
+/// Declares `#[repr(C)]` structures with their C name and size. Fields are integers, arrays of
+/// integers or such structures, so that every sequence of bytes is a valid value.
 macro_rules! structures {
     ($($(#[$doc:meta])* $name:ident = $c_name:literal, $size:literal bytes {
         $($(#[$field_doc:meta])* $field:ident: $type:ty,)*
@@ -29,13 +31,15 @@ macro_rules! structures {
             const _: () = assert!(size_of::<$name>() == $size);
 
             impl $name {
-                /// Reads the structure from the start of `bytes`; returns `None` if they are too short.
+                /// Reads the structure from the start of `bytes`; returns `None` if they are too
+                /// short.
                 pub fn read(bytes: &[u8]) -> Option<Self> {
                     if bytes.len() < size_of::<Self>() {
                         return None;
                     }
-                    // SAFETY: the length was checked just above, any alignment is allowed by `read_unaligned`, and the
-                    // macro admits only fields for which every bit pattern is valid.
+                    // SAFETY: the length was checked just above, any alignment is allowed by
+                    // `read_unaligned`, and the macro admits only fields for which every bit
+                    // pattern is valid.
                     Some(unsafe { bytes.as_ptr().cast::<Self>().read_unaligned() })
                 }
             }
@@ -394,7 +398,8 @@ structures! {
         made: u32,
     }
 
-    /// How a system call is recorded: the positions of its arguments, `ARGUMENT_NONE` for missing ones.
+    /// How a system call is recorded: the positions of its arguments, `ARGUMENT_NONE` for missing
+    /// ones.
     CallPlan = "call_plan", 20 bytes {
         /// One of `HANDLER_*`.
         handler: u8,
@@ -495,8 +500,8 @@ structures! {
         in_containers: u32,
         /// Alternatives that do not depend on a path.
         without_path: u32,
-        /// Position of the argument for `by_choice`, or [`CHOICE_RESULT`], [`CHOICE_MESSAGE_ADDRESS`] or
-        /// [`ARGUMENT_NONE`].
+        /// Position of the argument for `by_choice`, or [`CHOICE_RESULT`],
+        /// [`CHOICE_MESSAGE_ADDRESS`] or [`ARGUMENT_NONE`].
         choice: i8,
         /// Position of the argument with the bits, or [`ARGUMENT_NONE`].
         bits_argument: i8,

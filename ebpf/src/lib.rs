@@ -73,8 +73,8 @@ impl Object {
         self.portable
     }
 
-    /// Returns the faster variant that reads kernel memory by plain loads, given the BTF ID of the kernel function
-    /// `bpf_rdonly_cast` (Linux 6.2).
+    /// Returns the faster variant that reads kernel memory by plain loads, given the BTF ID of the
+    /// kernel function `bpf_rdonly_cast` (Linux 6.2).
     pub fn with_direct_reads(&self, rdonly_cast: u32) -> Vec<u8> {
         let placeholder_call = PLACEHOLDER << 32 | CALL_HELPER;
         let real_call = u64::from(rdonly_cast) << 32 | CALL_KERNEL_FUNCTION;

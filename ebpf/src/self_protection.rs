@@ -1,5 +1,5 @@
-//! Events that the self-protection programs write (`src/bpf/self_protection.h`), and the keys of the map with the
-//! agent's own objects.
+//! Events that the self-protection programs write (`src/bpf/self_protection.h`), and the keys of
+//! the map with the agent's own objects.
 
 use crate::abi::Layout;
 

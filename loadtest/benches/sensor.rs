@@ -1,9 +1,11 @@
-//! Overhead of the agent: slowdown of other programs, CPU time, latency, memory and start-up time. Only reports.
+//! Overhead of the agent: slowdown of other programs, CPU time, latency, memory and start-up time.
+//! Only reports.
 //!
-//! Run with `make bench-sensor`; needs root, a kernel with BTF, and an agent built in the same profile. The variants
-//! run alternately. `TIERCEL_BENCH_BASELINE` names another build of the agent to compare with. The time of a load is
-//! the CPU time of its programs. The scope of the agent is limited to the loads. The last rows are the kernel's own statistics
-//! of the BPF programs, which vary less; the empty program shows what the statistics themselves cost.
+//! Run with `make bench-sensor`; needs root, a kernel with BTF, and an agent built in the same
+//! profile. The variants run alternately. `TIERCEL_BENCH_BASELINE` names another build of the agent
+//! to compare with. The time of a load is the CPU time of its programs. The scope of the agent is
+//! limited to the loads. The last rows are the kernel's own statistics of the BPF programs, which
+//! vary less; the empty program shows what the statistics themselves cost.
 
 #![cfg_attr(
     not(target_arch = "x86_64"),
@@ -33,17 +35,20 @@ use tiercel_tests::harness::{
 
 /// Default number of rounds; `TIERCEL_BENCH_ROUNDS` overrides it.
 const ROUNDS: usize = 6;
-/// Runs of a load in each round. The fastest counts, because other guests of a virtual machine's host only add time.
+/// Runs of a load in each round. The fastest counts, because other guests of a virtual machine's
+/// host only add time.
 const RUNS: u32 = 5;
 /// Time limit of a load on a busy machine.
 const LOOP_LIMIT: Duration = Duration::from_secs(120);
 /// Number of idle processes in the last memory measurement.
 const IDLE_PROCESSES: u64 = 10_000;
-/// Alerts for the latency in each round, and the pause before each, in which the agent becomes idle.
+/// Alerts for the latency in each round, and the pause before each, in which the agent becomes
+/// idle.
 const ALERTS: usize = 100;
 const ALERT_PAUSE: Duration = Duration::from_millis(23);
 
-/// Part of every variant. Alone, it shows the cost of the hooks without any rule about files or sockets.
+/// Part of every variant. Alone, it shows the cost of the hooks without any rule about files or
+/// sockets.
 const MARKER_RULE: &str = "- {rule: marker, desc: x, priority: CRITICAL, output: x, condition: evt.type = execve and proc.name = marker}";
 
 const EVERYDAY: &str = r#"#!/bin/sh -e
@@ -55,7 +60,8 @@ grep -r -c ioctl /usr/include/linux | sort >counts
 tar -C /usr/include -c linux | gzip -1 >headers.tar.gz
 "#;
 
-/// Falco 0.44.1 with its official rules, measured earlier on another machine with two CPUs and with similar loads.
+/// Falco 0.44.1 with its official rules, measured earlier on another machine with two CPUs and with
+/// similar loads.
 const FALCO: [(&str, &str); 10] = [
     ("open /dev/null, ratio", "1.58"),
     ("fork and exec, ratio", "1.08"),
@@ -239,7 +245,8 @@ impl Bench {
         agent.terminate().map(|()| round)
     }
 
-    /// Returns the time that each BPF program takes for one operation of a load, in the fastest run. An open includes its close.
+    /// Returns the time that each BPF program takes for one operation of a load, in the fastest
+    /// run. An open includes its close.
     fn program_ns(&self, load: &Load) -> anyhow::Result<BTreeMap<String, f64>> {
         let mut fastest = BTreeMap::new();
         for _ in 0..RUNS * 2 {
@@ -356,7 +363,8 @@ fn attach_empty_program() -> anyhow::Result<OwnedFd> {
     const RAW_TRACEPOINT_OPEN: i32 = 17;
     const TYPE_RAW_TRACEPOINT: u64 = 17;
     let bpf = |command: i32, attributes: &[u64]| {
-        // SAFETY: the kernel reads the attributes and the memory that they point to, which outlives the call.
+        // SAFETY: the kernel reads the attributes and the memory that they point to, which outlives
+        // the call.
         let result = unsafe {
             nix::libc::syscall(
                 nix::libc::SYS_bpf,

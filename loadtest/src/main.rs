@@ -16,22 +16,24 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Try attacks under the default rules, and print for each the alert, its delay and the process that it names.
-    /// Briefly creates harmless files in /etc and /usr/bin: do not use on production machines.
+    /// Try attacks under the default rules, and print for each the alert, its delay and the process
+    /// that it names. Briefly creates harmless files in /etc and /usr/bin: do not use on production
+    /// machines.
     Attacks(attacks::AttacksArguments),
-    /// Measure throughput, failover and memory of three aggregators on this machine, and compare with Alertmanager.
-    /// Takes about five minutes; `make bench-cluster` runs an optimized build.
+    /// Measure throughput, failover and memory of three aggregators on this machine, and compare
+    /// with Alertmanager. Takes about five minutes; `make bench-cluster` runs an optimized build.
     Bench(bench::BenchArguments),
-    /// Inject faults into a cluster of three aggregators, then check that no alert was lost, invented or notified
-    /// twice.
+    /// Inject faults into a cluster of three aggregators, then check that no alert was lost,
+    /// invented or notified twice.
     Chaos(chaos::ChaosArguments),
-    /// Send the alerts of a realistic day at once: 50 hosts with backups, deployments and administrators, and three attacks.
+    /// Send the alerts of a realistic day at once: 50 hosts with backups, deployments and
+    /// administrators, and three attacks.
     Day(day::DayArguments),
     /// Send alerts as a synthetic agent and print the counters.
     Storm(storm::StormArguments),
-    /// Run benign workloads under the default rules and count the alerts, all of which are false positives. Installs
-    /// and removes a package, creates and removes an account, and runs the daily jobs of the machine: do not use on
-    /// production machines.
+    /// Run benign workloads under the default rules and count the alerts, all of which are false
+    /// positives. Installs and removes a package, creates and removes an account, and runs the
+    /// daily jobs of the machine: do not use on production machines.
     Benign(benign::BenignArguments),
 }
 

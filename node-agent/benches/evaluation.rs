@@ -1,10 +1,12 @@
-//! Measures the evaluation of real events on one core, by the number of rules, the stages from record to alert, and
-//! the replay of capture files.
+//! Measures the evaluation of real events on one core, by the number of rules, the stages from
+//! record to alert, and the replay of capture files.
 //!
-//! `cargo bench -p tiercel-agent --bench evaluation`; with `additions`, only the cost of correlations and Sigma rules. Rules: Falco's official ones from `TIERCEL_COMPAT_DIR`, and generated
-//! ones up to the number in the row. Events: the capture file in `TIERCEL_BENCH_RECORDING`, a new capture file (as root), or
-//! that of the demo; and the capture files of Falco and sysdig in `TIERCEL_COMPAT_DIR`. All results are the best of several
-//! rounds. Except for replays they are CPU times, which other programs hardly affect.
+//! `cargo bench -p tiercel-agent --bench evaluation`; with `additions`, only the cost of
+//! correlations and Sigma rules. Rules: Falco's official ones from `TIERCEL_COMPAT_DIR`, and
+//! generated ones up to the number in the row. Events: the capture file in
+//! `TIERCEL_BENCH_RECORDING`, a new capture file (as root), or that of the demo; and the capture
+//! files of Falco and sysdig in `TIERCEL_COMPAT_DIR`. All results are the best of several rounds.
+//! Except for replays they are CPU times, which other programs hardly affect.
 
 #![expect(
     clippy::print_stdout,
@@ -48,13 +50,15 @@ const ROUND_TIME_MIN: Duration = Duration::from_millis(150);
 /// Rounds per measurement. The best one counts.
 const ROUNDS: u32 = 5;
 
-/// Rounds with one and two threads. There are more of them, so that in one round no other program uses the cores.
+/// Rounds with one and two threads. There are more of them, so that in one round no other program
+/// uses the cores.
 const SCALING_ROUNDS: u32 = 7;
 
 /// Rounds for the cost of correlations and Sigma rules, which is a few percent.
 const ADDITIONS_ROUNDS: u32 = 21;
 
-/// These rules of SigmaHQ match each round of the workload. The cost of their alerts has a row of its own.
+/// These rules of SigmaHQ match each round of the workload. The cost of their alerts has a row of
+/// its own.
 const SIGMA_MATCHES: [&str; 3] = [
     "Chmod Targeting Sensitive Directories",
     "File Deletion",
@@ -64,14 +68,15 @@ const SIGMA_MATCHES: [&str; 3] = [
 /// Recorded events in the measurement of the rules alone.
 const EVALUATED_MAX: usize = 50_000;
 
-/// The `.scap` file in `TIERCEL_COMPAT_DIR` with the most system calls, and the position of its first event.
+/// The `.scap` file in `TIERCEL_COMPAT_DIR` with the most system calls, and the position of its
+/// first event.
 const SCAP: (&str, usize) = ("scap/sf-collector/namespaces/setns.scap", 410_156);
 
 /// How often its 9,947 events are repeated, so that the start of the replay does not count.
 const SCAP_REPETITIONS: usize = 100;
 
-/// The workload for a new capture file: process, file and network events, similar to a build, and one event that matches a
-/// rule.
+/// The workload for a new capture file: process, file and network events, similar to a build, and
+/// one event that matches a rule.
 const WORKLOAD: &str = r#"
 folder=$(mktemp -d)
 for i in $(seq 1000); do
@@ -155,7 +160,8 @@ struct Rules {
     set: RuleSet,
 }
 
-/// Returns the official rules that are enabled by default, all official rules, and all of them with generated ones.
+/// Returns the official rules that are enabled by default, all official rules, and all of them with
+/// generated ones.
 fn rule_sets() -> anyhow::Result<Vec<Rules>> {
     let official = workload::official(workload::ALL);
     if official.is_none() {
@@ -226,8 +232,9 @@ fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
     );
 }
 
-/// Measures what the default correlations and SigmaHQ's rules cost. All sets take turns in each round, and a ratio is the median
-/// of those of the rounds, so that a change of the machine's speed affects all alike.
+/// Measures what the default correlations and SigmaHQ's rules cost. All sets take turns in each
+/// round, and a ratio is the median of those of the rounds, so that a change of the machine's speed
+/// affects all alike.
 fn additions(recording: &Path) -> anyhow::Result<()> {
     let sigma = rules::read_with_sigma(&[data_folder().join("correlation/sigmahq")]);
     let (Some(official), Ok(sigma)) = (workload::official(workload::ALL), sigma) else {
@@ -318,7 +325,8 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Replays batch by batch, as in the agent. Returns the cost of decoding and of detection, and the number of events.
+/// Replays batch by batch, as in the agent. Returns the cost of decoding and of detection, and the
+/// number of events.
 fn replay_stages(recording: &Path, set: &RuleSet) -> anyhow::Result<([Spent; 2], f64)> {
     let Input {
         mut source,
@@ -378,8 +386,9 @@ fn long_scap(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
     Ok(Some(path))
 }
 
-/// Measures a whole replay, and the speedup by a second core. The rounds alternate, so that other programs affect all of them
-/// alike. Two independent replays show the largest possible speedup on this machine.
+/// Measures a whole replay, and the speedup by a second core. The rounds alternate, so that other
+/// programs affect all of them alike. Two independent replays show the largest possible speedup on
+/// this machine.
 fn scaling(file: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
     let rate = |cores: &[usize]| on_cores(cores, || replay_rate(file, set.clone()));
     let [mut one, mut two, mut apart] = [0.0_f64; 3];
@@ -404,7 +413,8 @@ fn scaling(file: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the work on a thread that is limited to these cores, together with all threads that it starts.
+/// Runs the work on a thread that is limited to these cores, together with all threads that it
+/// starts.
 fn on_cores<T: Send>(
     cores: &[usize],
     work: impl FnOnce() -> anyhow::Result<T> + Send,

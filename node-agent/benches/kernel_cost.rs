@@ -1,6 +1,6 @@
-//! Cost of the BPF programs for monitored processes, in nanoseconds of CPU time per system call: without the programs, for
-//! calls that no rule needs, for calls that are filtered by value or path, and for captured calls. The variants alternate in
-//! one run; the best round counts.
+//! Cost of the BPF programs for monitored processes, in nanoseconds of CPU time per system call:
+//! without the programs, for calls that no rule needs, for calls that are filtered by value or
+//! path, and for captured calls. The variants alternate in one run; the best round counts.
 //!
 //! `cargo bench -p tiercel-agent --bench kernel_cost`; needs root and a kernel with BTF.
 
@@ -159,7 +159,8 @@ impl Worker {
     }
 }
 
-/// Nanoseconds of CPU that this process and its ended children have used: other load of the machine counts little.
+/// Nanoseconds of CPU that this process and its ended children have used: other load of the machine
+/// counts little.
 fn cpu_ns() -> io::Result<f64> {
     let mut total = 0.0;
     for who in [UsageWho::RUSAGE_SELF, UsageWho::RUSAGE_CHILDREN] {

@@ -13,8 +13,8 @@ pub fn now() -> Timestamp {
     Timestamp(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Returns the nanoseconds since boot, the clock of kernel events. If the clock cannot be read, returns the largest value:
-/// capture then delays no event.
+/// Returns the nanoseconds since boot, the clock of kernel events. If the clock cannot be read,
+/// returns the largest value: capture then delays no event.
 pub fn boot_ns() -> u64 {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(u64::MAX, |now| {
         let seconds = u64::try_from(now.tv_sec()).unwrap_or_default();

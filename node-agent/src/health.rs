@@ -11,7 +11,8 @@ use tiercel_health::{Components, State};
 /// How often each actor must report progress.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Time without progress after which an actor counts as stalled: several missed heartbeats, to tolerate a loaded machine.
+/// Time without progress after which an actor counts as stalled: several missed heartbeats, to
+/// tolerate a loaded machine.
 pub const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 static COMPONENTS: LazyLock<Components> = LazyLock::new(Components::default);

@@ -1,4 +1,5 @@
-//! Opens a source of events with everything that is needed to interpret them: the kernel of this machine, or a capture file.
+//! Opens a source of events with everything that is needed to interpret them: the kernel of this
+//! machine, or a capture file.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -52,8 +53,8 @@ impl Input {
         containers: &ContainerOptions,
         node_name: &str,
     ) -> anyhow::Result<Self> {
-        // The kernel filter depends on containers, so it is enabled only at the end of this function,
-        // when the existing containers are known.
+        // The kernel filter depends on containers, so it is enabled only at the end of this
+        // function, when the existing containers are known.
         let unfiltered = KernelOptions {
             syscalls: options.syscalls.clone().unfiltered(),
             ..options.clone()
@@ -92,7 +93,8 @@ impl Input {
             ..enrich::Options::for_scope(&options.scope)
         };
         let mut enricher = Enricher::new(&snapshot, Box::new(host), enrich_options);
-        // A process whose parent exited while /proc was read may be missing in both the snapshot and the events.
+        // A process whose parent exited while /proc was read may be missing in both the snapshot
+        // and the events.
         enricher.start_resync();
         source.add_container_processes(&enricher.container_processes_in_host_namespaces())?;
 
@@ -108,7 +110,8 @@ impl Input {
         })
     }
 
-    /// Replays a capture file. Times are formatted in UTC, so that the output is the same on every machine.
+    /// Replays a capture file. Times are formatted in UTC, so that the output is the same on every
+    /// machine.
     ///
     /// # Errors
     /// If the file cannot be read or is damaged.

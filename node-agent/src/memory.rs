@@ -27,8 +27,8 @@ pub(crate) fn configure_allocator() {
     }
 }
 
-/// Returns free memory to the operating system. Loading rules and BTF temporarily needs about 10 MB, which the
-/// allocator would otherwise keep.
+/// Returns free memory to the operating system. Loading rules and BTF temporarily needs about 10
+/// MB, which the allocator would otherwise keep.
 pub(crate) fn release_free() {
     #[cfg(target_env = "gnu")]
     // SAFETY: `malloc_trim` may be called at any time; it releases only unused pages.
@@ -101,9 +101,10 @@ fn cgroup_forbids_swapping() -> bool {
         .any(|cgroup| Path::new(&cgroup.pathname).ancestors().any(forbids))
 }
 
-/// Unmaps most of the second copy of each ring buffer. The kernel maps a ring buffer twice in a row, so that a record
-/// that wraps around can be read in one piece, and counts both copies as resident memory.
-/// Called before the capture is handed to another thread, which could drop the ring buffers meanwhile.
+/// Unmaps most of the second copy of each ring buffer. The kernel maps a ring buffer twice in a
+/// row, so that a record that wraps around can be read in one piece, and counts both copies as
+/// resident memory. Called before the capture is handed to another thread, which could drop the
+/// ring buffers meanwhile.
 pub(crate) fn unmap_ring_copies() {
     let Ok(page_bytes) = usize::try_from(procfs::page_size()) else {
         return;
@@ -131,8 +132,8 @@ fn addresses(text: &str) -> Option<Range<usize>> {
     Some(usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?)
 }
 
-/// Returns the addresses that are never read, if the line describes a ring buffer: a page with the position of the
-/// writer, and two copies of the data.
+/// Returns the addresses that are never read, if the line describes a ring buffer: a page with the
+/// position of the writer, and two copies of the data.
 fn unused_part(line: &str, page_bytes: usize) -> Option<Range<usize>> {
     let mapping = line.strip_suffix("anon_inode:bpf-map")?;
     let (range, _) = mapping.split_once(&format!(" r--s {page_bytes:08x} "))?;

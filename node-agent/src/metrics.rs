@@ -1,7 +1,7 @@
 //! The metrics recorder, and functions that register a metric together with its description.
 //!
-//! Each module declares its own metrics. Their names begin with `tiercel_agent_`. Metrics that Falco has as well keep
-//! Falco's names, so that its dashboards work with this agent.
+//! Each module declares its own metrics. Their names begin with `tiercel_agent_`. Metrics that
+//! Falco has as well keep Falco's names, so that its dashboards work with this agent.
 
 use std::sync::LazyLock;
 

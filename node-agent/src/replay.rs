@@ -20,17 +20,19 @@ const BATCHES: usize = 8;
 /// The result of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replayed {
-    /// Events that were read. In older `.scap` files, most enter events are part of their exit events.
+    /// Events that were read. In older `.scap` files, most enter events are part of their exit
+    /// events.
     pub events: u64,
     /// Events that are missing in a `.tcap` file.
     pub dropped: u64,
 }
 
-/// Evaluates a `.tcap` or `.scap` file on at most this number of threads, and passes the alerts to `output` in the
-/// order of their events.
+/// Evaluates a `.tcap` or `.scap` file on at most this number of threads, and passes the alerts to
+/// `output` in the order of their events.
 ///
 /// # Errors
-/// If `output` fails, or the file is damaged. The alerts before the damage in a `.scap` file are passed first.
+/// If `output` fails, or the file is damaged. The alerts before the damage in a `.scap` file are
+/// passed first.
 pub fn replay(
     path: &Path,
     rules: RuleSet,

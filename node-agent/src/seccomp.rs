@@ -1,7 +1,8 @@
 //! Restricts the running agent to the system calls that it needs.
 //!
-//! The capabilities of the agent would otherwise let an exploit start programs, take over other processes (`ptrace`,
-//! `process_vm_writev`, `pidfd_getfd`) and leave its mounts (`open_by_handle_at`).
+//! The capabilities of the agent would otherwise let an exploit start programs, take over other
+//! processes (`ptrace`, `process_vm_writev`, `pidfd_getfd`) and leave its mounts
+//! (`open_by_handle_at`).
 
 use anyhow::Context as _;
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
@@ -57,8 +58,8 @@ const LEGACY: &[i64] = &[
 #[cfg(not(target_arch = "x86_64"))]
 const LEGACY: &[i64] = &[];
 
-/// Installs the filter for all threads, unless the agent starts programs: they would inherit it. A failure does not
-/// stop the agent.
+/// Installs the filter for all threads, unless the agent starts programs: they would inherit it. A
+/// failure does not stop the agent.
 pub fn restrict(starts_programs: bool) {
     let active = gauge(
         "tiercel_agent_seccomp_active",
@@ -79,8 +80,8 @@ pub fn restrict(starts_programs: bool) {
     }
 }
 
-/// Builds the filter. Calls that are not allowed fail with `ENOSYS`, so that a newer C library falls
-/// back to the calls that it used before.
+/// Builds the filter. Calls that are not allowed fail with `ENOSYS`, so that a newer C library
+/// falls back to the calls that it used before.
 fn filter() -> anyhow::Result<BpfProgram> {
     let allowed = ALLOWED
         .iter()

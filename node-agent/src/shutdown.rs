@@ -1,4 +1,5 @@
-//! How the agent stops: on a signal, on a failure that a restart may fix, or immediately on a panic.
+//! How the agent stops: on a signal, on a failure that a restart may fix, or immediately on a
+//! panic.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,8 +8,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tracing::{error, info};
 
-/// Time for all stages together to process what they hold. Alerts in the spool are durable, so a timeout loses only what
-/// has not reached it.
+/// Time for all stages together to process what they hold. Alerts in the spool are durable, so a
+/// timeout loses only what has not reached it.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Why the agent stops.
@@ -22,8 +23,9 @@ pub enum Stop {
     Failure(String),
 }
 
-/// Reports that a stage failed and that the agent detects nothing any more. The process then exits, and systemd or
-/// Kubernetes restarts it: an agent that looks healthy but sees nothing is the worst failure.
+/// Reports that a stage failed and that the agent detects nothing any more. The process then exits,
+/// and systemd or Kubernetes restarts it: an agent that looks healthy but sees nothing is the worst
+/// failure.
 #[derive(Debug, Clone)]
 pub struct Failure(mpsc::Sender<String>);
 
@@ -54,8 +56,8 @@ impl ShutdownSignal {
         let terminate = signal(SignalKind::terminate())?;
         let interrupt = signal(SignalKind::interrupt())?;
 
-        // Log rotation may send SIGUSR1, which must not kill the agent. Nothing needs to be done: the
-        // file output finds a new file by itself. The handler stays when the stream is dropped.
+        // Log rotation may send SIGUSR1, which must not kill the agent. Nothing needs to be done:
+        // the file output finds a new file by itself. The handler stays when the stream is dropped.
         drop(signal(SignalKind::user_defined1())?);
 
         Ok((
@@ -79,7 +81,8 @@ impl ShutdownSignal {
     }
 }
 
-/// Counts what the stages passed on. It is shared, so that the log can show what was lost even if a stage hangs.
+/// Counts what the stages passed on. It is shared, so that the log can show what was lost even if a
+/// stage hangs.
 #[derive(Debug, Default)]
 pub struct ShutdownReport {
     received: AtomicU64,
@@ -113,8 +116,8 @@ impl ShutdownReport {
         self.alerts.load(Ordering::Relaxed).saturating_sub(spooled)
     }
 
-    /// Logs what is lost when the process exits now. `spooled` is the number of alerts in the spool, or `None` without an
-    /// uplink.
+    /// Logs what is lost when the process exits now. `spooled` is the number of alerts in the
+    /// spool, or `None` without an uplink.
     pub fn log(&self, spooled: Option<u64>) {
         let events = self.unevaluated();
         let alerts = spooled.map_or(0, |spooled| self.unspooled(spooled));
@@ -146,8 +149,8 @@ pub async fn step<T>(
     }
 }
 
-/// Makes every panic end the process, also in builds that unwind: without this, an actor that panicked would be gone while
-/// the process looks healthy.
+/// Makes every panic end the process, also in builds that unwind: without this, an actor that
+/// panicked would be gone while the process looks healthy.
 pub fn abort_on_panic() {
     let default = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

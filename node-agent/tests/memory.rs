@@ -11,7 +11,8 @@ use tiercel_agent::enrich::{Enricher, HostRecording, Options, ScannedProcess, Sn
 /// Processes of a large node.
 const PROCESSES: u32 = 10_000;
 
-/// The goal is 60 MiB for the whole agent with so many processes; this leaves the table a third of it.
+/// The goal is 60 MiB for the whole agent with so many processes; this leaves the table a third of
+/// it.
 const BYTES_PER_PROCESS_MAX: usize = 2_000;
 
 static BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -19,7 +20,8 @@ static BYTES: AtomicUsize = AtomicUsize::new(0);
 /// The system's allocator with a counter of the bytes in use.
 struct Weighing;
 
-// SAFETY: every call is handed on to the system's allocator as it is; the counter does not allocate.
+// SAFETY: every call is handed on to the system's allocator as it is; the counter does not
+// allocate.
 unsafe impl GlobalAlloc for Weighing {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         BYTES.fetch_add(taken(layout), Ordering::Relaxed);

@@ -116,7 +116,8 @@ impl SigningKey {
 }
 
 impl SignedBundle {
-    /// Returns the bundle and the key that has signed it. The caller decides whether it trusts this key.
+    /// Returns the bundle and the key that has signed it. The caller decides whether it trusts this
+    /// key.
     pub fn open(&self) -> Result<(Bundle, PublicKey), BundleError> {
         // One byte more than the limit is read, to notice a bundle that exceeds it.
         let mut encoded = Vec::new();

@@ -1,7 +1,9 @@
-//! Alert IDs: (spool ID, generation, lane, sequence), as producer ID, epoch, partition and sequence in Kafka.
+//! Alert IDs: (spool ID, generation, lane, sequence), as producer ID, epoch, partition and sequence
+//! in Kafka.
 //!
-//! An ID is never reused, not even after a power cut that truncates the spool, because each start of the agent opens a
-//! new generation. The cluster therefore counts each alert exactly once with one integer per lane.
+//! An ID is never reused, not even after a power cut that truncates the spool, because each start
+//! of the agent opens a new generation. The cluster therefore counts each alert exactly once with
+//! one integer per lane.
 
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
@@ -61,7 +63,8 @@ impl FromStr for SpoolId {
     }
 }
 
-/// Number of agent starts with this spool. Persisted before the first alert of a run gets its sequence.
+/// Number of agent starts with this spool. Persisted before the first alert of a run gets its
+/// sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Generation(pub u32);
 
@@ -92,8 +95,8 @@ impl fmt::Display for Sequence {
     }
 }
 
-/// Queue of one priority class. Each lane has its own sequence, so that urgent alerts can overtake others without
-/// leaving a gap.
+/// Queue of one priority class. Each lane has its own sequence, so that urgent alerts can overtake
+/// others without leaving a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Lane {
     /// Critical and above: written to disk before they are sent.
@@ -218,7 +221,8 @@ fn parse_base62(text: &str) -> Option<u128> {
     })
 }
 
-/// Parses a number only in the form that `Display` writes, so that each ID has exactly one text form.
+/// Parses a number only in the form that `Display` writes, so that each ID has exactly one text
+/// form.
 fn number<N: FromStr + ToString>(text: &str) -> Option<N> {
     text.parse::<N>()
         .ok()

@@ -121,7 +121,8 @@ impl From<WireError> for Status {
 }
 
 impl From<&Status> for WireError {
-    /// Keeps the message and appends the causes reported by the transport, such as `connection refused`.
+    /// Keeps the message and appends the causes reported by the transport, such as
+    /// `connection refused`.
     fn from(status: &Status) -> Self {
         let message = match status.source() {
             Some(source) => format!("{}: {}", status.message(), Chain(source)),

@@ -1,4 +1,5 @@
-//! Protocols between agents and aggregators: messages, alert IDs, rule bundles and error codes. Also Falco's gRPC API.
+//! Protocols between agents and aggregators: messages, alert IDs, rule bundles and error codes.
+//! Also Falco's gRPC API.
 //!
 //! No other crate encodes these messages.
 //!

@@ -10,7 +10,8 @@ use crate::v1::field_value::Kind;
 /// Limit for an encoded alert. An alert of the official rules has about 1 KiB.
 pub const ALERT_BYTES_MAX: usize = 256 << 10;
 
-/// Limit for rule, host name, source and names of fields. Some of them are keys in the state of the cluster.
+/// Limit for rule, host name, source and names of fields. Some of them are keys in the state of the
+/// cluster.
 pub const NAME_BYTES_MAX: usize = 1 << 10;
 
 /// Limits for the processes of an alert and their texts. They can be low, because the output fields
@@ -35,8 +36,9 @@ const VALUE_BYTES_MIN: usize = 256;
 const ELLIPSIS: &str = "…";
 
 impl v1::Alert {
-    /// Truncates names above [`NAME_BYTES_MAX`], the texts of processes, and then the longest values, until the encoded alert has at most
-    /// [`ALERT_BYTES_MAX`] bytes. The field [`TRUNCATED_FIELD`] lists what was truncated.
+    /// Truncates names above [`NAME_BYTES_MAX`], the texts of processes, and then the longest
+    /// values, until the encoded alert has at most [`ALERT_BYTES_MAX`] bytes. The field
+    /// [`TRUNCATED_FIELD`] lists what was truncated.
     pub fn truncate(&mut self) {
         let mut truncated = Vec::new();
         self.truncate_names(&mut truncated);
@@ -117,7 +119,8 @@ impl v1::Alert {
 }
 
 /// Returns the limit for the encoded alert. Room for the list of truncated parts is left only if
-/// there are any, or an alert just below the limit would be truncated for a list that it does not need.
+/// there are any, or an alert just below the limit would be truncated for a list that it does not
+/// need.
 fn alert_bytes_max(truncated: &[String]) -> usize {
     if truncated.is_empty() {
         ALERT_BYTES_MAX

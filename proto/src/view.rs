@@ -81,7 +81,8 @@ impl<'a> AlertView<'a> {
     }
 }
 
-/// Calls `each` with PID and start time of the processes in an encoded [`v1::AlertProcesses`], up to the first invalid one.
+/// Calls `each` with PID and start time of the processes in an encoded [`v1::AlertProcesses`], up
+/// to the first invalid one.
 pub fn visit_processes(bytes: &[u8], mut each: impl FnMut([u64; 2])) {
     visit(bytes, |_, _, process| {
         // The PID has the tag 1, and the start time the tag 2.
@@ -134,7 +135,8 @@ fn text(bytes: &[u8]) -> Option<&str> {
 }
 
 /// Calls `each` for every field of a message, with its tag (at least 1), its value if that is a
-/// varint, and otherwise its bytes. Returns `None` if the message is invalid or `each` returns `None`.
+/// varint, and otherwise its bytes. Returns `None` if the message is invalid or `each` returns
+/// `None`.
 fn visit<'a>(
     mut message: &'a [u8],
     mut each: impl FnMut(u32, u64, &'a [u8]) -> Option<()>,

@@ -1,4 +1,5 @@
-//! Reads of a sensitive file through other names trigger the rule too, because paths come from kernel objects.
+//! Reads of a sensitive file through other names trigger the rule too, because paths come from
+//! kernel objects.
 
 use std::process::Command;
 
@@ -6,8 +7,8 @@ use tiercel_tests::attacks::{ALIASES, PRELUDE};
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, rules_of};
 use tiercel_tests::harness::{Scratch, missing_kernel_support, official_rules, skip};
 
-/// The official rule does not cover open_by_handle_at. Loaded last, this rule matches only if the official one does
-/// not.
+/// The official rule does not cover open_by_handle_at. Loaded last, this rule matches only if the
+/// official one does not.
 const HANDLE_RULE: &str = r"
 - rule: Read sensitive file by handle
   desc: Opens the file without a path.
@@ -76,7 +77,8 @@ fn reads_through_other_paths_are_reported() {
     );
 }
 
-/// Account tools replace `/etc/group` and `/etc/gshadow` several times, and so pass their inodes back and forth.
+/// Account tools replace `/etc/group` and `/etc/gshadow` several times, and so pass their inodes
+/// back and forth.
 #[test]
 fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
     const TEST: &str = "inode-in-between";
@@ -86,7 +88,8 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
     if !super::correlations::reuses_inodes(TEST) {
         return;
     }
-    // ext4 puts the directories in one with this attribute far apart, so that other tests do not take the inode.
+    // ext4 puts the directories in one with this attribute far apart, so that other tests do not
+    // take the inode.
     let top = Scratch::new("inodes").unwrap();
     let setup = Command::new("sh")
         .args(["-ec", "chattr +T .; mkdir own; : > own/secret"])
@@ -99,8 +102,9 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
         secret.display()
     );
     let test = AttackTest::start(TEST, Vec::new(), &rule, "first").unwrap();
-    // `take FILE` creates files until one has the inode. Without a journal, ext4 reuses it at once only within the second of
-    // its removal, so `free FILE` waits for the start of one. The agent sees the events only afterwards.
+    // `take FILE` creates files until one has the inode. Without a journal, ext4 reuses it at once
+    // only within the second of its removal, so `free FILE` waits for the start of one. The agent
+    // sees the events only afterwards.
     let script = format!(
         r#"cd {}; inode=$(stat -c %i secret); agent={}
         take() {{ for i in {{1..200}}; do : > $1$i; [ $(stat -c %i $1$i) != $inode ] || {{ mv $1$i $1; return; }}; done; false; }}

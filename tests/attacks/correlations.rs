@@ -31,7 +31,8 @@ const RULES: &str = "
   priority: INFO
 ";
 
-/// Runs the steps, each in a directory of its own. `$AGENT` is the PID of the agent, `$RULES` and `$ALERTS` are its files.
+/// Runs the steps, each in a directory of its own. `$AGENT` is the PID of the agent, `$RULES` and
+/// `$ALERTS` are its files.
 #[track_caller]
 fn run(name: &str, steps: &[(&str, &str)]) -> Option<Vec<Value>> {
     if let Some(why) = missing_kernel_support() {

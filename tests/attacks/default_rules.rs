@@ -1,5 +1,5 @@
-//! Tests of the default rules: they load without warnings, their examples hold, they report attacks on the real kernel,
-//! and benign work triggers no alerts.
+//! Tests of the default rules: they load without warnings, their examples hold, they report attacks
+//! on the real kernel, and benign work triggers no alerts.
 
 #![expect(
     clippy::unwrap_used,
@@ -135,7 +135,8 @@ fn examples_hold() {
     assert!(output.status.success());
 }
 
-/// Runs a suite of attacks, all of which must be reported. Returns all alerts, or `None` if the test is skipped.
+/// Runs a suite of attacks, all of which must be reported. Returns all alerts, or `None` if the
+/// test is skipped.
 #[track_caller]
 fn check(suite: Suite) -> Option<Vec<Value>> {
     if let Some(why) = missing_kernel_support() {

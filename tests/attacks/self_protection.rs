@@ -1,5 +1,5 @@
-//! Self-protection: accesses to the agent trigger alerts that name the process, independent of rules. Benign accesses
-//! do not.
+//! Self-protection: accesses to the agent trigger alerts that name the process, independent of
+//! rules. Benign accesses do not.
 
 #![expect(
     clippy::unwrap_used,

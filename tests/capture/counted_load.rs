@@ -1,8 +1,8 @@
-//! Received and dropped events together are exactly the system calls made by programs with a known number of calls,
-//! under the official rules.
+//! Received and dropped events together are exactly the system calls made by programs with a known
+//! number of calls, under the official rules.
 //!
-//! The default counts are small; `TIERCEL_LOAD_FULL=1` runs 2,000,000 opens, 5,000 forks with exec and 50,000
-//! connections.
+//! The default counts are small; `TIERCEL_LOAD_FULL=1` runs 2,000,000 opens, 5,000 forks with exec
+//! and 50,000 connections.
 
 #![cfg(target_arch = "x86_64")]
 #![expect(

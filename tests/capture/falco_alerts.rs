@@ -1,5 +1,5 @@
-//! Attack steps on the real kernel trigger the same alerts as with Falco 0.44.1 and the same rule files, on the host
-//! and in a container. The expected rules were recorded with Falco.
+//! Attack steps on the real kernel trigger the same alerts as with Falco 0.44.1 and the same rule
+//! files, on the host and in a container. The expected rules were recorded with Falco.
 
 #![expect(
     clippy::unwrap_used,
@@ -203,7 +203,8 @@ const ROWS: &[Row] = &[
     ),
 ];
 
-/// Steps with known differences, and their reasons. A step must be removed from the list when it passes.
+/// Steps with known differences, and their reasons. A step must be removed from the list when it
+/// passes.
 const KNOWN_DIFFERENCES_ON_HOST: &[(&str, &str)] = &[];
 const KNOWN_DIFFERENCES_IN_CONTAINER: &[(&str, &str)] = &[];
 

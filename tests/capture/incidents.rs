@@ -20,14 +20,16 @@ const RULES: &str = "
   priority: WARNING
 ";
 
-/// Each step is a finding: in the shell, twelve shells below it, and in a daemon whose parents have exited.
+/// Each step is a finding: in the shell, twelve shells below it, and in a daemon whose parents have
+/// exited.
 const SESSION: &str = r#"
 nest() { if [ $1 = 0 ]; then : > step-nested; else bash -c "nest $(($1 - 1)); true"; fi; }; export -f nest
 cd "${0%/*}/steps"; : > step-first; nest 12
 (setsid bash -c 'sleep 0.5; : > step-daemon' &)
 "#;
 
-/// Two logins from different addresses, in namespaces of their own. The forced command does what `pam_loginuid` does.
+/// Two logins from different addresses, in namespaces of their own. The forced command does what
+/// `pam_loginuid` does.
 const LOGINS: &str = r#"set -e
 cd "$1"; chmod 755 .; mkdir -m 777 steps; ip link set lo up
 printf 'root:x:0:0::/:/bin/sh\nsshd:x:54320:54320::/:/bin/false\ncarol:*:54321:54321::/:/bin/sh\n' > passwd

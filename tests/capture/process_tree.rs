@@ -1,4 +1,5 @@
-//! Every member shows who started a process in a container, and the rules and event rates of the agent.
+//! Every member shows who started a process in a container, and the rules and event rates of the
+//! agent.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -30,7 +31,8 @@ const RULES: &str = "
   priority: NOTICE
 ";
 
-/// The first shell stands for a web server. The second one reads the first file and exits; its child reads the other one.
+/// The first shell stands for a web server. The second one reads the first file and exits; its
+/// child reads the other one.
 const SCRIPT: &str = "sh -c 'cat /etc/passwd; (sleep 1; cat /etc/group) & exit'; sleep 2; :";
 
 fn commands(tree: &Value) -> Vec<(Option<u64>, String, usize)> {

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use tiercel_tests::harness::{binary, run_bounded};
 
-/// Seeds per test. Consecutive seeds start with different faults, so that all tests together cover every fault.
+/// Seeds per test. Consecutive seeds start with different faults, so that all tests together cover
+/// every fault.
 const SEEDS: u64 = 4;
 
 /// Seeds run in parallel: most of the time is spent waiting for elections and retries.

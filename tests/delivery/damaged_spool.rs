@@ -1,7 +1,8 @@
-//! Damages the spool of an agent while alerts are pending. The agent reports exactly the lost alerts; all others arrive
-//! once.
+//! Damages the spool of an agent while alerts are pending. The agent reports exactly the lost
+//! alerts; all others arrive once.
 //!
-//! The events are sent to the audit webhook of the agent, so that their number is known and no BPF programs are needed.
+//! The events are sent to the audit webhook of the agent, so that their number is known and no BPF
+//! programs are needed.
 
 #![expect(
     clippy::unwrap_used,
@@ -279,7 +280,8 @@ impl Setup<'_> {
         }
     }
 
-    /// Waits until the spool is empty; returns the number of dropped alerts reported by this run of the agent.
+    /// Waits until the spool is empty; returns the number of dropped alerts reported by this run of
+    /// the agent.
     fn wait_until_acked(&self) -> u64 {
         let dropped = wait_for("the spool to be empty", SETTLE_LIMIT, || {
             let page = self.agent.metrics().ok()?;

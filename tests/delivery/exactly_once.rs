@@ -1,9 +1,9 @@
-//! Ten thousand alerts from real events, while first the agent and later the aggregator is killed: every alert written
-//! to the spool is counted exactly once.
+//! Ten thousand alerts from real events, while first the agent and later the aggregator is killed:
+//! every alert written to the spool is counted exactly once.
 //!
-//! Each event opens another file, so that the alerts can be identified in the history. The program pauses while the
-//! agent is down. Only events that the agent had captured but not yet written to its spool when it was killed can be
-//! missing.
+//! Each event opens another file, so that the alerts can be identified in the history. The program
+//! pauses while the agent is down. Only events that the agent had captured but not yet written to
+//! its spool when it was killed can be missing.
 
 #![expect(
     clippy::unwrap_used,
@@ -52,8 +52,8 @@ const RULE: &str = "
   priority: WARNING
 ";
 
-/// Opens the number of new files given by each input line, and prints the total. Pauses regularly, so that the test
-/// takes a few seconds.
+/// Opens the number of new files given by each input line, and prints the total. Pauses regularly,
+/// so that the test takes a few seconds.
 const PROGRAM: &str = r#"n=0; while read -r count; do
   for ((i = 0; i < count; i++)); do n=$((n + 1)); : > "$1/$n"; ((n % 50)) || sleep 0.01; done
   echo "$n"

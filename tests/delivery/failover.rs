@@ -1,5 +1,5 @@
-//! Kills the leader of three aggregators under load: no acked alert is lost or counted twice, and repeated
-//! notifications are marked.
+//! Kills the leader of three aggregators under load: no acked alert is lost or counted twice, and
+//! repeated notifications are marked.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! While the cluster is down, critical alerts go to the fallback output once each. Later the cluster counts them under
-//! the same IDs.
+//! While the cluster is down, critical alerts go to the fallback output once each. Later the
+//! cluster counts them under the same IDs.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 

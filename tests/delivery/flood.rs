@@ -1,4 +1,5 @@
-//! While a process causes alerts without pause, critical alerts and heartbeats still reach the cluster.
+//! While a process causes alerts without pause, critical alerts and heartbeats still reach the
+//! cluster.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -74,7 +75,8 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
         (count("alerts") > 5_000).then_some(())
     })
     .unwrap();
-    // Only a heartbeat that detection has updated during the flood contains the digest of these rules.
+    // Only a heartbeat that detection has updated during the flood contains the digest of these
+    // rules.
     scratch
         .write("rules.yaml", &RULES.replace("NOTICE", "WARNING"))
         .unwrap();

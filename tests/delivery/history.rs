@@ -1,4 +1,5 @@
-//! Every member answers for every acked alert, or says what it lacks: real aggregators with damaged and stalled disks.
+//! Every member answers for every acked alert, or says what it lacks: real aggregators with damaged
+//! and stalled disks.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -107,7 +108,8 @@ impl Members {
         wait_for_success("all alerts", LIMIT, has_all).unwrap();
     }
 
-    /// Writes a snapshot, so that the log is not applied again, and changes the last byte of each segment.
+    /// Writes a snapshot, so that the log is not applied again, and changes the last byte of each
+    /// segment.
     fn damage(&self, member: usize) {
         self.cluster
             .post(member, "/api/v1/cluster/snapshot", &json!({}))

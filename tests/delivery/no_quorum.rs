@@ -1,5 +1,5 @@
-//! Stops two of three members: the third sends only critical notifications, and the watchdog stops. After the restart,
-//! no alert is notified again.
+//! Stops two of three members: the third sends only critical notifications, and the watchdog stops.
+//! After the restart, no alert is notified again.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 

@@ -55,7 +55,8 @@ impl Fleet {
         }
     }
 
-    /// Runs shell commands as `ada` until they succeed, and print this text. `$server` is the first member.
+    /// Runs shell commands as `ada` until they succeed, and print this text. `$server` is the first
+    /// member.
     #[track_caller]
     fn expect(&self, commands: &str, expected: &str) {
         let programs = binary("tiercelctl").unwrap().with_file_name("");
@@ -83,7 +84,8 @@ impl Fleet {
         assert!(result.is_ok(), "{commands}\nexpected: {expected}\n{text}");
     }
 
-    /// Starts an agent named `web` whose certificate is `DIRECTORY.pem`, and that first connects to this member.
+    /// Starts an agent named `web` whose certificate is `DIRECTORY.pem`, and that first connects to
+    /// this member.
     fn agent(&self, directory: &str, member: usize, join: Value) -> Agent {
         let own = self.scratch.join(&format!("{directory}.pem"));
         let tls = TlsFiles {

@@ -1,4 +1,5 @@
-//! Rules for the fleet: `tiercelctl rules` with a real cluster, real agents and a real OCI registry.
+//! Rules for the fleet: `tiercelctl rules` with a real cluster, real agents and a real OCI
+//! registry.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -18,7 +19,8 @@ use tiercel_tls::{Role, TlsFiles};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Defines `rule NAME [CONDITION [KEYS]]` for the commands of the operator. By default, the rule detects `env NAME`.
+/// Defines `rule NAME [CONDITION [KEYS]]` for the commands of the operator. By default, the rule
+/// detects `env NAME`.
 const FUNCTIONS: &str = r#"rule() {
   echo "- {rule: $1, desc: d, condition: '${2:-evt.type = execve and proc.args = $1}', output: o, priority: INFO, $3}"
 }"#;
@@ -569,7 +571,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     agent.restart().unwrap();
     detect(&agent, "Newer", &scope);
     wait_for_state(&agent, "the last copy is active: failed to pull");
-    // If the first heartbeat preceded the failure, the cluster records the change only 10 s after that one.
+    // If the first heartbeat preceded the failure, the cluster records the change only 10 s after
+    // that one.
     let agents = || fleet.run("tiercelctl agents list");
     assert!(
         wait_for("the cluster", LIMIT, || agents()

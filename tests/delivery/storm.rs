@@ -1,5 +1,5 @@
-//! An event storm in one cgroup hides no critical event in another: each exec and probe there is reported, dropped
-//! events are counted, and the cgroup of the storm is named.
+//! An event storm in one cgroup hides no critical event in another: each exec and probe there is
+//! reported, dropped events are counted, and the cgroup of the storm is named.
 
 #![cfg(target_arch = "x86_64")]
 #![expect(
@@ -62,7 +62,8 @@ const PROBES: [&str; 4] = ["Probe ptrace", "Probe bpf", "Probe module", "Probe m
 const ROUNDS: u64 = 25;
 const EXECS_PER_ROUND: u64 = 40;
 
-/// Size of the storm: processes that open files, opens per process; processes that fork, forks per process.
+/// Size of the storm: processes that open files, opens per process; processes that fork, forks per
+/// process.
 const OPENERS: u64 = 3;
 const OPENS: u64 = 400_000;
 const FORKERS: u64 = 2_000;
@@ -179,7 +180,8 @@ fn storm() -> StaticProgram {
     program
 }
 
-/// Returns a program that makes a thousand execs, each with another number, and privileged system calls in between.
+/// Returns a program that makes a thousand execs, each with another number, and privileged system
+/// calls in between.
 fn victim(scratch: &Scratch) -> StaticProgram {
     let marked = scratch.join("marked");
     StaticProgram::default().write(&marked).unwrap();

@@ -1,5 +1,6 @@
-//! Upgrades a cluster node by node to a release that stores its state in another format: nothing is lost, members of both
-//! releases serve together, and a downgrade is possible until the upgrade is finalized.
+//! Upgrades a cluster node by node to a release that stores its state in another format: nothing is
+//! lost, members of both releases serve together, and a downgrade is possible until the upgrade is
+//! finalized.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 

@@ -18,7 +18,8 @@ use tiercel_tests::harness::{
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Each is the path of a receiver and of an archive, with a part of the reason. Nothing listens for the first.
+/// Each is the path of a receiver and of an archive, with a part of the reason. Nothing listens for
+/// the first.
 const FAULTS: [(&str, &str); 5] = [
     ("refused", "refused"),
     ("400", "400"),

@@ -1,5 +1,5 @@
-//! Runs `make lifecycle`, which creates, changes, restores and upgrades a cluster with the commands of an operator, and
-//! checks that no alert is lost.
+//! Runs `make lifecycle`, which creates, changes, restores and upgrades a cluster with the commands
+//! of an operator, and checks that no alert is lost.
 
 use std::path::Path;
 use std::process::Command;

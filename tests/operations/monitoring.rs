@@ -1,4 +1,5 @@
-//! Tests of Prometheus alerts and Grafana dashboards: each alert fires in its test case, and each query returns data.
+//! Tests of Prometheus alerts and Grafana dashboards: each alert fires in its test case, and each
+//! query returns data.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -26,7 +27,8 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/prometheus")
 }
 
-/// Returns all metrics used in the rules, and those used with `increase`; `pattern` selects those of one program.
+/// Returns all metrics used in the rules, and those used with `increase`; `pattern` selects those
+/// of one program.
 fn used_metrics(pattern: &str) -> [BTreeSet<String>; 2] {
     let rules = fs::read_to_string(directory().join("tiercel-rules.yaml")).unwrap();
     let end = Regex::new("labels:|record:").unwrap();
@@ -106,7 +108,8 @@ fn every_alert_has_a_test_case_and_a_runbook() {
     }
 }
 
-/// Metrics in Grafana's dashboard 11914 and in the dashboards of Falco and falcosidekick, with the labels that they need.
+/// Metrics in Grafana's dashboard 11914 and in the dashboards of Falco and falcosidekick, with the
+/// labels that they need.
 const STOCK_METRICS: [(&str, &[&str]); 16] = [
     ("falco_events", &["rule", "k8s_ns_name", "k8s_pod_name"]),
     ("falcosecurity_falco_cpu_usage_ratio", &["namespace", "pod"]),
@@ -212,8 +215,8 @@ fn has_data(prometheus: SocketAddr, query: &str) -> bool {
     }
 }
 
-/// Starts a cluster with a receiver that works, one that rejects notifications, one that is unreachable, one that hangs at
-/// `silent`, and an archive.
+/// Starts a cluster with a receiver that works, one that rejects notifications, one that is
+/// unreachable, one that hangs at `silent`, and an archive.
 fn start_cluster(
     scratch: &Scratch,
     pki: &Pki,

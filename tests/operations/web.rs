@@ -1,5 +1,5 @@
-//! The web UI: its sources, its committed build, and its pages in a browser against a real aggregator. Login with OpenID
-//! Connect against a real provider.
+//! The web UI: its sources, its committed build, and its pages in a browser against a real
+//! aggregator. Login with OpenID Connect against a real provider.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 

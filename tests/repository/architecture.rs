@@ -1,4 +1,5 @@
-//! Enforces the dependencies between crates, and the size of folders. Each error names the violated invariant.
+//! Enforces the dependencies between crates, and the size of folders. Each error names the violated
+//! invariant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -272,7 +273,8 @@ fn dependencies_follow_the_architecture() {
     assert!(errors.is_empty(), "\n{errors}");
 }
 
-/// Our crates that a crate may use outside of its tests, directly or through others. Names are without `tiercel-`.
+/// Our crates that a crate may use outside of its tests, directly or through others. Names are
+/// without `tiercel-`.
 const DEPENDENCIES: &[(&str, &str)] = &[
     ("ebpf", ""),
     ("libs/alert", ""),

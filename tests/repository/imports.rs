@@ -130,8 +130,8 @@ struct Import {
 /// Where one module first imports one of its siblings.
 type Graph<'a> = BTreeMap<(&'a str, &'a str), &'a str>;
 
-/// Returns the shortest circle between the children of each module. Files of one folder may import each other, except at
-/// the root of a crate.
+/// Returns the shortest circle between the children of each module. Files of one folder may import
+/// each other, except at the root of a crate.
 fn circles(source: &Path) -> Vec<Vec<String>> {
     let imports = imports(source);
     let mut graphs = BTreeMap::<&[String], Graph<'_>>::new();
@@ -178,7 +178,8 @@ fn circle<'a>(graph: &Graph<'a>, start: &'a str, next: &'a str) -> Option<Vec<St
     Some(lines)
 }
 
-/// Returns the imports within a crate, tests excluded. What a module re-exports belongs to the module that defines it.
+/// Returns the imports within a crate, tests excluded. What a module re-exports belongs to the
+/// module that defines it.
 fn imports(source: &Path) -> Vec<Import> {
     let mention = Regex::new(r"(?m)^ *(?:pub\S* )?use ([^;]+);|\b((?:crate|super)(?:::\w+)+)")
         .expect("the pattern is valid");

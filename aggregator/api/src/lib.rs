@@ -1,6 +1,7 @@
 //! REST API and web UI over TLS, or behind a proxy that ends it.
 //!
-//! Requests need a login, a client certificate or a bearer token. Static files of the web UI need none of them.
+//! Requests need a login, a client certificate or a bearer token. Static files of the web UI need
+//! none of them.
 
 mod auth;
 mod compat;
@@ -66,8 +67,9 @@ pub struct Api {
 }
 
 impl Api {
-    /// Adds those of the alerts that exist and match the filter. The history of this node comes first: it works without the
-    /// database, which gets the alerts later. Call it where blocking is permitted.
+    /// Adds those of the alerts that exist and match the filter. The history of this node comes
+    /// first: it works without the database, which gets the alerts later. Call it where blocking is
+    /// permitted.
     fn find_alerts(
         &self,
         ids: &[AlertId],

@@ -224,7 +224,8 @@ impl Config {
         Ok(Self::parse(path, &text, environment())?)
     }
 
-    /// Reads a text and environment variables (`TIERCEL_AGGREGATOR__LISTEN__API`) and reports all errors at once.
+    /// Reads a text and environment variables (`TIERCEL_AGGREGATOR__LISTEN__API`) and reports all
+    /// errors at once.
     pub fn parse(
         path: &Path,
         text: &str,
@@ -259,8 +260,9 @@ impl Config {
     }
 }
 
-/// Reads the sections that all members share, and ignores all others. With errors in the section of a receiver, for example
-/// because this node lacks a file, the rest of the configuration can be used.
+/// Reads the sections that all members share, and ignores all others. With errors in the section of
+/// a receiver, for example because this node lacks a file, the rest of the configuration can be
+/// used.
 pub fn read_shared(
     file: &str,
     text: &str,

@@ -1,5 +1,5 @@
-//! `aggregator.yaml` as written. The descriptions appear in editors: `deploy/config/aggregator.schema.json` is made from
-//! them.
+//! `aggregator.yaml` as written. The descriptions appear in editors:
+//! `deploy/config/aggregator.schema.json` is made from them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,7 +31,8 @@ pub(super) struct RawConfig {
     pub(super) backup: Option<RawBackup>,
     #[serde(default)]
     pub(super) api: RawApi,
-    /// Texts that `tiercelctl cluster doctor` and the web UI show as warnings. The chart lists values without effect here.
+    /// Texts that `tiercelctl cluster doctor` and the web UI show as warnings. The chart lists
+    /// values without effect here.
     #[serde(default)]
     pub(super) notes: Vec<String>,
 }
@@ -55,7 +56,8 @@ pub(super) struct RawSharedConfig {
     pub(super) lists: BTreeMap<String, Vec<String>>,
     #[serde(default)]
     pub(super) inhibit_rules: Vec<RawInhibitRule>,
-    /// URL of the web UI as users open it, such as https://tiercel.example.org, for links in notifications. Default: no links.
+    /// URL of the web UI as users open it, such as https://tiercel.example.org, for links in
+    /// notifications. Default: no links.
     pub(super) external_url: Option<Located<String>>,
     /// Receivers of notifications.
     #[serde(default)]
@@ -73,7 +75,8 @@ fn receivers(generator: &mut SchemaGenerator) -> Schema {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawNode {
-    /// Never reuse the ID of another node. A node that joins a cluster receives its ID from the cluster.
+    /// Never reuse the ID of another node. A node that joins a cluster receives its ID from the
+    /// cluster.
     pub(super) id: Option<Located<u64>>,
     /// Default: the name in the certificate.
     pub(super) name: Option<String>,
@@ -87,15 +90,18 @@ pub(super) struct RawListen {
     pub(super) ingest: Option<Located<String>>,
     /// Other members: gRPC, mutual TLS. Default: 127.0.0.1:5051.
     pub(super) raft: Option<Located<String>>,
-    /// `http_output` of Falco, input of falcosidekick, and /metrics: plain HTTP, or TLS with `http_input.tls`. Default: 127.0.0.1:2801.
+    /// `http_output` of Falco, input of falcosidekick, and /metrics: plain HTTP, or TLS with
+    /// `http_input.tls`. Default: 127.0.0.1:2801.
     pub(super) http_input: Option<Located<String>>,
     /// REST API and web UI: TLS. Default: 127.0.0.1:2802.
     pub(super) api: Option<Located<String>>,
-    /// The same in plain HTTP, for a proxy that ends TLS. With `api.proxy.addresses`, only for these. Default: none.
+    /// The same in plain HTTP, for a proxy that ends TLS. With `api.proxy.addresses`, only for
+    /// these. Default: none.
     pub(super) api_http: Option<Located<String>>,
 }
 
-/// HTTP input for Falco and other senders. Custom fields and tags are added to the alerts of agents and of the cluster too.
+/// HTTP input for Falco and other senders. Custom fields and tags are added to the alerts of agents
+/// and of the cluster too.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawHttpInput {
@@ -106,14 +112,16 @@ pub(super) struct RawHttpInput {
     #[serde(default)]
     pub(super) custom_tags: Vec<String>,
     /// Output fields whose values are templates in the syntax of Jinja, such as
-    /// `team: '{{ output_fields["k8s.ns.labels.team"] or "none" }}'`. Their variables are the keys of the alert. Default: none.
+    /// `team: '{{ output_fields["k8s.ns.labels.team"] or "none" }}'`. Their variables are the keys
+    /// of the alert. Default: none.
     #[serde(default)]
     pub(super) templated_fields: BTreeMap<String, Located<String>>,
-    /// Replaces `[` in the names of output fields, while `]` is removed: `_` turns `proc.aname[2]` into `proc.aname_2`.
-    /// Default: names are not changed.
+    /// Replaces `[` in the names of output fields, while `]` is removed: `_` turns `proc.aname[2]`
+    /// into `proc.aname_2`. Default: names are not changed.
     pub(super) bracket_replacer: Option<String>,
-    /// File with a token of at least 16 characters that senders must present: as bearer token, or as password in
-    /// `http_output.url` of Falco (`http://falco:TOKEN@host:2801`). Default: no token.
+    /// File with a token of at least 16 characters that senders must present: as bearer token, or
+    /// as password in `http_output.url` of Falco (`http://falco:TOKEN@host:2801`). Default: no
+    /// token.
     pub(super) token_file: Option<PathBuf>,
     pub(super) tls: Option<RawHttpInputTls>,
 }
@@ -142,8 +150,8 @@ pub(super) struct RawTls {
     pub(super) key_file: PathBuf,
 }
 
-/// CA with which this node issues certificates to agents that join, and renews them. `tiercel-certs init` creates it.
-/// Default: only `tiercel-certs` issues certificates.
+/// CA with which this node issues certificates to agents that join, and renews them.
+/// `tiercel-certs init` creates it. Default: only `tiercel-certs` issues certificates.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawAgentCa {
@@ -151,8 +159,9 @@ pub(super) struct RawAgentCa {
     pub(super) cert_file: PathBuf,
     /// Private key, PEM.
     pub(super) key_file: PathBuf,
-    /// File with a token of at least 16 characters with which any number of hosts can join, for automatic installations.
-    /// Default: only tokens from `tiercelctl agents token create` are valid.
+    /// File with a token of at least 16 characters with which any number of hosts can join, for
+    /// automatic installations. Default: only tokens from `tiercelctl agents token create` are
+    /// valid.
     pub(super) token_file: Option<PathBuf>,
 }
 
@@ -179,7 +188,8 @@ pub(super) struct RawCluster {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawJoin {
-    /// File with the join token from `tiercelctl cluster add`. It is not needed after the node has joined.
+    /// File with the join token from `tiercelctl cluster add`. It is not needed after the node has
+    /// joined.
     pub(super) token_file: PathBuf,
 }
 
@@ -209,7 +219,8 @@ pub(super) struct RawElectionTimeout {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawDedup {
-    /// Alerts of the same finding within this time are counted, but not sent again. At most 1d. Default: 5m.
+    /// Alerts of the same finding within this time are counted, but not sent again. At most 1d.
+    /// Default: 5m.
     pub(super) window: Option<Located<TimeSpan>>,
 }
 
@@ -231,8 +242,8 @@ pub(super) struct RawRateLimit {
 pub(super) struct RawAgents {
     /// An agent without a heartbeat for this time raises an alert. At least 45s. Default: 60s.
     pub(super) offline_after: Option<Located<TimeSpan>>,
-    /// Names in certificates that several nodes share. Agents with these certificates may report any host name; for other
-    /// agents, `hostname` is the name in the certificate. Default: none.
+    /// Names in certificates that several nodes share. Agents with these certificates may report
+    /// any host name; for other agents, `hostname` is the name in the certificate. Default: none.
     #[serde(default)]
     pub(super) honor_hostnames: Vec<String>,
 }
@@ -244,10 +255,12 @@ pub(super) struct RawRoute {
     /// All must match, such as `priority <= warning`. Not allowed on the top route.
     #[serde(default)]
     pub(super) matchers: Vec<Located<String>>,
-    /// A condition in the language of rules, such as `k8s.ns.name = prod and proc.name in (shells)`. It tests the output
-    /// fields of the alert. Not allowed on the top route.
+    /// A condition in the language of rules, such as
+    /// `k8s.ns.name = prod and proc.name in (shells)`. It tests the output fields of the alert. Not
+    /// allowed on the top route.
     pub(super) condition: Option<Located<String>>,
-    /// Names of `time_intervals`. Outside of them, the route notifies nobody. Default: always active.
+    /// Names of `time_intervals`. Outside of them, the route notifies nobody. Default: always
+    /// active.
     #[serde(default)]
     pub(super) active_time_intervals: Vec<Located<String>>,
     /// Names of `time_intervals` in which the route notifies nobody. Default: never muted.
@@ -255,7 +268,8 @@ pub(super) struct RawRoute {
     pub(super) mute_time_intervals: Vec<Located<String>>,
     /// Name of a receiver. Required on the top route.
     pub(super) receiver: Option<Located<String>>,
-    /// Labels by which findings are grouped into one notification; `...` sends each finding alone, which is the default.
+    /// Labels by which findings are grouped into one notification; `...` sends each finding alone,
+    /// which is the default.
     pub(super) group_by: Option<Vec<Located<String>>>,
     /// Time from the first finding of a group to its first notification, at most 1d. Default: 0s.
     pub(super) group_wait: Option<Located<TimeSpan>>,
@@ -263,8 +277,8 @@ pub(super) struct RawRoute {
     pub(super) group_interval: Option<Located<TimeSpan>>,
     /// Time until a group may contain the same finding again, at most 1d. Default: 4h.
     pub(super) repeat_interval: Option<Located<TimeSpan>>,
-    /// Whether the findings of an incident are one thread, instead of a message each. Default: true for chats, mail and
-    /// pagers, false for receivers that programs read.
+    /// Whether the findings of an incident are one thread, instead of a message each. Default: true
+    /// for chats, mail and pagers, false for receivers that programs read.
     pub(super) incidents: Option<bool>,
     /// Test the next routes too if this one matches. Default: false.
     #[serde(default)]
@@ -337,7 +351,8 @@ pub(super) struct RawInhibitRule {
     pub(super) resolve_timeout: Option<Located<TimeSpan>>,
 }
 
-/// Limits for stored alerts. The oldest are deleted, above `retention_size` those of the nodes with most alerts.
+/// Limits for stored alerts. The oldest are deleted, above `retention_size` those of the nodes with
+/// most alerts.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawHistory {
@@ -391,7 +406,8 @@ pub(super) struct RawBackup {
     /// Number of backups, such as 14, or their maximum age, such as 30d. Default: 14.
     #[schemars(extend("type" = ["string", "integer"]))]
     pub(super) keep: Option<Located<String>>,
-    /// Also keep a copy of the alert history, in `history` below `directory`. Each backup adds the new alerts. Default: false.
+    /// Also keep a copy of the alert history, in `history` below `directory`. Each backup adds the
+    /// new alerts. Default: false.
     #[serde(default)]
     pub(super) include_history: bool,
 }
@@ -406,7 +422,8 @@ pub(super) struct RawWatchdog {
     pub(super) interval: Option<Located<TimeSpan>>,
 }
 
-/// Notifications of critical alerts while the cluster has no quorum, marked `without_quorum`. Default: none.
+/// Notifications of critical alerts while the cluster has no quorum, marked `without_quorum`.
+/// Default: none.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawNoQuorum {
@@ -425,8 +442,9 @@ pub(super) struct RawApi {
     pub(super) tokens: Vec<RawToken>,
     /// Name of the first user. Default: admin.
     pub(super) admin_name: Option<String>,
-    /// File with the password of the first user. Used only while the cluster has no users. A password with less than 12
-    /// characters must be changed at the first login. Default: the log contains a one-time link to set the password.
+    /// File with the password of the first user. Used only while the cluster has no users. A
+    /// password with less than 12 characters must be changed at the first login. Default: the log
+    /// contains a one-time link to set the password.
     pub(super) admin_password_file: Option<PathBuf>,
     #[serde(default)]
     pub(super) proxy: RawApiProxy,
@@ -450,11 +468,13 @@ pub(super) struct RawOidc {
     pub(super) client_secret_file: Option<PathBuf>,
     /// Scopes. Default: openid, profile, email.
     pub(super) scopes: Option<Vec<String>>,
-    /// Claim with the name that is shown. Default: the first of preferred_username, email and sub that is sent.
+    /// Claim with the name that is shown. Default: the first of preferred_username, email and sub
+    /// that is sent.
     pub(super) user_claim: Option<String>,
     /// Claim with the groups of the user. Default: groups.
     pub(super) groups_claim: Option<String>,
-    /// Permissions. The first entry for a group of the user counts; without one, the user cannot log in.
+    /// Permissions. The first entry for a group of the user counts; without one, the user cannot
+    /// log in.
     pub(super) roles: Vec<RawOidcRole>,
 }
 
@@ -475,12 +495,13 @@ pub(super) struct RawOidcRole {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawApiProxy {
-    /// Addresses or networks of the proxies, such as 10.0.0.7 or 10.1.0.0/16. Their header `X-Forwarded-For` contains the
-    /// address for the limit of failed logins.
+    /// Addresses or networks of the proxies, such as 10.0.0.7 or 10.1.0.0/16. Their header
+    /// `X-Forwarded-For` contains the address for the limit of failed logins.
     #[serde(default)]
     pub(super) addresses: Vec<Located<String>>,
-    /// Header with the name of the user that a proxy has authenticated, such as X-Forwarded-User. The proxy must remove it
-    /// from the requests of its clients. The user must exist: `tiercelctl user add`.
+    /// Header with the name of the user that a proxy has authenticated, such as X-Forwarded-User.
+    /// The proxy must remove it from the requests of its clients. The user must exist:
+    /// `tiercelctl user add`.
     pub(super) user_header: Option<Located<String>>,
 }
 

@@ -53,7 +53,8 @@ pub struct Watchdog {
 pub struct NoQuorum {
     /// How long a node must have been without a leader.
     pub after: Duration,
-    /// Receivers to notify, if the route of the alert selects them. Empty if nothing is sent without a quorum.
+    /// Receivers to notify, if the route of the alert selects them. Empty if nothing is sent
+    /// without a quorum.
     pub receivers: Vec<Text>,
 }
 
@@ -182,9 +183,11 @@ struct Inner {
 pub struct ConfigStatus {
     /// The version in use; 0 until the cluster has one.
     pub version: u64,
-    /// Why this node cannot use some receivers of this version, for example because a file is missing.
+    /// Why this node cannot use some receivers of this version, for example because a file is
+    /// missing.
     pub errors: Vec<String>,
-    /// Errors in the configuration file of this node. The cluster does not use it until they are corrected.
+    /// Errors in the configuration file of this node. The cluster does not use it until they are
+    /// corrected.
     pub file_errors: Vec<String>,
     /// Keys that have changed in the file, but are read only at the start. Separated by commas.
     pub changed_keys: String,

@@ -1,5 +1,5 @@
-//! Uses each version of the shared configuration as soon as this node has applied it, and submits changes of the
-//! configuration file to the cluster.
+//! Uses each version of the shared configuration as soon as this node has applied it, and submits
+//! changes of the configuration file to the cluster.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use tracing::{debug, error, info, warn};
 
 use crate::{Config, ConfigStatus, CurrentConfig, SharedConfig};
 
-/// How often the file is read, and unusable receivers are tried again. A change is used when the file was the same twice,
-/// because editors do not write it at once.
+/// How often the file is read, and unusable receivers are tried again. A change is used when the
+/// file was the same twice, because editors do not write it at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How often a changed file is submitted while there is no leader, for example after a start.
@@ -127,8 +127,8 @@ fn first_problem(status: &ConfigStatus, is_outdated: bool) -> Option<String> {
     }
 }
 
-/// Uses the current version of the cluster, if there is one. `is_reload` creates its receivers again even if nothing has
-/// changed, for new contents of files with secrets.
+/// Uses the current version of the cluster, if there is one. `is_reload` creates its receivers
+/// again even if nothing has changed, for new contents of files with secrets.
 pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: bool) {
     let Some(version) = cluster.read(|state| state.config().current().cloned()) else {
         return;
@@ -144,7 +144,8 @@ pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: 
 
     let errors = errors.lines();
     let before = std::mem::replace(&mut current.status().errors, errors.clone());
-    // A version that cannot be read at all is from a newer release, so there is nothing to switch to.
+    // A version that cannot be read at all is from a newer release, so there is nothing to switch
+    // to.
     let is_used = config.is_none() || current.status().version == number;
     if is_used && before == errors && !is_reload {
         return;
@@ -231,8 +232,8 @@ impl FileWatcher {
         }
     }
 
-    /// Parses the changed text. An invalid text is parsed again at each check, because the error may
-    /// be a missing file that appears later.
+    /// Parses the changed text. An invalid text is parsed again at each check, because the error
+    /// may be a missing file that appears later.
     async fn read(&mut self) {
         let file = self.file.clone();
         let text = self.text.clone();
@@ -270,7 +271,8 @@ impl FileWatcher {
         }
     }
 
-    /// Submits the shared sections unless the cluster knows them already. Returns false to try again later.
+    /// Submits the shared sections unless the cluster knows them already. Returns false to try
+    /// again later.
     async fn submit(&self, config: &SharedConfig) -> bool {
         let node = self.cluster.node();
         let digest = config.digest();

@@ -189,7 +189,8 @@ fn ranges(
             .unwrap_or((&text.value, &text.value));
         let range = parse(start.trim()).zip(parse(end.trim()));
 
-        // A range such as `28:-1` is valid, because a negative day counts from the end of the month.
+        // A range such as `28:-1` is valid, because a negative day counts from the end of the
+        // month.
         match range.filter(|(start, end)| start <= end || (*start > 0 && *end < 0)) {
             Some((start, end)) => ranges.push(start..=end),
             None => document.error(text, format!("expected {expected}, found `{}`", text.value)),

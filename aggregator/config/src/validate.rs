@@ -1,4 +1,5 @@
-//! Converts the file as written to the configuration: applies defaults, and checks ranges and names.
+//! Converts the file as written to the configuration: applies defaults, and checks ranges and
+//! names.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -60,8 +61,9 @@ const RATE_LIMIT_DEFAULT: u32 = 60;
 const SUMMARY_INTERVAL_DEFAULT: TimeSpan = seconds(60);
 
 const OFFLINE_AFTER_DEFAULT: TimeSpan = seconds(60);
-/// A healthy agent can be silent for 45 seconds: it notices after 25 seconds that its aggregator has
-/// failed, may try another failed one for 10, and sent its last heartbeat up to 10 seconds before.
+/// A healthy agent can be silent for 45 seconds: it notices after 25 seconds that its aggregator
+/// has failed, may try another failed one for 10, and sent its last heartbeat up to 10 seconds
+/// before.
 const OFFLINE_AFTER_MIN: TimeSpan = seconds(45);
 
 /// The first finding of a group is sent at once, because every delay helps an attacker.
@@ -468,7 +470,8 @@ fn route(
         ),
         labels: match raw.group_by {
             None => parent.labels.clone(),
-            // `...` means all labels, as in Alertmanager, and no two findings are equal in all of them.
+            // `...` means all labels, as in Alertmanager, and no two findings are equal in all of
+            // them.
             Some(labels) if labels.iter().any(|label| label.value == "...") => None,
             Some(names) => Some(labels(&names, document)),
         },

@@ -1,7 +1,7 @@
 //! Duration of searches in a history of a million alerts.
 //!
-//! `cargo bench -p tiercel-history [-- ALERTS [REPETITIONS]]`. The alerts have the fields of Falco's default rules and
-//! are spread over 30 days.
+//! `cargo bench -p tiercel-history [-- ALERTS [REPETITIONS]]`. The alerts have the fields of
+//! Falco's default rules and are spread over 30 days.
 
 #![expect(clippy::print_stdout, reason = "the figures are the result")]
 

@@ -88,7 +88,8 @@ impl Filter {
             return rows;
         }
 
-        // Parts with different fields are tested separately, because there are far more combinations of values.
+        // Parts with different fields are tested separately, because there are far more
+        // combinations of values.
         match condition.independent_parts() {
             Some(Parts::All(conditions)) => {
                 return conditions
@@ -132,8 +133,8 @@ fn retain(rows: &mut Vec<u32>, column: &Column<'_>, accepts: impl Fn(&Option<Val
     rows.retain(|row| accepted[column.numbers[*row as usize] as usize]);
 }
 
-/// Groups rows with the same values, so that a condition is evaluated once for each combination. Returns the group of
-/// each row, and one row of each group.
+/// Groups rows with the same values, so that a condition is evaluated once for each combination.
+/// Returns the group of each row, and one row of each group.
 fn group(columns: &[Column<'_>], rows: &[u32]) -> (Vec<u32>, Vec<u32>) {
     let mut groups = vec![0; rows.len()];
     if let [column] = columns {

@@ -1,4 +1,5 @@
-//! The alert history: stores every accepted alert, limited by age and size, for queries with the newest alert first.
+//! The alert history: stores every accepted alert, limited by age and size, for queries with the
+//! newest alert first.
 //!
 //! Each member builds its history from the Raft log, in files of its own. It knows which alerts it
 //! lacks, reports such *gaps* with the results of searches, and copies them from the other members.
@@ -123,8 +124,9 @@ impl History {
 
     /// Prepares the history in `data_dir` for a new log whose clock begins at `now`.
     ///
-    /// Segments with alerts from after `now`, which a wrong clock can leave, are set aside. Alerts are
-    /// ordered by time, so the alerts of the new log would otherwise look as if they were stored.
+    /// Segments with alerts from after `now`, which a wrong clock can leave, are set aside. Alerts
+    /// are ordered by time, so the alerts of the new log would otherwise look as if they were
+    /// stored.
     pub fn prepare_for_new_log(
         data_dir: &Path,
         retention: Retention,
@@ -139,8 +141,9 @@ impl History {
         Ok(())
     }
 
-    /// Updates the backup in the directory `history` in `backups`: copies the alerts that are missing
-    /// or damaged there, and applies the retention. Calls `progress` every few hundred megabytes.
+    /// Updates the backup in the directory `history` in `backups`: copies the alerts that are
+    /// missing or damaged there, and applies the retention. Calls `progress` every few hundred
+    /// megabytes.
     pub fn back_up(&self, backups: &Path, progress: impl Fn()) -> Result<Contents, HistoryError> {
         let latest = self.store.queue.latest();
         // If the writer is stalled, the result reports the queued alerts as missing.
@@ -154,7 +157,8 @@ impl History {
         )
     }
 
-    /// Adds the alerts of a backup to the history in `data_dir`. `latest` is the position of the restored state.
+    /// Adds the alerts of a backup to the history in `data_dir`. `latest` is the position of the
+    /// restored state.
     pub fn restore(
         backups: &Path,
         latest: ArchiveCursor,
@@ -170,7 +174,8 @@ impl History {
         )
     }
 
-    /// Returns whether the writer works but is far behind, so that the state machine would soon wait for it.
+    /// Returns whether the writer works but is far behind, so that the state machine would soon
+    /// wait for it.
     pub fn is_congested(&self) -> bool {
         self.store.queue.exceeds(CONGESTED_BYTES)
     }
@@ -187,7 +192,8 @@ impl History {
         }
     }
 
-    /// Responds to the [`Replica`] of another member. Reads from disk, so call it where blocking is permitted.
+    /// Responds to the [`Replica`] of another member. Reads from disk, so call it where blocking is
+    /// permitted.
     pub fn respond(&self, request: &[u8]) -> Result<Bytes, String> {
         replica::respond(&self.store, request)
     }
@@ -197,7 +203,8 @@ impl History {
         lock(&self.store.stats).totals.head
     }
 
-    /// Returns the number of alerts by the labels of Falco's exporters. Alerts copied from other members are not counted.
+    /// Returns the number of alerts by the labels of Falco's exporters. Alerts copied from other
+    /// members are not counted.
     pub fn series(&self) -> Vec<(SeriesLabels, SeriesCount)> {
         let mut series = Vec::from_iter(lock(&self.store.series).counts.clone());
         series.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
@@ -240,8 +247,9 @@ impl AlertSink for History {
         self.store.queue.exceeds(QUEUED_BYTES_MAX)
     }
 
-    /// If the alerts cannot be written, the snapshot waits, so that a restart gets them from the log.
-    /// It stops waiting once the queue drops alerts, because the log would otherwise grow forever.
+    /// If the alerts cannot be written, the snapshot waits, so that a restart gets them from the
+    /// log. It stops waiting once the queue drops alerts, because the log would otherwise grow
+    /// forever.
     fn flush(&self) -> bool {
         if self.store.queue.flush() {
             return true;

@@ -21,7 +21,8 @@ pub struct Query {
     pub after: Option<Cursor>,
     /// Only alerts older than this position, usually `next_cursor` of the previous page.
     pub cursor: Option<Cursor>,
-    /// Whether a page begins with the oldest alert. Its `next_cursor` is then `after` of the next query.
+    /// Whether a page begins with the oldest alert. Its `next_cursor` is then `after` of the next
+    /// query.
     pub is_oldest_first: bool,
     /// Maximum number of alerts.
     pub limit: usize,
@@ -33,8 +34,8 @@ pub struct Query {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
     pub alerts: Vec<HistoryAlert>,
-    /// Cursor for the next page; absent at the end. A page can be short or empty and still have one, because the time of
-    /// one query is limited.
+    /// Cursor for the next page; absent at the end. A page can be short or empty and still have
+    /// one, because the time of one query is limited.
     pub next_cursor: Option<Cursor>,
     /// Position of the newest alert, whether it matches or not. A client polls for alerts after it.
     pub head: Option<Cursor>,
@@ -43,7 +44,8 @@ pub struct Page {
 }
 
 impl Query {
-    /// Returns the indexes of the positions that are within the query. `keys` is in ascending order.
+    /// Returns the indexes of the positions that are within the query. `keys` is in ascending
+    /// order.
     pub(super) fn rows_within(&self, keys: &[Key]) -> Vec<u32> {
         let start = keys.partition_point(|key| self.is_before(Cursor::from_key(*key)));
         let end = keys.partition_point(|key| !self.is_after(Cursor::from_key(*key)));

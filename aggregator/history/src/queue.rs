@@ -1,7 +1,8 @@
 //! The bounded queue between the state machine and the history writer.
 //!
-//! While the writer works, nothing is dropped: the state machine waits, and the log keeps the entries. A writer whose disk
-//! has failed must not stop the cluster, so a full queue then drops alerts. They are a gap, which other members fill.
+//! While the writer works, nothing is dropped: the state machine waits, and the log keeps the
+//! entries. A writer whose disk has failed must not stop the cluster, so a full queue then drops
+//! alerts. They are a gap, which other members fill.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -14,7 +15,8 @@ use crate::record::Row;
 /// Limit for the memory of the queued alerts. The writer can hold as much again while it works.
 pub(crate) const QUEUED_BYTES_MAX: usize = 32 << 20;
 
-/// From this size on the writer does not pause, and a leader holds back alerts that are not critical.
+/// From this size on the writer does not pause, and a leader holds back alerts that are not
+/// critical.
 pub(crate) const CONGESTED_BYTES: usize = QUEUED_BYTES_MAX / 2;
 
 /// A writer without progress for this long has a failed disk.
@@ -113,7 +115,8 @@ impl Queue {
             .then_some(state.latest)
     }
 
-    /// Returns the work of the writer. Waits for `pause`, so that more alerts share a round, and then for at most `timeout`.
+    /// Returns the work of the writer. Waits for `pause`, so that more alerts share a round, and
+    /// then for at most `timeout`.
     pub(crate) fn take(&self, pause: Duration, timeout: Duration) -> Work {
         let is_urgent = |state: &QueueState| {
             state.is_closed || state.requested != state.done || state.bytes >= CONGESTED_BYTES
@@ -152,7 +155,8 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    /// Waits until all alerts that were added before are on disk. Returns false if the writer has stalled.
+    /// Waits until all alerts that were added before are on disk. Returns false if the writer has
+    /// stalled.
     pub(crate) fn flush(&self) -> bool {
         let mut state = lock(&self.state);
         state.requested.flushes += 1;

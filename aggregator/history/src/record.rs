@@ -159,8 +159,9 @@ impl Span {
         }
     }
 
-    /// Returns the gaps before and between these spans, oldest first. A gap has alerts if the numbers
-    /// of its ends differ. They can also decrease, in a cluster that was restored from a backup.
+    /// Returns the gaps before and between these spans, oldest first. A gap has alerts if the
+    /// numbers of its ends differ. They can also decrease, in a cluster that was restored from a
+    /// backup.
     pub(crate) fn between(mut spans: Vec<Self>) -> Vec<Self> {
         spans.sort_unstable();
 
@@ -205,8 +206,8 @@ impl Span {
     }
 }
 
-/// Position of an alert in the history, in order of time; the same on every member. Clients send it back to get the
-/// next page.
+/// Position of an alert in the history, in order of time; the same on every member. Clients send it
+/// back to get the next page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Cursor {
     /// When the leader received the alert.

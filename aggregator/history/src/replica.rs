@@ -1,6 +1,8 @@
-//! The history as one of several copies: it fills its gaps from the other members, and compares itself with them.
+//! The history as one of several copies: it fills its gaps from the other members, and compares
+//! itself with them.
 //!
-//! Members store the same alerts at the same positions, but in other blocks, and their retention removes different ones.
+//! Members store the same alerts at the same positions, but in other blocks, and their retention
+//! removes different ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +45,8 @@ pub trait Members: Send + Sync {
 /// to each other.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum Request {
-    /// The oldest block that overlaps the span, or `None` if the member has not applied the span yet.
+    /// The oldest block that overlaps the span, or `None` if the member has not applied the span
+    /// yet.
     OldestBlock(Span),
     /// The newest blocks that overlap the span, oldest first, or `None` if the member has not
     /// applied the span yet.
@@ -137,7 +140,8 @@ impl<M: Members> Replica<M> {
         })
     }
 
-    /// Asks `others` for the newest blocks of a gap. Prefers blocks from which no alert was evicted.
+    /// Asks `others` for the newest blocks of a gap. Prefers blocks from which no alert was
+    /// evicted.
     ///
     /// If a member cannot help yet, `failure` gets the reason. A member that does not respond is
     /// removed from `others`, because it would cost another timeout for each gap.
@@ -208,8 +212,8 @@ impl<M: Members> Replica<M> {
 
     /// Returns the next alerts after a position, including alerts that only other members have.
     ///
-    /// Fails at a gap if a member does not respond: that member may have the alerts, so they must not
-    /// be skipped.
+    /// Fails at a gap if a member does not respond: that member may have the alerts, so they must
+    /// not be skipped.
     pub async fn read_after(
         &self,
         mut after: ArchiveCursor,
@@ -278,8 +282,8 @@ impl<M: Members> Replica<M> {
                 .await;
             match response {
                 Ok(Some(blocks)) => {
-                    // The member sends only one block. It may have later alerts too, so the page must
-                    // not reach further.
+                    // The member sends only one block. It may have later alerts too, so the page
+                    // must not reach further.
                     for block in &blocks {
                         page.span.through = page.span.through.min(block.span().through);
                     }

@@ -7,7 +7,8 @@ use tiercel_state::UnixMillis;
 use crate::block;
 use crate::record::Span;
 
-/// Number of segments in a full history. More segments follow the limit more closely, but are more files.
+/// Number of segments in a full history. More segments follow the limit more closely, but are more
+/// files.
 const SEGMENTS: u64 = 64;
 
 /// Smaller segments compress badly.

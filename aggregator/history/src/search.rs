@@ -27,7 +27,8 @@ const PAGE_TIME_MAX: Duration = Duration::from_millis(400);
 /// Time limit for one count.
 const COUNT_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Searches that run at the same time. Each uses one core, and the cluster must accept alerts meanwhile.
+/// Searches that run at the same time. Each uses one core, and the cluster must accept alerts
+/// meanwhile.
 const SEARCHES_MAX: usize = 2;
 
 /// Blocks that one search reads at the same time.
@@ -43,8 +44,8 @@ impl Backend for Store {
         self.page(query, PAGE_TIME_MAX)
     }
 
-    /// Alerts without a spool can get the same ID again after a new log has started. The later alert
-    /// with that ID is returned.
+    /// Alerts without a spool can get the same ID again after a new log has started. The later
+    /// alert with that ID is returned.
     fn find(
         &self,
         alert_ids: &[AlertId],
@@ -236,7 +237,8 @@ fn describe(mut gaps: Vec<Span>, query: &Query) -> Option<String> {
     Span::describe(&gaps).map(|alerts| format!("the history of this node lacks {alerts}"))
 }
 
-/// Calls `visit` for each block with matching rows, in the order of the query, until `visit` breaks.
+/// Calls `visit` for each block with matching rows, in the order of the query, until `visit`
+/// breaks.
 ///
 /// If the search is cancelled or takes longer than `time_max`, it returns the position at which it
 /// has stopped. It always reads at least one block.

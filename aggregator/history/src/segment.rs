@@ -37,7 +37,8 @@ pub(crate) struct Segment {
     pub(crate) span: Span,
     pub(crate) blocks: Vec<Arc<Block>>,
     pub(crate) bytes: u64,
-    /// The size of the alerts of each sender. It is read when the history is full for the first time.
+    /// The size of the alerts of each sender. It is read when the history is full for the first
+    /// time.
     pub(crate) usage: OnceLock<Usage>,
     file: Arc<BlockFile>,
     /// Whether the file consisted of nothing but these blocks when it was opened.
@@ -79,8 +80,8 @@ pub(crate) struct Segments {
 }
 
 impl Segments {
-    /// Opens or creates the directory, and keeps the intact blocks of damaged files. If files overlap,
-    /// as after a crash, each alert is kept once.
+    /// Opens or creates the directory, and keeps the intact blocks of damaged files. If files
+    /// overlap, as after a crash, each alert is kept once.
     pub(crate) fn open(directory: &Path, retention: Retention) -> Result<Self, HistoryError> {
         let old_database = directory.with_file_name(OLD_DATABASE);
         if old_database.exists() {

@@ -1,7 +1,7 @@
 //! Number of alerts by the labels of Falco's own exporters.
 //!
-//! Label values come from alerts, and short-lived pods create new ones all the time. So the number of series is
-//! limited, and inactive series expire.
+//! Label values come from alerts, and short-lived pods create new ones all the time. So the number
+//! of series is limited, and inactive series expire.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -16,14 +16,16 @@ use tiercel_state::{ArchiveCursor, UnixMillis};
 /// Name of the file with the counts, in the directory of the segments.
 pub(crate) const FILE_NAME: &str = "series";
 
-/// Limit for series with all labels. Prometheus handles this number from one target without difficulty, and a scrape
-/// stays below about 4 MiB.
+/// Limit for series with all labels. Prometheus handles this number from one target without
+/// difficulty, and a scrape stays below about 4 MiB.
 const SERIES_MAX: usize = 10_000;
 
-/// Limit for series including those beyond [`SERIES_MAX`], which have only rule, priority and source.
+/// Limit for series including those beyond [`SERIES_MAX`], which have only rule, priority and
+/// source.
 const SERIES_WITH_OVERFLOW_MAX: usize = 12_000;
 
-/// A series without new alerts expires after this time. If it returns, Prometheus detects a counter reset.
+/// A series without new alerts expires after this time. If it returns, Prometheus detects a counter
+/// reset.
 const SERIES_IDLE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Replaces label values beyond the limits.
@@ -132,8 +134,8 @@ impl SeriesTable {
     pub(crate) fn count(&mut self, alerts: &[(ArchiveCursor, AlertView<'_>)]) {
         let first_new = alerts.partition_point(|(cursor, _)| *cursor <= self.through);
 
-        // The alerts are first counted by borrowed texts, so that labels are allocated once for each
-        // series and not for each alert.
+        // The alerts are first counted by borrowed texts, so that labels are allocated once for
+        // each series and not for each alert.
         let mut counts = FxHashMap::<_, SeriesCount>::default();
         for (cursor, alert) in &alerts[first_new..] {
             let texts = [

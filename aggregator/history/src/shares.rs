@@ -58,8 +58,8 @@ fn class(entry: &Entry) -> usize {
 /// Returns what each part of the history has to lose so that `bytes_max` are left. `parts` are
 /// ordered oldest first.
 ///
-/// Only senders above their [fair share](fair_share) lose alerts. They lose their oldest alerts, and
-/// critical alerts last.
+/// Only senders above their [fair share](fair_share) lose alerts. They lose their oldest alerts,
+/// and critical alerts last.
 pub(super) fn excess(parts: &[&Usage], bytes_max: u64) -> Vec<Usage> {
     let mut total = Usage::default();
     for part in parts {
@@ -98,7 +98,8 @@ pub(super) fn excess(parts: &[&Usage], bytes_max: u64) -> Vec<Usage> {
     losses
 }
 
-/// The largest share with which the sum of all usages, each limited to this share, is at most `bytes_max`.
+/// The largest share with which the sum of all usages, each limited to this share, is at most
+/// `bytes_max`.
 fn fair_share(mut usages: Vec<u64>, bytes_max: u64) -> u64 {
     usages.sort_unstable();
     let mut left = bytes_max;

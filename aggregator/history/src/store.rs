@@ -1,7 +1,7 @@
 //! The history of one node: segments on disk, and the newest alerts in memory.
 //!
-//! The newest alerts need no file, because the Raft log has them until the next snapshot. A snapshot
-//! waits until they are in a segment.
+//! The newest alerts need no file, because the Raft log has them until the next snapshot. A
+//! snapshot waits until they are in a segment.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -33,7 +33,8 @@ pub struct HistoryStats {
     pub expired_records: u64,
     /// Alerts removed because the history was full.
     pub evicted_records: u64,
-    /// Alerts removed from the cache of searches because it was full. They are still in the history.
+    /// Alerts removed from the cache of searches because it was full. They are still in the
+    /// history.
     pub cache_evictions: u64,
     /// The sender that lost the most alerts when the history was last full.
     pub top_sender: Option<Sender>,
@@ -116,7 +117,8 @@ impl Store {
         skipped
     }
 
-    /// Continues after this position, and returns the number of alerts that are missing up to there.
+    /// Continues after this position, and returns the number of alerts that are missing up to
+    /// there.
     pub(crate) fn skip_to(&self, latest: ArchiveCursor) -> u64 {
         let mut recent = lock(&self.recent);
         let skipped = Span {
@@ -128,15 +130,16 @@ impl Store {
             return skipped.alerts();
         }
 
-        // The cluster was restored from a backup that is older than the history, and uses these numbers again.
+        // The cluster was restored from a backup that is older than the history, and uses these
+        // numbers again.
         if skipped.after < latest && skipped.after.number > latest.number {
             recent.extend_to(latest);
         }
         0
     }
 
-    /// Moves the recent alerts to a segment if there are enough, or in any case if `must_flush` is set. Only the writer
-    /// calls it.
+    /// Moves the recent alerts to a segment if there are enough, or in any case if `must_flush` is
+    /// set. Only the writer calls it.
     pub(crate) fn write(&self, must_flush: bool, now: UnixMillis) -> Result<(), HistoryError> {
         let retention = &self.segments.retention;
         let mut recent = lock(&self.recent);
@@ -161,8 +164,8 @@ impl Store {
             return Ok(());
         }
 
-        // The counts of the series are written first: after a crash, alerts that are in a segment are
-        // not counted again.
+        // The counts of the series are written first: after a crash, alerts that are in a segment
+        // are not counted again.
         let series = lock(&self.series).encode();
         self.segments
             .write_file(&self.segments.directory.join(series::FILE_NAME), [&*series])?;
@@ -207,8 +210,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns all blocks, oldest first. The last one is the open block, which may be empty. The file
-    /// of a block is not deleted while the block is in use.
+    /// Returns all blocks, oldest first. The last one is the open block, which may be empty. The
+    /// file of a block is not deleted while the block is in use.
     pub(crate) fn blocks(&self) -> Vec<Arc<Block>> {
         let mut recent = lock(&self.recent);
         let open = recent.open_block();
@@ -226,7 +229,8 @@ impl Store {
         blocks
     }
 
-    /// Returns the spans of the alerts within the retention time that the history lacks, oldest first.
+    /// Returns the spans of the alerts within the retention time that the history lacks, oldest
+    /// first.
     pub(crate) fn gaps(&self) -> Vec<Span> {
         self.gaps_until(None)
     }

@@ -27,7 +27,8 @@ pub(crate) struct Removed {
 }
 
 impl Segments {
-    /// Applies the retention and merges small segments. `other_bytes` is the size of other files of the history.
+    /// Applies the retention and merges small segments. `other_bytes` is the size of other files of
+    /// the history.
     pub(crate) fn trim(&self, now: UnixMillis, other_bytes: u64) -> Result<Removed, HistoryError> {
         let mut removed = Removed::default();
 
@@ -70,8 +71,9 @@ impl Segments {
             && first.bytes + second.bytes <= self.retention.segment_bytes()
     }
 
-    /// If the history is full, returns the index of the segment to rewrite next and what it must lose.
-    /// That is the segment that loses the largest part of its alerts, which frees the most space.
+    /// If the history is full, returns the index of the segment to rewrite next and what it must
+    /// lose. That is the segment that loses the largest part of its alerts, which frees the most
+    /// space.
     fn next_eviction(
         &self,
         segments: &[Arc<Segment>],
@@ -93,8 +95,8 @@ impl Segments {
             .map(|segment| usage(segment))
             .collect::<Result<Vec<_>, _>>()?;
 
-        // Shares are measured before compression, so the limit is converted to that scale. The goal is
-        // an eighth below the limit, so that each rewritten segment loses enough to be worth it.
+        // Shares are measured before compression, so the limit is converted to that scale. The goal
+        // is an eighth below the limit, so that each rewritten segment loses enough to be worth it.
         let total: u64 = usages.iter().map(|usage| usage.total()).sum();
         let total_max =
             u128::from(total) * u128::from(bytes_max - bytes_max / 8) / u128::from(bytes);

@@ -17,7 +17,8 @@ const STEP_ROWS: usize = 256;
 /// How often an idle writer applies the retention.
 const IDLE_WAIT: Duration = Duration::from_secs(1);
 
-/// Pause between two rounds, which saves a wake-up for each log entry. Alerts appear in searches this much later.
+/// Pause between two rounds, which saves a wake-up for each log entry. Alerts appear in searches
+/// this much later.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
 /// Delay after a failed write.
@@ -46,7 +47,8 @@ impl Writer {
         }
     }
 
-    /// Does what is queued, without waiting for more. With `must_flush`, all alerts are on disk afterwards.
+    /// Does what is queued, without waiting for more. With `must_flush`, all alerts are on disk
+    /// afterwards.
     pub fn catch_up(&mut self, must_flush: bool) {
         let mut work = self.store.queue.take(Duration::ZERO, Duration::ZERO);
         work.must_flush |= must_flush;
@@ -72,8 +74,8 @@ impl Writer {
         self.store.queue.finish(work);
     }
 
-    /// Writes the recent alerts if that is due, and applies the retention. A failed write is retried
-    /// until it succeeds or the queue is closed: a broken disk must not block the shutdown.
+    /// Writes the recent alerts if that is due, and applies the retention. A failed write is
+    /// retried until it succeeds or the queue is closed: a broken disk must not block the shutdown.
     fn write(&mut self, must_flush: bool) {
         loop {
             let now = UnixMillis::from(SystemTime::now());

@@ -56,8 +56,8 @@ pub async fn store_or_give_up(
     store_once(archive, &alerts).await
 }
 
-/// Makes one attempt to store an alert that does not continue the last batch. Returns the rejection,
-/// if the archive rejects the alert.
+/// Makes one attempt to store an alert that does not continue the last batch. Returns the
+/// rejection, if the archive rejects the alert.
 ///
 /// # Errors
 /// [`DeliveryError::Retryable`] if the archive has neither accepted nor rejected it.
@@ -106,8 +106,8 @@ async fn rejected_by(
 
 /// Returns a small alert with a new ID, which tells the readers of the archive what may be missing.
 ///
-/// It has the current time, because some services reject old alerts; and the fields that nearly all alerts have, because a
-/// server that rejects those accepts nothing.
+/// It has the current time, because some services reject old alerts; and the fields that nearly all
+/// alerts have, because a server that rejects those accepts nothing.
 fn test_alert(first: &ArchiveAlert, rejected: &str) -> ArchiveAlert {
     let message = format!(
         "This archive has rejected alert {rejected}. If it is missing, the history has it."
@@ -158,8 +158,8 @@ mod tests {
     use super::*;
     use crate::{examples, testing};
 
-    /// Sends alerts 1 to 3 one by one to a server that answers 400 to some requests, counted from 1. Returns what happened to
-    /// each, and what the server has stored.
+    /// Sends alerts 1 to 3 one by one to a server that answers 400 to some requests, counted from 1.
+    /// Returns what happened to each, and what the server has stored.
     async fn check(
         is_rejected: fn(usize, &str, &ArchiveAlert) -> bool,
     ) -> (Vec<&'static str>, String) {
@@ -209,7 +209,8 @@ mod tests {
             check(|_, name, _| name == "2").await,
             (vec!["stored", "given up", "stored"], "1t3".to_owned())
         );
-        // The server is repaired between the alert and the test, or breaks after it has accepted an alert.
+        // The server is repaired between the alert and the test, or breaks after it has accepted an
+        // alert.
         assert_eq!(
             check(|request, _, _| request == 1).await,
             (vec!["stored"; 3], "t123".to_owned())

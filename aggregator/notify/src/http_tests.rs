@@ -1,5 +1,5 @@
-//! Every receiver that uses HTTP sends to a server that answers as real ones do when they work, are busy, fail, hang, move or
-//! talk without end. Prints what was seen.
+//! Every receiver that uses HTTP sends to a server that answers as real ones do when they work, are
+//! busy, fail, hang, move or talk without end. Prints what was seen.
 
 use std::fmt::Write as _;
 use std::io::Read as _;
@@ -55,7 +55,8 @@ const EXPECTED: [(Behaviour, &str); 7] = [
 /// The limit for a response, with the buffers of both sockets.
 const READ_BYTES_MAX: usize = 48 << 20;
 
-/// The response of each service to a batch of two alerts. Each receiver reads the keys that it knows.
+/// The response of each service to a batch of two alerts. Each receiver reads the keys that it
+/// knows.
 const ACCEPTED: &str = r#"{"items": [{"create": {"status": 201}}, {"create": {"status": 201}}]}"#;
 
 /// Head and body of a request.
@@ -235,7 +236,8 @@ fn hostile_alert() -> Arc<Alert> {
     })
 }
 
-/// Documented limits in characters, or of the whole body (`""`) in bytes. Longer requests are rejected.
+/// Documented limits in characters, or of the whole body (`""`) in bytes. Longer requests are
+/// rejected.
 const LIMITS: [(&str, &str, usize); 23] = [
     ("cliq", "/text", 5000),
     ("datadog", "/text", 4000),

@@ -1,8 +1,9 @@
-//! The receivers. A receiver renders a message, sends it once, and says whether a retry makes sense. Routing,
-//! deduplication, limits and retries happen elsewhere.
+//! The receivers. A receiver renders a message, sends it once, and says whether a retry makes
+//! sense. Routing, deduplication, limits and retries happen elsewhere.
 //!
-//! There are two modes. A [`Notifier`] gets what people have to see: notifications after deduplication, grouping, silences
-//! and limits. An [`Archive`] gets every accepted alert in batches, without a route. Some kinds support both.
+//! There are two modes. A [`Notifier`] gets what people have to see: notifications after
+//! deduplication, grouping, silences and limits. An [`Archive`] gets every accepted alert in
+//! batches, without a route. Some kinds support both.
 //!
 //! Start with these two traits, which are in this file. [`build`] in `registry.rs` turns the
 //! configuration into [`Receivers`]. `message/` renders what a notification says, and `receivers/`
@@ -10,9 +11,10 @@
 //!
 //! # A new receiver
 //!
-//! If the service takes JSON over HTTP, write a preset: see `presets/mod.rs`. Otherwise copy `receivers/webhook/` and add a
-//! line to `kinds` in `registry.rs`. The options of the new kind are a type, and the
-//! rest follows from it: error messages with line and caret, and the JSON schema of `aggregator.yaml`.
+//! If the service takes JSON over HTTP, write a preset: see `presets/mod.rs`. Otherwise copy
+//! `receivers/webhook/` and add a line to `kinds` in `registry.rs`. The options of the new kind are
+//! a type, and the rest follows from it: error messages with line and caret, and the JSON schema of
+//! `aggregator.yaml`.
 //!
 //! ```ignore
 //! /// Posts to a channel of Example Chat.
@@ -78,14 +80,15 @@ pub trait Receiver: fmt::Debug + Send + Sync {
 
 /// Delivers notifications.
 pub trait Notifier: Receiver {
-    /// Delivers one notification once. Returns how the receiver identifies the message if it can update it: later
-    /// notifications about the same finding contain this reference.
+    /// Delivers one notification once. Returns how the receiver identifies the message if it can
+    /// update it: later notifications about the same finding contain this reference.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>>;
 
-    /// Whether [`Self::deliver`] contacts the receiver. If not, its success says nothing about the receiver.
+    /// Whether [`Self::deliver`] contacts the receiver. If not, its success says nothing about the
+    /// receiver.
     fn sends(&self, notification: &Notification) -> bool {
         notification.event == NotificationEvent::Alert
     }
@@ -105,8 +108,8 @@ pub trait Notifier: Receiver {
 
 /// Stores every accepted alert.
 pub trait Archive: Receiver {
-    /// Stores a batch once and returns the alerts that the service rejected. A batch can be sent again, completely or in
-    /// part: services that support it get the alert ID as the key.
+    /// Stores a batch once and returns the alerts that the service rejected. A batch can be sent
+    /// again, completely or in part: services that support it get the alert ID as the key.
     fn store<'a>(
         &'a self,
         alerts: &'a [ArchiveAlert],
@@ -160,7 +163,8 @@ impl Default for Batching {
     }
 }
 
-/// An alert that the service of an archive did not accept, and for which it does not suggest a retry.
+/// An alert that the service of an archive did not accept, and for which it does not suggest a
+/// retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RejectedAlert {
     pub alert_id: String,
@@ -176,7 +180,8 @@ pub enum DeliveryError {
     Retryable {
         /// Pause that the receiver asked for.
         after: Option<Duration>,
-        /// Whether the receiver may have processed it all the same. The retry is then marked as a possible duplicate.
+        /// Whether the receiver may have processed it all the same. The retry is then marked as a
+        /// possible duplicate.
         may_have_arrived: bool,
         source: anyhow::Error,
     },

@@ -19,7 +19,8 @@ pub(crate) trait ReceiverConfig: DeserializeOwned + JsonSchema {
     /// An example of the section, for the documentation.
     const EXAMPLE: &'static str;
 
-    /// Options that several kinds have, in the same section: `HttpOptions`, `TlsOptions` or `NoOptions`.
+    /// Options that several kinds have, in the same section: `HttpOptions`, `TlsOptions` or
+    /// `NoOptions`.
     type Shared: DeserializeOwned + JsonSchema;
 
     /// Supported modes, the default first.

@@ -85,16 +85,18 @@ struct CommonOptions {
     /// Name for routes, `watchdog` and `no_quorum`.
     #[schemars(with = "String")]
     name: Located<String>,
-    /// What happens when it is unknown whether a notification was delivered. Default: at_least_once.
+    /// What happens when it is unknown whether a notification was delivered. Default:
+    /// at_least_once.
     #[schemars(with = "Option<DeliveryGuarantee>")]
     delivery: Option<Located<DeliveryGuarantee>>,
     /// Default: archive for files, logs and databases, notify for all others.
     #[schemars(with = "Option<Mode>")]
     mode: Option<Located<Mode>>,
-    /// Whether messages contain links with which everybody who sees them can acknowledge or silence the finding. Default:
-    /// true, if `external_url` is set.
+    /// Whether messages contain links with which everybody who sees them can acknowledge or silence
+    /// the finding. Default: true, if `external_url` is set.
     action_links: Option<bool>,
-    /// An archive gets only the alerts that match all of these, such as `priority <= warning`. Default: all alerts.
+    /// An archive gets only the alerts that match all of these, such as `priority <= warning`.
+    /// Default: all alerts.
     #[schemars(with = "Option<Vec<String>>")]
     matchers: Option<Vec<Located<String>>>,
 }

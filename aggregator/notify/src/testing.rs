@@ -32,7 +32,8 @@ use crate::{Archive, DeliveryError, Receivers, examples, registry};
 pub(crate) struct Server(Child);
 
 impl Server {
-    /// Starts a program and waits until it accepts connections. Without the program, prints why the test is skipped.
+    /// Starts a program and waits until it accepts connections. Without the program, prints why the
+    /// test is skipped.
     pub(crate) fn start(
         program: &str,
         args: impl IntoIterator<Item = impl AsRef<OsStr>>,
@@ -109,7 +110,8 @@ where
     url
 }
 
-/// Starts a proxy that terminates TLS for `host` and relays to a port on loopback. Returns the options that use it.
+/// Starts a proxy that terminates TLS for `host` and relays to a port on loopback. Returns the
+/// options that use it.
 pub(crate) async fn proxy_with_tls(directory: &Path, host: &str, port: u16) -> HttpOptions {
     let pair = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
     let ca_file = directory.join(format!("{host}.crt"));
@@ -181,8 +183,8 @@ pub(crate) fn free_port() -> u16 {
     tiercel_ports::free_address().unwrap().port()
 }
 
-/// Builds a receiver with the name `test` from the example of its kind, with further lines. Its secrets are files with their
-/// own names, and its server is `url`.
+/// Builds a receiver with the name `test` from the example of its kind, with further lines. Its
+/// secrets are files with their own names, and its server is `url`.
 pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDir, Receivers) {
     let directory = tempfile::tempdir().unwrap();
     let preset = presets::all()
@@ -300,8 +302,8 @@ pub(crate) fn certify(directory: &Path) {
     .unwrap();
 }
 
-/// Serves tokens of OAuth 2 to the client `tiercel`, if its secret is in the body. A token names its grant, its scope and its
-/// number. Returns the option `oauth2`.
+/// Serves tokens of OAuth 2 to the client `tiercel`, if its secret is in the body. A token names
+/// its grant, its scope and its number. Returns the option `oauth2`.
 #[cfg(any(feature = "kafka", feature = "smtp"))]
 pub(crate) fn serve_oauth(directory: &Path) -> Value {
     let issued = Arc::new(std::sync::atomic::AtomicU32::new(0));

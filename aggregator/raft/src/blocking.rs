@@ -3,8 +3,9 @@
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinError;
 
-/// Runs the work on a separate thread, so that it does not block the runtime threads that send heartbeats. A
-/// single-threaded runtime belongs to a test with a deterministic order, so there the work runs in place.
+/// Runs the work on a separate thread, so that it does not block the runtime threads that send
+/// heartbeats. A single-threaded runtime belongs to a test with a deterministic order, so there the
+/// work runs in place.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

@@ -4,8 +4,8 @@ use std::time::{Instant, SystemTime};
 
 use tiercel_state::UnixMillis;
 
-/// Continues the time of the log while the wall clock of this node is behind it. This happens if an earlier leader had
-/// a clock that was ahead, or if the local clock was set back.
+/// Continues the time of the log while the wall clock of this node is behind it. This happens if an
+/// earlier leader had a clock that was ahead, or if the local clock was set back.
 #[derive(Debug)]
 pub(crate) struct Clock {
     /// The last time that was adopted from the log.
@@ -22,7 +22,8 @@ impl Clock {
         }
     }
 
-    /// Returns the time for a command that is proposed now, or for comparison with times in the state.
+    /// Returns the time for a command that is proposed now, or for comparison with times in the
+    /// state.
     pub(crate) fn now(&mut self, wall: UnixMillis, log: UnixMillis, at: Instant) -> UnixMillis {
         let continued = self.seen.plus(at.saturating_duration_since(self.seen_at));
         if log > continued {
@@ -33,7 +34,8 @@ impl Clock {
     }
 }
 
-/// Returns the wall clock time of this machine. Commands in the log have the time of the leader instead.
+/// Returns the wall clock time of this machine. Commands in the log have the time of the leader
+/// instead.
 pub fn wall_clock() -> UnixMillis {
     SystemTime::now().into()
 }

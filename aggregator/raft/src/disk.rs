@@ -1,4 +1,5 @@
-//! The disk of the data directory: free space, and usage and duration of log writes in each of the last hours.
+//! The disk of the data directory: free space, and usage and duration of log writes in each of the
+//! last hours.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};

@@ -7,7 +7,8 @@ use tokio::sync::watch;
 /// Why a node had to stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// The node can no longer guarantee that its log, vote or state is correct. A restart may be sufficient.
+    /// The node can no longer guarantee that its log, vote or state is correct. A restart may be
+    /// sufficient.
     Broken(String),
     /// The other members do not accept this node. A restart does not help.
     Removed(String),

@@ -46,7 +46,8 @@ const LIMITS: Limits = Limits {
 pub type ReadHistory = Arc<dyn Fn(&[u8]) -> Result<Bytes, String> + Send + Sync>;
 
 impl Cluster {
-    /// Sends a request to the history of another member. Fails at once if the member has not responded to the last probe.
+    /// Sends a request to the history of another member. Fails at once if the member has not
+    /// responded to the last probe.
     pub async fn read_history(&self, node: NodeId, request: Bytes) -> Result<Bytes, String> {
         let member = self
             .status()
@@ -133,8 +134,8 @@ impl Service {
         self.cluster.inner.peers.local_node.open_stored(body)
     }
 
-    /// Decodes a message of openraft. Rejects it until this node has verified its membership with the peers that
-    /// respond.
+    /// Decodes a message of openraft. Rejects it until this node has verified its membership with
+    /// the peers that respond.
     fn consensus<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, WireError> {
         if !*self.cluster.inner.is_known.borrow() {
             return Err(WireError::new(

@@ -19,8 +19,8 @@ use crate::transport::network::Network;
 use crate::transport::peers::Peers;
 
 impl Cluster {
-    /// Opens the data of the node, then joins or bootstraps the cluster. The current tokio runtime must have more than
-    /// one thread, so that other work does not delay heartbeats.
+    /// Opens the data of the node, then joins or bootstraps the cluster. The current tokio runtime
+    /// must have more than one thread, so that other work does not delay heartbeats.
     pub async fn start(
         config: &ClusterConfig,
         credentials: &Credentials,

@@ -1,5 +1,6 @@
-//! Internal types for the simulation in `aggregator/tests/simulation`, which runs nodes on simulated disks and a
-//! simulated network. The module is not behind a crate feature, because the crate would then be compiled twice.
+//! Internal types for the simulation in `aggregator/tests/simulation`, which runs nodes on
+//! simulated disks and a simulated network. The module is not behind a crate feature, because the
+//! crate would then be compiled twice.
 
 pub use openraft;
 

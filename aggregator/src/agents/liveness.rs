@@ -87,7 +87,8 @@ impl LivenessTracker {
     }
 
     /// Returns the changes of agents that the log does not contain yet. Each check returns them
-    /// again until they are committed. An agent is offline after `offline_after` without a heartbeat.
+    /// again until they are committed. An agent is offline after `offline_after` without a
+    /// heartbeat.
     pub(super) fn check(
         &mut self,
         agents: &Agents,

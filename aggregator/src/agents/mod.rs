@@ -1,7 +1,8 @@
 //! Connection state of the agents, and alerts about agents that are offline or have other rules.
 //!
-//! Every member collects the heartbeats of its agents and forwards them to the leader each second. The leader keeps
-//! them in memory and writes only changes to the log, together with the alert for receivers.
+//! Every member collects the heartbeats of its agents and forwards them to the leader each second.
+//! The leader keeps them in memory and writes only changes to the log, together with the alert for
+//! receivers.
 
 mod alerts;
 mod liveness;

@@ -1,4 +1,5 @@
-//! The periodic task: followers forward heartbeats to the leader, the leader commits changes of agents.
+//! The periodic task: followers forward heartbeats to the leader, the leader commits changes of
+//! agents.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,8 @@ use crate::ingest::AlertSubmitter;
 /// How often heartbeats are forwarded to the leader, or checked by it.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Limit for heartbeats in one request to the leader. At their maximum size they fit into one message.
+/// Limit for heartbeats in one request to the leader. At their maximum size they fit into one
+/// message.
 const HEARTBEATS_MAX: usize = 600;
 
 /// Limit for changes of agents in one log entry, so that the entry fits into one message.

@@ -25,7 +25,8 @@ pub const RULE_DRIFT_GRACE: Duration = Duration::from_mins(5);
 /// replicated at most every 10 s.
 const CHECKS: u32 = 30;
 
-/// Compares the rules of the agents until `stop` is cancelled. Must be called inside a tokio runtime.
+/// Compares the rules of the agents until `stop` is cancelled. Must be called inside a tokio
+/// runtime.
 pub fn report_rule_drift(
     cluster: Cluster,
     parser: Parser,
@@ -196,8 +197,9 @@ mod tests {
 
     use super::*;
 
-    /// Each word is one minute and has the digest of each agent: in upper case with a new version, `-` if it has stopped.
-    /// `1` is that of a bundle for this agent. Returns the reported agents with the minute.
+    /// Each word is one minute and has the digest of each agent: in upper case with a new version,
+    /// `-` if it has stopped. `1` is that of a bundle for this agent. Returns the reported agents
+    /// with the minute.
     fn reported(minutes: &str) -> String {
         let (mut state, mut drift, start) =
             (State::default(), RuleDrift::default(), Instant::now());

@@ -37,7 +37,8 @@ struct Core {
     stop: CancellationToken,
 }
 
-/// Starts the parts in the order in which they depend on each other. `file` is the configuration file.
+/// Starts the parts in the order in which they depend on each other. `file` is the configuration
+/// file.
 pub(super) async fn start(
     config: &Config,
     file: &Path,

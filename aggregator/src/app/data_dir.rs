@@ -22,7 +22,8 @@ pub fn find_owner(config: &Config) -> anyhow::Result<Option<LogOwner>> {
     tiercel_raft::owner_of(&config.data_dir).context("failed to open data_dir")
 }
 
-/// Keeps the history of a previous cluster and prepares it for a new log whose clock begins at `now`.
+/// Keeps the history of a previous cluster and prepares it for a new log whose clock begins at
+/// `now`.
 pub fn continue_history(config: &Config, now: UnixMillis) -> anyhow::Result<()> {
     History::prepare_for_new_log(&config.data_dir, config.retention, now)
         .context("failed to open history")
@@ -32,12 +33,13 @@ pub fn continue_history(config: &Config, now: UnixMillis) -> anyhow::Result<()> 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NodeIdentity {
     pub(super) node: NodeId,
-    /// Whether the node joined an existing cluster. It then ignores `cluster.bootstrap` and `cluster.members`.
+    /// Whether the node joined an existing cluster. It then ignores `cluster.bootstrap` and
+    /// `cluster.members`.
     pub(super) has_joined: bool,
 }
 
-/// Returns the node ID from `data_dir`. A new node takes it from its configuration or receives it when it joins a
-/// cluster.
+/// Returns the node ID from `data_dir`. A new node takes it from its configuration or receives it
+/// when it joins a cluster.
 pub(super) async fn identify(
     config: &Config,
     credentials: &Credentials,

@@ -1,4 +1,5 @@
-//! The listeners. They are bound before anything else starts, so that an address in use is reported immediately.
+//! The listeners. They are bound before anything else starts, so that an address in use is reported
+//! immediately.
 
 use std::net::{SocketAddr, TcpListener};
 
@@ -54,7 +55,8 @@ impl Listener {
         Ok(Self { listener, address })
     }
 
-    /// Returns the address for clients: the host name if the listener accepts connections on all interfaces.
+    /// Returns the address for clients: the host name if the listener accepts connections on all
+    /// interfaces.
     pub(super) fn reachable_address(&self) -> String {
         let host = nix::unistd::gethostname()
             .ok()

@@ -22,7 +22,8 @@ use self::data_dir::{identify, join, read_join_token};
 use self::listeners::Listeners;
 use self::running::STEP_TIMEOUT;
 
-/// Threads for Raft, separate from all others so that many alerts cannot delay heartbeats between members.
+/// Threads for Raft, separate from all others so that many alerts cannot delay heartbeats between
+/// members.
 const CONSENSUS_THREADS: usize = 2;
 /// Threads for TLS and for parsing alerts of agents.
 const INGEST_THREADS: usize = 2;
@@ -32,8 +33,8 @@ struct Runtimes {
     ingest: Runtime,
 }
 
-/// Runs the node until it is asked to stop (`Ok`) or can no longer be a member of the cluster (`Err`). `file` is the
-/// configuration file.
+/// Runs the node until it is asked to stop (`Ok`) or can no longer be a member of the cluster
+/// (`Err`). `file` is the configuration file.
 pub fn run(config: Config, file: &Path) -> anyhow::Result<()> {
     raise_open_files_limit();
     let runtimes = Runtimes {

@@ -23,8 +23,8 @@ use crate::ingest::{AlertSubmitter, MemorySpool};
 /// How often certificate files are checked for changes.
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Time limit for each shutdown step. Exceeding it loses nothing: agents keep alerts that were not acked, and the next
-/// leader expires open claims.
+/// Time limit for each shutdown step. Exceeding it loses nothing: agents keep alerts that were not
+/// acked, and the next leader expires open claims.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) struct Node {
@@ -47,7 +47,8 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) async fn run(self, consensus: &Handle) -> anyhow::Result<()> {
-        // After a failure the node exits without the shutdown steps: they would use the state that failed.
+        // After a failure the node exits without the shutdown steps: they would use the state that
+        // failed.
         wait_for_end(&self.cluster, &self.credentials).await?;
         self.stop(consensus).await;
         Ok(())

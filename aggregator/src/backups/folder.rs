@@ -20,8 +20,8 @@ const NAME: &str = "tiercel-%Y%m%dT%H%M%SZ.backup";
 /// Only the owner may read a backup: its alerts contain user names, file names and command lines.
 const FILE_MODE: u32 = 0o600;
 
-/// Writes a backup. The file gets its final name only after it was read back and verified, so every file with this name
-/// is complete.
+/// Writes a backup. The file gets its final name only after it was read back and verified, so every
+/// file with this name is complete.
 pub(super) fn write(folder: &Path, at: UnixMillis, backup: &[u8]) -> anyhow::Result<PathBuf> {
     fs::create_dir_all(folder).with_context(|| format!("failed to create {}", folder.display()))?;
     let path = folder.join(name(at)?);

@@ -16,8 +16,8 @@ use tracing::{error, info, warn};
 
 use super::folder;
 
-/// Interval between checks. A member that has just started receives the backup times of the others before its first
-/// check.
+/// Interval between checks. A member that has just started receives the backup times of the others
+/// before its first check.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Delay after a failed backup. It is short enough that the component `backups` is ok within a
@@ -101,8 +101,8 @@ impl BackupScheduler {
             .max()
     }
 
-    /// Whether this member writes the backups: the leader if it has a schedule, because it has the latest state,
-    /// otherwise the member with the lowest ID that has one.
+    /// Whether this member writes the backups: the leader if it has a schedule, because it has the
+    /// latest state, otherwise the member with the lowest ID that has one.
     fn is_chosen(&self) -> bool {
         let records = self.cluster.backup_records();
         let own = self.cluster.node();

@@ -54,11 +54,13 @@ struct Cli {
 enum Command {
     /// Run the aggregator until SIGTERM
     Run(ConfigArguments),
-    /// Join a cluster with the token of `tiercelctl cluster add`. Afterwards, start the node with `run`
+    /// Join a cluster with the token of `tiercelctl cluster add`. Afterwards, start the node with
+    /// `run`
     Join(JoinArguments),
     /// Create a new cluster with one member from a backup. The data directory must be empty
     Restore(RestoreArguments),
-    /// Create a new cluster with one member from the data of this node, after the quorum was lost permanently
+    /// Create a new cluster with one member from the data of this node, after the quorum was lost
+    /// permanently
     Recover(RecoverArguments),
     /// Validate the configuration, its certificates and receivers
     Check(ConfigArguments),
@@ -88,8 +90,8 @@ struct RestoreArguments {
     config: ConfigArguments,
     /// File written by `tiercelctl cluster backup` or a scheduled backup
     backup: PathBuf,
-    /// What to do with notifications that were pending in the backup. They may have been delivered since. `hold` keeps them
-    /// until `tiercelctl notifications held send` or `discard`
+    /// What to do with notifications that were pending in the backup. They may have been delivered
+    /// since. `hold` keeps them until `tiercelctl notifications held send` or `discard`
     #[arg(long, default_value = "hold", value_parser = PendingPolicy::from_str, value_name = "hold|send|discard")]
     pending: PendingPolicy,
 }
@@ -98,13 +100,15 @@ struct RestoreArguments {
 struct RecoverArguments {
     #[command(flatten)]
     config: ConfigArguments,
-    /// Confirm that data of only the lost members is gone, and that they will not be started again with their old data
+    /// Confirm that data of only the lost members is gone, and that they will not be started again
+    /// with their old data
     #[arg(long, required = true)]
     force_new_cluster: bool,
     /// IDs of all other voters, separated by commas. None of them may be running
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     lost_members: Vec<NodeId>,
-    /// Use only the latest snapshot, because the log is missing or damaged. Later alerts, silences and changes are lost
+    /// Use only the latest snapshot, because the log is missing or damaged. Later alerts, silences
+    /// and changes are lost
     #[arg(long)]
     lost_log: bool,
 }

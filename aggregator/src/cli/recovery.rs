@@ -1,4 +1,5 @@
-//! `tiercel-aggregator restore` and `recover`: create a new cluster with one member while the node is stopped.
+//! `tiercel-aggregator restore` and `recover`: create a new cluster with one member while the node
+//! is stopped.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -17,7 +17,8 @@ const DESCRIPTION_BYTES_MAX: u64 = 8 << 20;
 /// Limit for cached rule sets, the same as in the state. Beyond it, the cache is cleared.
 const RULE_SETS_MAX: usize = 16;
 
-/// A cache of advice, by the digest of the rule set and the name of the rule. Clones share the cache.
+/// A cache of advice, by the digest of the rule set and the name of the rule. Clones share the
+/// cache.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Advice(Arc<Mutex<BTreeMap<Text, BTreeMap<String, Text>>>>);
 

@@ -1,7 +1,7 @@
 //! Sends every accepted alert to the archives, on the leader only.
 //!
-//! There is one task per archive. It reads a batch from the history, sends it, and commits the new cursor. If the leader
-//! fails in between, the next one sends this batch again.
+//! There is one task per archive. It reads a batch from the history, sends it, and commits the new
+//! cursor. If the leader fails in between, the next one sends this batch again.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -34,7 +34,8 @@ pub struct Archives {
     stop: CancellationToken,
 }
 
-/// Starts the archives, also those that are added to the configuration later. Must be called inside a tokio runtime.
+/// Starts the archives, also those that are added to the configuration later. Must be called inside
+/// a tokio runtime.
 pub fn start(
     cluster: Cluster,
     history: Replica<impl Members + Clone + 'static>,

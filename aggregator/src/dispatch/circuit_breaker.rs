@@ -1,4 +1,5 @@
-//! Limits the attempts to a receiver: several at a time while it works, a single one after each pause while it fails.
+//! Limits the attempts to a receiver: several at a time while it works, a single one after each
+//! pause while it fails.
 
 use std::time::{Duration, Instant};
 
@@ -57,8 +58,8 @@ impl CircuitBreaker {
     pub(super) fn failed(&mut self, asked: Option<Duration>, now: Instant, random: &mut impl Rng) {
         self.failures = self.failures.saturating_add(1);
 
-        // Attempts that fail during a pause started before it, and have the same cause. Only a failure after the pause
-        // prolongs the next one.
+        // Attempts that fail during a pause started before it, and have the same cause. Only a
+        // failure after the pause prolongs the next one.
         let mut backoff = None;
         if self.failures >= FAILURES_TO_OPEN && self.pause(now).is_none() {
             self.pauses = self.pauses.saturating_add(1);

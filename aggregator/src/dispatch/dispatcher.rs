@@ -1,4 +1,5 @@
-//! Starts a worker for each receiver and wakes it, expires the claims of previous leaders, and commits clock ticks.
+//! Starts a worker for each receiver and wakes it, expires the claims of previous leaders, and
+//! commits clock ticks.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -100,8 +101,8 @@ impl Dispatcher {
         }
     }
 
-    /// Wakes the workers with pending notifications. Notifications to a receiver that this node cannot use stay pending,
-    /// because the next leader may have the missing file.
+    /// Wakes the workers with pending notifications. Notifications to a receiver that this node
+    /// cannot use stay pending, because the next leader may have the missing file.
     fn wake_workers(&mut self) {
         let pending: Vec<Text> = self
             .claim_store

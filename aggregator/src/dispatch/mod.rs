@@ -1,4 +1,5 @@
-//! Sends notifications, on the leader only: claims them through the log, sends them, and commits the results.
+//! Sends notifications, on the leader only: claims them through the log, sends them, and commits
+//! the results.
 //!
 //! Each receiver has its own worker, so that a failing receiver never delays another one.
 

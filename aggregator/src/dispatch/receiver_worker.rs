@@ -1,4 +1,5 @@
-//! The worker of one receiver, as an actor: claims due notifications, sends them, and commits the results.
+//! The worker of one receiver, as an actor: claims due notifications, sends them, and commits the
+//! results.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -484,8 +485,8 @@ impl End {
     }
 }
 
-/// Sends a claimed notification with one configuration, even if it is replaced meanwhile. Returns `None` if the claim is no
-/// longer valid.
+/// Sends a claimed notification with one configuration, even if it is replaced meanwhile. Returns
+/// `None` if the claim is no longer valid.
 async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Claim) -> Option<End> {
     let Claim {
         owner,

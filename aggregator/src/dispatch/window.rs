@@ -40,7 +40,8 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// Claims whenever half of the window is free. Each claim takes the time in which the receiver takes that many.
+    /// Claims whenever half of the window is free. Each claim takes the time in which the receiver
+    /// takes that many.
     fn settle(taken_meanwhile: usize) -> usize {
         let mut window = Window::default();
         let mut claimed = 0_usize;

@@ -153,7 +153,8 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
 mod tests {
     use super::*;
 
-    /// Returns round and priority of the alerts for a component that has each state for some rounds.
+    /// Returns round and priority of the alerts for a component that has each state for some
+    /// rounds.
     fn raised(states: &[(State, usize)]) -> Vec<(usize, Priority)> {
         let mut outages = Outages::default();
         let mut raised = Vec::new();

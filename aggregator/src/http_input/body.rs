@@ -1,5 +1,5 @@
-//! Reads the JSON documents in the body of a request: one alert as sent by Falco, or several as sent by log shippers, on
-//! lines or in an array.
+//! Reads the JSON documents in the body of a request: one alert as sent by Falco, or several as
+//! sent by log shippers, on lines or in an array.
 
 use std::io::Read as _;
 
@@ -12,14 +12,16 @@ use serde_json::{Deserializer, Value, json};
 use tiercel_alert::lenient_json::{self, CorrectedJson, Uncorrectable};
 use tiercel_http_server::{BodyError, read_body};
 
-/// Limit for bodies. The API server of Kubernetes accepts objects of 3 MiB, and Falco writes them as an escaped text.
+/// Limit for bodies. The API server of Kubernetes accepts objects of 3 MiB, and Falco writes them
+/// as an escaped text.
 pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
 
 /// An object or array within a document becomes a text if it has more values than this. A parsed
 /// value takes up to 500 bytes, and a body can contain millions.
 const VALUES_MAX: usize = 10_000;
 
-/// Limit for the documents of a request. Log shippers send some thousands at most, and 8 MiB can contain millions of empty ones.
+/// Limit for the documents of a request. Log shippers send some thousands at most, and 8 MiB can
+/// contain millions of empty ones.
 const DOCUMENTS_MAX: usize = 10_000;
 
 /// Part of an invalid document that the error quotes, so that an operator finds its sender.
@@ -139,7 +141,8 @@ impl Documents<'_> {
         }
     }
 
-    /// Returns where an invalid document ends at the latest: at the next line that begins an object.
+    /// Returns where an invalid document ends at the latest: at the next line that begins an
+    /// object.
     fn end_of_invalid(&mut self) -> usize {
         if self.next_line_rest >= self.rest.len() {
             let line = self.rest.find("\n{").unwrap_or(self.rest.len());

@@ -99,7 +99,8 @@ pub(super) async fn test(request: Parts, State(input): State<Arc<HttpInput>>) ->
     respond(&request, &input, alert.into_iter().collect(), Vec::new()).await
 }
 
-/// Compares the bearer token, or the password of basic authentication: Falco sends only what is in its URL.
+/// Compares the bearer token, or the password of basic authentication: Falco sends only what is in
+/// its URL.
 fn is_authorized(request: &Parts, input: &HttpInput) -> bool {
     let Some(token) = &input.token else {
         return true;

@@ -1,8 +1,9 @@
 //! HTTP input for Falco's `http_output`, other senders for falcosidekick, and log shippers.
 //!
-//! Falco does not read the response and never repeats an alert. So every alert that can be read is stored, a request waits
-//! during an election, and rejected alerts are reported to the operator. 200 means that a quorum has stored all alerts of
-//! the request. Without a token or client certificates anybody can send alerts, so the default is to listen on loopback.
+//! Falco does not read the response and never repeats an alert. So every alert that can be read is
+//! stored, a request waits during an election, and rejected alerts are reported to the operator.
+//! 200 means that a quorum has stored all alerts of the request. Without a token or client
+//! certificates anybody can send alerts, so the default is to listen on loopback.
 
 mod body;
 mod handlers;
@@ -67,7 +68,8 @@ impl std::fmt::Debug for HttpInput {
     }
 }
 
-/// Serves the HTTP input on a bound socket until the returned server is stopped, with TLS if `tls` is set.
+/// Serves the HTTP input on a bound socket until the returned server is stopped, with TLS if `tls`
+/// is set.
 pub fn serve(
     listener: TcpListener,
     tls: Option<ServerConfig>,

@@ -18,8 +18,8 @@ use super::proposer::{Proposer, ReplyHandle};
 use super::stats::{Counts, add};
 use crate::progress;
 
-/// Limit for messages in the mailbox. The batcher limits the submitted bytes. When the mailbox is full, the agent is
-/// asked to retry later.
+/// Limit for messages in the mailbox. The batcher limits the submitted bytes. When the mailbox is
+/// full, the agent is asked to retry later.
 const MAILBOX_MESSAGES_MAX: usize = 1024;
 
 /// Asks the actor to propose batches, and to send the result to `handle`.
@@ -119,7 +119,8 @@ impl BatcherActor {
         add(&self.counts.proposed_items, items);
 
         let mut proposal = Box::pin(self.proposer.clone().propose(taken));
-        // The first poll submits the proposal, so proposals keep their order regardless of later polling.
+        // The first poll submits the proposal, so proposals keep their order regardless of later
+        // polling.
         if (&mut proposal).now_or_never().is_some() {
             self.batcher.finished(urgency);
             return;

@@ -1,4 +1,5 @@
-//! Groups submissions into proposals: many alerts share one fsync, but a single alert does not wait.
+//! Groups submissions into proposals: many alerts share one fsync, but a single alert does not
+//! wait.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -15,18 +16,21 @@ const PROPOSAL_ITEMS_MAX: usize = 2_000;
 /// How long a submission waits for others while proposals are in progress: about one fsync.
 const LINGER: Duration = Duration::from_millis(5);
 
-/// Limit for concurrent proposals on the leader: one is written, one is replicated and two are queued.
+/// Limit for concurrent proposals on the leader: one is written, one is replicated and two are
+/// queued.
 pub(super) const LEADING_IN_FLIGHT_MAX: usize = 4;
 /// Limit for concurrent proposals that a follower forwards to the leader. Several proposals could
 /// overtake each other, which would look like a gap in the sequence of an agent.
 pub(super) const FOLLOWING_IN_FLIGHT_MAX: usize = 1;
 
-/// Limit for pending submissions in bytes. Beyond it agents are asked to retry later; they keep the alerts on disk.
+/// Limit for pending submissions in bytes. Beyond it agents are asked to retry later; they keep the
+/// alerts on disk.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 /// The part of [`PENDING_BYTES_MAX`] that is reserved for critical alerts.
 const URGENT_BYTES_MAX: usize = PENDING_BYTES_MAX / 4;
 
-/// Size of an item in the log in addition to its texts and its body: fingerprint, lengths and numbers.
+/// Size of an item in the log in addition to its texts and its body: fingerprint, lengths and
+/// numbers.
 const ITEM_OVERHEAD_BYTES: usize = 160;
 
 /// Size of the length prefix of a text.
@@ -93,7 +97,8 @@ impl<T> Batcher<T> {
         self.queue(urgency).add(handle, batches, now)
     }
 
-    /// Returns the submissions of the next proposal if it is due. `in_flight_max` applies to each queue.
+    /// Returns the submissions of the next proposal if it is due. `in_flight_max` applies to each
+    /// queue.
     pub(super) fn take(
         &mut self,
         in_flight_max: usize,
@@ -153,7 +158,8 @@ impl<T> Queue<T> {
 
     fn add(&mut self, handle: T, batches: Vec<Batch>, now: Instant) -> Result<(), T> {
         let load = Load::of(&batches);
-        // A submission above the limit is accepted when nothing else is pending, otherwise it would always be rejected.
+        // A submission above the limit is accepted when nothing else is pending, otherwise it would
+        // always be rejected.
         if !self.pending.is_empty() && self.load.bytes + load.bytes > self.bytes_max {
             return Err(handle);
         }

@@ -130,8 +130,9 @@ impl Uses {
 mod tests {
     use super::*;
 
-    /// A heartbeat every five seconds. Each letter is a connection; small letters are of one machine, and each capital letter
-    /// is of another one that claims the same boot ID. Returns `!` for each heartbeat with a fault.
+    /// A heartbeat every five seconds. Each letter is a connection; small letters are of one
+    /// machine, and each capital letter is of another one that claims the same boot ID. Returns `!`
+    /// for each heartbeat with a fault.
     fn faults(heartbeats: &str) -> String {
         let (mut uses, start) = (CertificateUses::default(), Instant::now());
         let fault = |(number, letter): (u64, u8)| {

@@ -13,12 +13,13 @@ use tiercel_state::{AgentReport, HeartbeatReport};
 
 use super::certificate_use::CertificateUses;
 
-/// Limit for agents with a pending heartbeat. Beyond it heartbeats are dropped and counted; agents send the next one in
-/// ten seconds.
+/// Limit for agents with a pending heartbeat. Beyond it heartbeats are dropped and counted; agents
+/// send the next one in ten seconds.
 const HEARTBEATS_MAX: usize = 100_000;
 
-/// How long this node may be without a leader before it disconnects its agents, so that they connect to another member.
-/// It equals the ack timeout of agents, and is short enough that they reconnect before they are considered offline.
+/// How long this node may be without a leader before it disconnects its agents, so that they
+/// connect to another member. It equals the ack timeout of agents, and is short enough that they
+/// reconnect before they are considered offline.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(20);
 
 /// Limits for texts and failed hooks in a report. Every member keeps the reports in memory.

@@ -1,7 +1,7 @@
 //! A spool in memory for senders that do not repeat an alert, such as Falco.
 //!
-//! Alerts wait until a quorum has stored them, whichever member leads. Like an agent, the member numbers them, so that an
-//! alert that is sent again after an unknown result is not counted twice.
+//! Alerts wait until a quorum has stored them, whichever member leads. Like an agent, the member
+//! numbers them, so that an alert that is sent again after an unknown result is not counted twice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +29,9 @@ const PENDING_KIB_MAX: usize = 64 << 10;
 /// therefore at most twice this size, and fits into one proposal.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// How long a request is retried. An election takes seconds; the limit also covers the restart of most members. Falco
-/// has no timeout for the response, and keeps its next alerts in memory meanwhile.
+/// How long a request is retried. An election takes seconds; the limit also covers the restart of
+/// most members. Falco has no timeout for the response, and keeps its next alerts in memory
+/// meanwhile.
 const STORE_TIMEOUT: Duration = Duration::from_secs(300);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -221,7 +222,8 @@ impl Forwarder {
         }
     }
 
-    /// Fails requests that have waited too long. They may still be committed, so their sequences are not used again.
+    /// Fails requests that have waited too long. They may still be committed, so their sequences
+    /// are not used again.
     fn expire(&mut self, error: &ProposeError) {
         let now = Instant::now();
         let expired: Vec<_> = self

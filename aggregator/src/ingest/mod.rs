@@ -1,4 +1,5 @@
-//! Ingestion of alerts: authenticates agents, parses their batches, proposes many batches together and returns acks.
+//! Ingestion of alerts: authenticates agents, parses their batches, proposes many batches together
+//! and returns acks.
 
 mod actor;
 mod batcher;

@@ -1,4 +1,5 @@
-//! Converts received alerts to their stored form: each alert is parsed, routed and fingerprinted once.
+//! Converts received alerts to their stored form: each alert is parsed, routed and fingerprinted
+//! once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +18,8 @@ use super::custom::CustomData;
 /// Limit for the reason of an invalid item, which may quote data of the agent.
 const REASON_BYTES_MAX: usize = 256;
 
-/// Skip reasons that agents use. They become keys of replicated counters, so only known ones are permitted.
+/// Skip reasons that agents use. They become keys of replicated counters, so only known ones are
+/// permitted.
 const SKIP_REASONS: [&str; 4] = [
     "over_quota",
     "disk_failed",
@@ -33,7 +35,8 @@ const ITEMS_MAX: usize = 20_000;
 /// Limit for alerts in one skipped range; a larger number is invalid.
 const SKIP_MAX: u64 = 1 << 40;
 
-/// Limit for the first sequence, so that sums cannot overflow even if every item is a skipped range of maximum size.
+/// Limit for the first sequence, so that sums cannot overflow even if every item is a skipped range
+/// of maximum size.
 const SEQUENCE_MAX: u64 = 1 << 62;
 
 /// Output field with the host name that an agent reported, if it is not the name of the agent.
@@ -78,8 +81,8 @@ impl Parser {
         &self.config
     }
 
-    /// Converts a batch of the agent with this certificate name. Invalid items keep their sequence, so that the lane
-    /// does not get stuck. A batch without a valid position is rejected.
+    /// Converts a batch of the agent with this certificate name. Invalid items keep their sequence,
+    /// so that the lane does not get stuck. A batch without a valid position is rejected.
     pub fn batch(&self, node: &Text, message: v1::Batch) -> Result<Batch, WireError> {
         let spool =
             SpoolId::from_slice(&message.spool_id).map_err(|error| rejected(error.to_string()))?;
@@ -168,8 +171,8 @@ impl Parser {
         config.route_alert(message, sender, wall_clock())
     }
 
-    /// Replaces the host name by the name in the certificate of the agent, which may not report alerts of other nodes. The
-    /// reported name is kept in a field.
+    /// Replaces the host name by the name in the certificate of the agent, which may not report
+    /// alerts of other nodes. The reported name is kept in a field.
     fn check_hostname(&self, message: &mut v1::Alert, agent: &Text) {
         if is_same_host(&message.hostname, agent) {
             return;
@@ -182,7 +185,8 @@ impl Parser {
                 name: REPORTED_HOSTNAME.to_owned(),
                 value,
             };
-            // Of two fields with the same name the first is kept, so the agent cannot forge this one.
+            // Of two fields with the same name the first is kept, so the agent cannot forge this
+            // one.
             message.fields.insert(0, field);
         }
     }

@@ -35,8 +35,8 @@ impl Proposer {
         matches!(*self.cluster.leadership().borrow(), Leadership::Here { .. })
     }
 
-    /// Proposes the submissions together and replies to each. The first poll submits the proposal, so proposals keep
-    /// their order.
+    /// Proposes the submissions together and replies to each. The first poll submits the proposal,
+    /// so proposals keep their order.
     pub(super) async fn propose(self, mut taken: Vec<Submission<ReplyHandle>>) {
         let forward_to = match self.cluster.leads() {
             Ok(_) => None,

@@ -33,7 +33,8 @@ impl RuleRequests {
     }
 }
 
-/// Stores the rules of an agent in the cluster. If that fails, they are requested again after a later heartbeat.
+/// Stores the rules of an agent in the cluster. If that fails, they are requested again after a
+/// later heartbeat.
 pub(super) async fn store(cluster: Cluster, agent: Text, sha256: Text, description: Bytes) {
     let author = Author::new(AuthorKind::Agent, agent.clone());
     let action = UserAction::StoreRules(RuleSet {

@@ -23,8 +23,8 @@ use tracing::info;
 use super::session::{Session, check_revocation};
 use super::submit::AlertSubmitter;
 
-/// Limit for messages of agents: a batch has at most 512 KiB plus one alert of 256 KiB, and the rest is for its skipped
-/// ranges.
+/// Limit for messages of agents: a batch has at most 512 KiB plus one alert of 256 KiB, and the
+/// rest is for its skipped ranges.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
 /// Limit for responses of a stream that wait for the network.
@@ -35,8 +35,8 @@ const LIMITS: Limits = Limits {
         keep_alive_interval: Duration::from_secs(15),
     },
     anonymous_connections_max: PENDING_MAX,
-    // An agent has one stream for its alerts, and sometimes renews its certificate. These two limits
-    // keep the incomplete messages of one agent below 32 MiB.
+    // An agent has one stream for its alerts, and sometimes renews its certificate. These two
+    // limits keep the incomplete messages of one agent below 32 MiB.
     connections_per_certificate_max: 4,
     streams_max: 4,
     // A full batch takes this long at 35 kbit/s.
@@ -105,7 +105,8 @@ impl Ingest for Service {
             .ok_or_else(|| Status::unimplemented("`agent_ca` is not configured"))?;
 
         let cluster = &self.submitter.cluster;
-        // A member that is cut off must not give a thief a certificate that is newer than the revocation.
+        // A member that is cut off must not give a thief a certificate that is newer than the
+        // revocation.
         cluster
             .catch_up()
             .await

@@ -22,8 +22,8 @@ use super::stats::add;
 use super::submit::AlertSubmitter;
 use super::{heartbeats, rules};
 
-/// Limit for batches of one agent that wait for their response. Beyond it the stream is not read, which slows the agent
-/// down.
+/// Limit for batches of one agent that wait for their response. Beyond it the stream is not read,
+/// which slows the agent down.
 const UNANSWERED_BATCHES_MAX: usize = 32;
 
 /// How long an agent waits before it sends a deferred batch again, for each reason.
@@ -83,7 +83,8 @@ impl Session {
         }
     }
 
-    /// Serves the stream until the agent closes it or the node stops. Submitted batches are answered first.
+    /// Serves the stream until the agent closes it or the node stops. Submitted batches are
+    /// answered first.
     pub(super) async fn run(mut self, requests: Requests, stop: CancellationToken) {
         add(self.submitter.cluster.connected_agents(), 1);
         let bundles = BundleSync {
@@ -207,8 +208,8 @@ impl Session {
         }
     }
 
-    /// Requests the rules of the agent if the cluster does not know them. If the channel is full, a later heartbeat
-    /// triggers it again.
+    /// Requests the rules of the agent if the cluster does not know them. If the channel is full, a
+    /// later heartbeat triggers it again.
     fn request_rules(&mut self) {
         let Self {
             submitter, report, ..
@@ -237,7 +238,8 @@ impl Session {
             .record(vec![heartbeat], Instant::now());
     }
 
-    /// Sends the list of members if it has changed. If the channel is full, the next heartbeat triggers it again.
+    /// Sends the list of members if it has changed. If the channel is full, the next heartbeat
+    /// triggers it again.
     fn send_members(&mut self) {
         let members = self.submitter.members();
         if members == self.members {

@@ -61,7 +61,8 @@ pub(super) struct Exposition {
 }
 
 impl Exposition {
-    /// Starts a family. Its samples must follow directly, because the format requires them together.
+    /// Starts a family. Its samples must follow directly, because the format requires them
+    /// together.
     pub(super) fn family(&mut self, family: Family) -> Samples<'_> {
         let kind = match family.kind {
             FamilyKind::Counter => "counter",
@@ -111,7 +112,8 @@ impl Samples<'_> {
         self.write(None, labels, None, value);
     }
 
-    /// Writes a histogram: `at_most` contains the cumulative count for each bound, `count` the total.
+    /// Writes a histogram: `at_most` contains the cumulative count for each bound, `count` the
+    /// total.
     pub(super) fn histogram(
         &mut self,
         labels: Labels<'_>,

@@ -51,7 +51,8 @@ impl std::fmt::Debug for Metrics {
 }
 
 impl Metrics {
-    /// Returns the metrics in the Prometheus text format. `target` is the address that the client has requested.
+    /// Returns the metrics in the Prometheus text format. `target` is the address that the client
+    /// has requested.
     pub async fn scrape(&self, target: &str) -> String {
         let has_events = match &self.cluster {
             Some(cluster) => cluster.claim_export(target).await,

@@ -1,9 +1,9 @@
-//! Notifications without a quorum: this node sends critical alerts of the agents that still reach it to the configured
-//! receivers, each finding once and marked with `without_quorum`.
+//! Notifications without a quorum: this node sends critical alerts of the agents that still reach
+//! it to the configured receivers, each finding once and marked with `without_quorum`.
 //!
-//! Without a quorum nothing can be committed, so two separated nodes may send the same notification. When there is a
-//! quorum again, the alerts are accepted as usual, their receivers are marked as notified, and an alert reports what
-//! was sent.
+//! Without a quorum nothing can be committed, so two separated nodes may send the same
+//! notification. When there is a quorum again, the alerts are accepted as usual, their receivers
+//! are marked as notified, and an alert reports what was sent.
 
 mod state;
 
@@ -38,8 +38,8 @@ impl NoQuorumNotifier {
         }
     }
 
-    /// Notifies receivers about batches that cannot be committed, if this node has been without a leader for long
-    /// enough. Must be called inside a tokio runtime.
+    /// Notifies receivers about batches that cannot be committed, if this node has been without a
+    /// leader for long enough. Must be called inside a tokio runtime.
     pub(crate) fn notify<'a>(
         self: &Arc<Self>,
         cluster: &Cluster,
@@ -69,7 +69,8 @@ impl NoQuorumNotifier {
         self.state().mark(batches);
     }
 
-    /// Returns an alert about the notifications that the cluster does not know of, once there is a quorum.
+    /// Returns an alert about the notifications that the cluster does not know of, once there is a
+    /// quorum.
     pub(crate) fn unreported(&self, cluster: &Cluster, alone_for: Duration) -> Option<Alert> {
         let now = Instant::now();
         let summary = self

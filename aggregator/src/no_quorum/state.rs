@@ -11,14 +11,17 @@ use tiercel_alert::{Fingerprint, Priority, Text, Timestamp, TokenBucket};
 use tiercel_proto::{AlertId, Sequence};
 use tiercel_state::{Batch, Item, Origin, StoredAlert, direct_id};
 
-/// Rate limit for notifications. Alerts beyond it trigger notifications when there is a quorum again.
+/// Rate limit for notifications. Alerts beyond it trigger notifications when there is a quorum
+/// again.
 const PER_MINUTE_MAX: u32 = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Delay after a failed attempt. No timer is needed, because agents keep sending their unacked alerts.
+/// Delay after a failed attempt. No timer is needed, because agents keep sending their unacked
+/// alerts.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// How long sent notifications are kept after the quorum returns: until agents have sent all alerts from their spools.
+/// How long sent notifications are kept after the quorum returns: until agents have sent all alerts
+/// from their spools.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 
 /// A notification to send.
@@ -32,9 +35,9 @@ pub(super) struct PendingNotification {
 /// Notifications sent without a quorum.
 #[derive(Debug)]
 pub(super) struct NoQuorumState {
-    /// Deliveries by finding, priority and receiver: each receiver is notified once about a finding, however long the
-    /// outage lasts, and again if its priority changes. The rate limit bounds the size: a day without a quorum adds at
-    /// most 14,400 entries.
+    /// Deliveries by finding, priority and receiver: each receiver is notified once about a
+    /// finding, however long the outage lasts, and again if its priority changes. The rate limit
+    /// bounds the size: a day without a quorum adds at most 14,400 entries.
     notifications: BTreeMap<(Fingerprint, Priority, Text), NotificationState>,
     token_bucket: TokenBucket,
     /// The time from which the timestamps of the token bucket are counted.
@@ -80,8 +83,8 @@ impl NoQuorumState {
         }
     }
 
-    /// Selects notifications for batches that cannot be committed. `alone_for` is how long this node has been without a
-    /// leader.
+    /// Selects notifications for batches that cannot be committed. `alone_for` is how long this
+    /// node has been without a leader.
     pub(super) fn choose<'a>(
         &mut self,
         config: &NoQuorum,
@@ -186,7 +189,8 @@ impl NoQuorumState {
         }
     }
 
-    /// Returns the summary to report when there is a quorum again, until [`Self::reported`] is called.
+    /// Returns the summary to report when there is a quorum again, until [`Self::reported`] is
+    /// called.
     pub(super) fn poll(
         &mut self,
         config: &NoQuorum,

@@ -1,4 +1,5 @@
-//! An alert as stored in the log and the state: the fields that decisions need, and the original message.
+//! An alert as stored in the log and the state: the fields that decisions need, and the original
+//! message.
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,8 +56,8 @@ impl SenderKind {
 
 /// An alert that the leader parsed and routed before it was proposed.
 ///
-/// The leader computes fingerprint and routes and writes them to the log. So all replicas reach the same state, even
-/// with different configurations or matcher versions.
+/// The leader computes fingerprint and routes and writes them to the log. So all replicas reach the
+/// same state, even with different configurations or matcher versions.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredAlert {
     pub rule: Text,
@@ -69,7 +70,8 @@ pub struct StoredAlert {
     pub resource: Text,
     /// Identity of the finding.
     pub fingerprint: Fingerprint,
-    /// Identity of the finding without its resource: the same act on another resource has the same key.
+    /// Identity of the finding without its resource: the same act on another resource has the same
+    /// key.
     pub spread_key: SpreadKey,
     /// Receivers selected by the route tree, in its order, each once.
     pub targets: Arc<[Target]>,
@@ -79,8 +81,8 @@ pub struct StoredAlert {
     pub inhibitions: Arc<[Inhibition]>,
     /// The alert as an encoded Protobuf message, without its processes.
     pub body: Bytes,
-    /// The processes of the alert as an encoded [`v1::AlertProcesses`]. Only the history stores them: in the state this is
-    /// empty.
+    /// The processes of the alert as an encoded [`v1::AlertProcesses`]. Only the history stores
+    /// them: in the state this is empty.
     pub processes: Bytes,
     /// `None` if the alert has no scope. The state takes it out when it accepts the alert.
     pub incident: Option<Arc<IncidentLabels>>,
@@ -175,8 +177,8 @@ impl PendingFinding {
 }
 
 impl StoredAlert {
-    /// Returns whose share of the rate limits the alert uses. That is its sender or, for an alert of
-    /// the cluster itself, the node that the alert is about.
+    /// Returns whose share of the rate limits the alert uses. That is its sender or, for an alert
+    /// of the cluster itself, the node that the alert is about.
     pub(super) fn originator(&self) -> Sender {
         match self.sender.kind {
             SenderKind::Agent | SenderKind::HttpInput => self.sender.clone(),

@@ -9,12 +9,12 @@ use tiercel_alert::Text;
 use super::UnixMillis;
 
 /// Limit for the audit log, enough for months of a busy team. Beyond it, the most frequent pair of
-/// author and action loses its oldest entry. Otherwise a viewer could remove the traces of everybody
-/// else by saving a view a thousand times.
+/// author and action loses its oldest entry. Otherwise a viewer could remove the traces of
+/// everybody else by saving a view a thousand times.
 const ENTRIES_MAX: usize = 1_000;
 
-/// Limit for each text of an entry. Every member keeps all of them in memory, and the matchers of one silence can have
-/// 64 KiB.
+/// Limit for each text of an entry. Every member keeps all of them in memory, and the matchers of
+/// one silence can have 64 KiB.
 const TEXT_BYTES_MAX: usize = 512;
 
 /// Who requested a change. Commands without an author are proposed by the leader itself.
@@ -76,8 +76,8 @@ impl Author {
 }
 
 impl fmt::Display for Author {
-    /// Writes the name, with the kind of author unless that is a certificate or a user. Names contain
-    /// no spaces, so a token cannot pass for a person.
+    /// Writes the name, with the kind of author unless that is a certificate or a user. Names
+    /// contain no spaces, so a token cannot pass for a person.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
             AuthorKind::Certificate | AuthorKind::User => formatter.write_str(&self.name),

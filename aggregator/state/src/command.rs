@@ -13,8 +13,8 @@ use crate::{
     NotificationId, Policy, StoredAlert, UnixMillis, UserAction, UserActionError,
 };
 
-/// A command in the Raft log. Changes that a person, a program or a member requested have an [`Author`]; the leader proposes
-/// all others.
+/// A command in the Raft log. Changes that a person, a program or a member requested have an
+/// [`Author`]; the leader proposes all others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Sets the cluster ID. Only the first such command has an effect.
@@ -47,7 +47,8 @@ pub enum Command {
         /// The results.
         completions: Vec<Completion>,
     },
-    /// Expires claims of a previous leader whose time limit has passed. Their results remain unknown.
+    /// Expires claims of a previous leader whose time limit has passed. Their results remain
+    /// unknown.
     ExpireClaims {
         /// Time of the command.
         at: UnixMillis,
@@ -131,7 +132,8 @@ impl fmt::Display for Command {
 pub struct Admission {
     /// When the leader received them.
     pub received_at: UnixMillis,
-    /// Limits of the leader. They are part of the command, so all replicas apply the same limits to an alert.
+    /// Limits of the leader. They are part of the command, so all replicas apply the same limits to
+    /// an alert.
     pub policy: Policy,
     pub batches: Vec<Batch>,
 }
@@ -158,7 +160,8 @@ pub enum Origin {
         /// Sequence of the first item.
         first: Sequence,
     },
-    /// A source without sequence numbers, such as Falco's HTTP output. The state assigns the numbers.
+    /// A source without sequence numbers, such as Falco's HTTP output. The state assigns the
+    /// numbers.
     Direct,
 }
 

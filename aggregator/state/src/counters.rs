@@ -7,7 +7,8 @@ use tiercel_alert::Text;
 
 use super::FailureReason;
 
-/// Limit for drop reasons with a counter of their own. Agents send the reasons, so their number must be bounded.
+/// Limit for drop reasons with a counter of their own. Agents send the reasons, so their number
+/// must be bounded.
 const DROP_REASONS_MAX: usize = 32;
 /// Reason under which all others are counted.
 const OTHER_REASONS: &str = "other";
@@ -68,13 +69,15 @@ pub struct Counters {
     pub routed_notified: u64,
     /// Pairs of alert and receiver that went into a summary because of the rate limit of the rule.
     pub routed_rate_limited: u64,
-    /// Pairs of alert and receiver that went into a summary because too many notifications were pending.
+    /// Pairs of alert and receiver that went into a summary because too many notifications were
+    /// pending.
     pub routed_overflowed: u64,
     /// Pairs of alert and receiver that were added to a group.
     pub routed_grouped: u64,
     /// Pairs of alert and receiver whose group already had the finding within its repeat interval.
     pub routed_known: u64,
-    /// Pairs of alert and receiver for which a member without quorum had already sent a notification.
+    /// Pairs of alert and receiver for which a member without quorum had already sent a
+    /// notification.
     pub routed_without_quorum: u64,
     /// Grouped pairs of alert and receiver that are part of a notification.
     pub routed_gathered: u64,

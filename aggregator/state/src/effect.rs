@@ -52,8 +52,8 @@ pub struct ArchiveCursor {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
 pub enum AlertOutcome {
-    /// The alert triggered a notification. Receivers with too many pending notifications get it in a rate-limit
-    /// summary.
+    /// The alert triggered a notification. Receivers with too many pending notifications get it in
+    /// a rate-limit summary.
     Notified { receivers: Arc<[Text]> },
     /// Receivers were already notified about the finding within its deduplication window.
     Duplicate {
@@ -133,12 +133,12 @@ mod as_text {
 /// Receives the accepted alerts, as the history does. After a restart, it receives the alerts since
 /// the last snapshot again.
 pub trait AlertSink: Send + Sync + 'static {
-    /// Records the alerts of one log entry. Called in log order by the thread that applies entries, so it must not
-    /// block for long.
+    /// Records the alerts of one log entry. Called in log order by the thread that applies entries,
+    /// so it must not block for long.
     fn record(&self, log_index: u64, records: Vec<Record>);
 
-    /// Reports that a snapshot was loaded whose last alert is at this position. The alerts up to there
-    /// will not be recorded.
+    /// Reports that a snapshot was loaded whose last alert is at this position. The alerts up to
+    /// there will not be recorded.
     fn skip_to(&self, _latest: ArchiveCursor) {}
 
     /// Whether the sink has no room, so that the next log entry must wait before it is applied.
@@ -146,8 +146,8 @@ pub trait AlertSink: Send + Sync + 'static {
         false
     }
 
-    /// Makes all recorded alerts durable before a snapshot, because log entries before the snapshot are not applied
-    /// again. Returns false if that has failed, and a snapshot should wait.
+    /// Makes all recorded alerts durable before a snapshot, because log entries before the snapshot
+    /// are not applied again. Returns false if that has failed, and a snapshot should wait.
     fn flush(&self) -> bool {
         true
     }

@@ -1,27 +1,28 @@
-//! The replicated state machine: it applies committed commands and decides the outcome of each alert.
+//! The replicated state machine: it applies committed commands and decides the outcome of each
+//! alert.
 //!
-//! The code here does no I/O, reads no clock, uses no random numbers and does not depend on the order of a hash map or
-//! on the configuration of this node: a command contains everything that a decision needs. So replicas that applied the
-//! same commands have identical states.
+//! The code here does no I/O, reads no clock, uses no random numbers and does not depend on the
+//! order of a hash map or on the configuration of this node: a command contains everything that a
+//! decision needs. So replicas that applied the same commands have identical states.
 //!
 //! # Main types
 //!
 //! - [`State`] has all tables. [`State::apply`] is the way to change them.
 //! - A [`Command`] is an entry of the Raft log. It yields a [`Reply`] for its proposer, and
 //!   [`Effect`]s for this node: alerts for the history, and notifications to send.
-//! - A [`StoredAlert`] is an alert that the leader has parsed and routed with the [`Route`] tree. Each
-//!   accepted alert gets exactly one [`AlertOutcome`].
-//! - A [`TrackedFinding`] has all alerts with one fingerprint. An [`Incident`] has the findings of one
-//!   scope, such as a login or a workload; until it has two findings, it is only a *candidate*.
+//! - A [`StoredAlert`] is an alert that the leader has parsed and routed with the [`Route`] tree.
+//!   Each accepted alert gets exactly one [`AlertOutcome`].
+//! - A [`TrackedFinding`] has all alerts with one fingerprint. An [`Incident`] has the findings of
+//!   one scope, such as a login or a workload; until it has two findings, it is only a *candidate*.
 //! - A [`Notification`] is what a receiver is sent.
 //!
 //! Priorities are ordered as in syslog, so `a < b` means that `a` is more severe than `b`.
 //!
 //! # Where to start reading
 //!
-//! Begin with `command.rs` and `apply/mod.rs`. Then follow an alert through `apply/decide.rs`, and its
-//! notification through `apply/delivery.rs`. Only `apply/` changes several tables together; the other
-//! folders define the tables. Read [`codec`] before you change a stored type.
+//! Begin with `command.rs` and `apply/mod.rs`. Then follow an alert through `apply/decide.rs`, and
+//! its notification through `apply/delivery.rs`. Only `apply/` changes several tables together; the
+//! other folders define the tables. Read [`codec`] before you change a stored type.
 
 mod accounts;
 mod alert;

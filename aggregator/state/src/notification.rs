@@ -23,12 +23,14 @@ impl fmt::Display for NotificationId {
     }
 }
 
-/// A notification to one receiver. It is identical for all attempts and members, except where a field says otherwise.
+/// A notification to one receiver. It is identical for all attempts and members, except where a
+/// field says otherwise.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Notification {
     /// ID within this cluster.
     pub id: NotificationId,
-    /// Globally unique ID, for receivers that detect duplicates; derived from the cluster ID and `id`.
+    /// Globally unique ID, for receivers that detect duplicates; derived from the cluster ID and
+    /// `id`.
     pub key: Uuid,
     pub receiver: Text,
     pub created_at: UnixMillis,
@@ -36,15 +38,15 @@ pub struct Notification {
     pub attempt: u32,
     /// An earlier attempt with an unknown result may have been delivered. Differs between attempts.
     pub possible_duplicate: bool,
-    /// Whether a member without quorum sends the notification. It then has no `id`, and other members
-    /// may send it too.
+    /// Whether a member without quorum sends the notification. It then has no `id`, and other
+    /// members may send it too.
     pub without_quorum: bool,
     /// Why the notification is sent.
     pub event: NotificationEvent,
     /// The earlier message that this notification edits, as the receiver identified it.
     pub reference: Option<Text>,
-    /// The earlier message that this notification replies to, so that people notice it: the status has
-    /// changed, the priority is higher, or the finding was resolved or notified long ago.
+    /// The earlier message that this notification replies to, so that people notice it: the status
+    /// has changed, the priority is higher, or the finding was resolved or notified long ago.
     pub thread: Option<Text>,
     /// Signs links with which people acknowledge or silence the finding.
     pub link_key: Option<LinkKey>,
@@ -103,7 +105,8 @@ impl fmt::Debug for LinkKey {
 }
 
 impl Notification {
-    /// Creates a notification about one alert that is not stored: it has no number, and the caller sets its key.
+    /// Creates a notification about one alert that is not stored: it has no number, and the caller
+    /// sets its key.
     pub fn about(
         alert_id: AlertId,
         alert: &StoredAlert,
@@ -187,7 +190,8 @@ impl Content {
 /// Several findings in one notification.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FindingGroup {
-    /// The same for the notifications of a group with the same findings and priority, and for their updates.
+    /// The same for the notifications of a group with the same findings and priority, and for their
+    /// updates.
     pub key: GroupKey,
     /// Labels shared by the findings, from `group_by` of the route.
     pub labels: Vec<(Text, Text)>,
@@ -257,8 +261,8 @@ pub struct Finding {
     pub received_at: UnixMillis,
     /// When the cluster received the latest alert of the finding. Differs between attempts.
     pub last_at: UnixMillis,
-    /// Number of duplicates since this alert. In an updated message, the number of all other alerts of
-    /// the finding. Differs between attempts.
+    /// Number of duplicates since this alert. In an updated message, the number of all other alerts
+    /// of the finding. Differs between attempts.
     pub duplicates: u64,
     /// Alerts of the finding that were suppressed since the previous notification.
     pub suppressed_before: u64,

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 /// Limits that decide which alerts trigger a notification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// Deduplication window: later alerts of a finding are counted as duplicates for this long after the first one.
+    /// Deduplication window: later alerts of a finding are counted as duplicates for this long
+    /// after the first one.
     pub dedup_window_ms: u64,
     /// Notifications per minute and rule in the long run.
     pub rule_rate_per_minute: u32,
@@ -25,7 +26,8 @@ pub(super) fn summarises(summarised: &str, rule: &str) -> bool {
     summarised == rule || summarised == OTHER_RULES
 }
 
-/// What to do with notifications that were pending in a backup. Most of them have been delivered since.
+/// What to do with notifications that were pending in a backup. Most of them have been delivered
+/// since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PendingPolicy {
     /// Keep them until an operator decides.

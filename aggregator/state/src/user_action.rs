@@ -50,7 +50,8 @@ pub enum UserAction {
     RemoveAgent {
         agent: Text,
     },
-    /// Makes a configuration the current version, if [`ConfigVersions`](crate::ConfigVersions) accepts it.
+    /// Makes a configuration the current version, if [`ConfigVersions`](crate::ConfigVersions)
+    /// accepts it.
     ApplyConfig(NewConfig),
     /// Stores the rules of an agent. This is not added to the audit log: an agent could fill it.
     StoreRules(RuleSet),

@@ -173,7 +173,8 @@ impl Agent {
         while let Ok(Some(_)) = self.responses.message().await {}
     }
 
-    /// Waits until the node has reported a member with this address, which it does without a request.
+    /// Waits until the node has reported a member with this address, which it does without a
+    /// request.
     pub(crate) async fn hear_of(&mut self, address: &str) {
         while !self
             .members

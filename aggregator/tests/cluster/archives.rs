@@ -156,7 +156,8 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
     });
 }
 
-/// The log keeps nothing after a snapshot, so each new member has only what it copies from the others.
+/// The log keeps nothing after a snapshot, so each new member has only what it copies from the
+/// others.
 #[test]
 fn all_members_are_replaced_under_load_while_the_archive_is_down() {
     run(async {

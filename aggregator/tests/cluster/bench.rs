@@ -106,8 +106,8 @@ impl Bench {
             members,
             joined: BTreeSet::new(),
             triggers,
-            // A vote must reach two disks within the shortest timeout less half of the longest one, which takes long on
-            // a busy machine.
+            // A vote must reach two disks within the shortest timeout less half of the longest one,
+            // which takes long on a busy machine.
             election_timeout: Duration::from_millis(2200)..Duration::from_millis(3000),
             heartbeat: Duration::from_millis(150),
             round_trip: Duration::ZERO,
@@ -280,7 +280,8 @@ impl Bench {
         );
     }
 
-    /// Adds a learner through a running node: creates a join token, joins with it and starts the new node.
+    /// Adds a learner through a running node: creates a join token, joins with it and starts the
+    /// new node.
     pub(crate) async fn add(&mut self, through: NodeId) -> NodeId {
         self.add_with(through, Receivers::default()).await
     }
@@ -334,7 +335,8 @@ impl Bench {
         }
     }
 
-    /// Replaces the CA and all certificates while the nodes run, as described in `docs/certificates.md`.
+    /// Replaces the CA and all certificates while the nodes run, as described in
+    /// `docs/certificates.md`.
     pub(crate) fn rotate_certificates(&self) {
         let folder = self.folder.path();
         let trusted = folder.join("ca.pem");
@@ -342,7 +344,8 @@ impl Bench {
         let old = std::fs::read_to_string(&trusted).unwrap();
         let next = Ca::create(DEFAULT_TRUST_DOMAIN, validity).unwrap();
         let next_files = next.save(&folder.join("next")).unwrap();
-        // All nodes first trust both CAs, then present new certificates, and then no longer trust the old CA.
+        // All nodes first trust both CAs, then present new certificates, and then no longer trust
+        // the old CA.
         std::fs::write(&trusted, format!("{}{old}", next.certificate_pem())).unwrap();
         self.refresh_credentials();
         for id in self.nodes.keys() {
@@ -395,7 +398,8 @@ impl Bench {
         }
     }
 
-    /// Tries to recover once; `without` are the lost members, and `log` is whether the log of the node is lost.
+    /// Tries to recover once; `without` are the lost members, and `log` is whether the log of the
+    /// node is lost.
     pub(crate) async fn try_recover(
         &self,
         node: NodeId,
@@ -432,8 +436,8 @@ impl Bench {
         tiercel_raft::recover(&options, &losses, &credentials, Arc::new(NoSink)).await
     }
 
-    /// Changes a text in the snapshot of a stopped node and corrects the checksum, as if the snapshot had been written
-    /// from a wrong state.
+    /// Changes a text in the snapshot of a stopped node and corrects the checksum, as if the
+    /// snapshot had been written from a wrong state.
     pub(crate) fn falsify_snapshot(&self, id: NodeId, text: &[u8], other: &[u8]) {
         let folder = self.snapshots(id);
         let name = files(&folder)

@@ -1,4 +1,5 @@
-//! Each notification arrives once; a retry after an unknown result is marked as a possible duplicate.
+//! Each notification arrives once; a retry after an unknown result is marked as a possible
+//! duplicate.
 
 use std::time::{Duration, Instant};
 
@@ -152,7 +153,8 @@ fn rejections_in_a_row_slow_the_attempts_down() {
         let rules: Vec<&str> = rules.iter().map(String::as_str).collect();
         assert_eq!(agent.send(1, &rules).await, Answer::Ack(64));
         counters_when(&bench, 1, "rejections", |sums| sums.retries >= 3).await;
-        // Shorter than the shortest pause: without pauses, all notifications would have been attempted by now.
+        // Shorter than the shortest pause: without pauses, all notifications would have been
+        // attempted by now.
         tokio::time::sleep(Duration::from_millis(700)).await;
         assert!(
             receiver.seen().len() < 32,

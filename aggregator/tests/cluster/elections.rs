@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run};
 
-/// So long that a busy machine does not blur the difference between no pause, one lease and the election timeout.
+/// So long that a busy machine does not blur the difference between no pause, one lease and the
+/// election timeout.
 const LEASE: Duration = Duration::from_secs(2);
 
 /// A wait for a timer would be part of each attempt; a stall of the machine is not.

@@ -1,4 +1,5 @@
-//! A member whose state differs from the quorum's: a flipped bit in memory, or in a file with a valid checksum.
+//! A member whose state differs from the quorum's: a flipped bit in memory, or in a file with a
+//! valid checksum.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +8,8 @@ use tiercel_raft::{NodeId, Operation};
 use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run, wait_until};
 
-/// Sends alerts until a node is quarantined, because the time of the log advances only with its entries.
+/// Sends alerts until a node is quarantined, because the time of the log advances only with its
+/// entries.
 async fn send_until_quarantine(
     bench: &Bench,
     agent: &mut Agent,
@@ -60,7 +62,8 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
             found.warnings
         );
 
-        // The quarantine survives a restart. A quarantined member does not vote, so another loss leaves no quorum.
+        // The quarantine survives a restart. A quarantined member does not vote, so another loss
+        // leaves no quorum.
         bench.stop(wrong).await;
         bench.start(wrong).await;
         assert!(bench.node(wrong).cluster.quarantine_reason().is_some());

@@ -1,4 +1,5 @@
-//! The lifecycle of a cluster, from the first node to recovery: no acked alert may be missing at the end.
+//! The lifecycle of a cluster, from the first node to recovery: no acked alert may be missing at
+//! the end.
 
 use std::time::Duration;
 
@@ -202,8 +203,8 @@ fn cluster_that_may_have_a_quorum_is_not_recovered() {
     });
 }
 
-/// Returns the error with this reason. Until the last task of a stopped node has ended, recovery fails because the
-/// folder is locked.
+/// Returns the error with this reason. Until the last task of a stopped node has ended, recovery
+/// fails because the folder is locked.
 async fn recovery_error(bench: &Bench, reason: &str) -> String {
     let mut error = String::new();
     for _ in 0..400 {
@@ -257,7 +258,8 @@ fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
     });
 }
 
-/// Only the operator can keep the old quorum from starting, so agents must be able to distinguish the two clusters.
+/// Only the operator can keep the old quorum from starting, so agents must be able to distinguish
+/// the two clusters.
 #[test]
 fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
     run(async {

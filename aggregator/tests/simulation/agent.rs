@@ -1,5 +1,5 @@
-//! Simulated agents: they keep numbered alerts until a quorum has stored them, and run the state machine of the real
-//! uplink.
+//! Simulated agents: they keep numbered alerts until a quorum has stored them, and run the state
+//! machine of the real uplink.
 
 #[allow(
     dead_code,
@@ -382,7 +382,8 @@ impl Stream {
     }
 }
 
-/// Converts a response to an input of the uplink. Errors are responses that a correct agent never receives.
+/// Converts a response to an input of the uplink. Errors are responses that a correct agent never
+/// receives.
 fn understand(stream: StreamId, answer: Result<Admitted, ProposeError>) -> Result<Input, String> {
     let rejected = |after_ms, expected| {
         let after = Duration::from_millis(after_ms);
@@ -451,7 +452,8 @@ async fn submit(lan: &Lan, host: &Host, batch: Batch) -> Result<Admitted, Propos
     else {
         return host.submitter.admit(vec![batch]).await;
     };
-    // One batch at a time, as in the real batcher: batches that overtake each other would look like gaps.
+    // One batch at a time, as in the real batcher: batches that overtake each other would look like
+    // gaps.
     let _turn = host.handing_over.lock().await;
     let work = |host: Host| async move { host.submitter.admit(vec![batch]).await };
     match tokio::time::timeout(PROPOSE_TIMEOUT, lan.ask(host.run, leader, work)).await {

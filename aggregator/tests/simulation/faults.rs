@@ -93,7 +93,8 @@ impl Simulation {
         "repaired power"
     }
 
-    /// Damages a history or replaces its node, but only if the others have all its alerts: nothing survives the loss of its last copy.
+    /// Damages a history or replaces its node, but only if the others have all its alerts: nothing
+    /// survives the loss of its last copy.
     async fn meddle_with_history(&mut self) -> &'static str {
         let at = rand::rng().random_range(0..self.nodes.len());
         self.nodes[at].cut_power(&self.setup).await;
@@ -195,7 +196,8 @@ impl Simulation {
     }
 }
 
-/// Makes these nodes the voters, with whichever leader there is. Never returns, because a change can be lost with its leader.
+/// Makes these nodes the voters, with whichever leader there is. Never returns, because a change
+/// can be lost with its leader.
 async fn replace(lan: Lan, new: NodeId, voters: BTreeSet<NodeId>) {
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -26,8 +26,8 @@ struct Memory {
     began_at: Instant,
     /// Log ID of each committed entry, and the checksum of the state after it.
     entries: BTreeMap<u64, (LogId, u32)>,
-    /// Terms that had a leader. A term can have two in succession: votes are for a term and a node, and the higher node
-    /// ID wins.
+    /// Terms that had a leader. A term can have two in succession: votes are for a term and a node,
+    /// and the higher node ID wins.
     terms: BTreeSet<u64>,
     /// Each accepted alert, and the log entry that counted it.
     alerts: BTreeMap<AlertId, (u64, Record)>,
@@ -75,8 +75,8 @@ impl InvariantChecker {
         self.memory().report_violation(what);
     }
 
-    /// Returns whether no invariant was violated. A run ends with the first violation, because later ones rarely add
-    /// information.
+    /// Returns whether no invariant was violated. A run ends with the first violation, because
+    /// later ones rarely add information.
     pub(super) fn is_satisfied(&self) -> bool {
         self.memory().violations.is_empty()
     }
@@ -132,8 +132,8 @@ impl InvariantChecker {
         *known = through.max(*known);
     }
 
-    /// Records a notification that reached its receiver. Another arrival is valid only if it is marked as a possible
-    /// duplicate.
+    /// Records a notification that reached its receiver. Another arrival is valid only if it is
+    /// marked as a possible duplicate.
     pub(super) fn arrived(&self, notification: &Notification, may_duplicate: bool) {
         let mut memory = self.memory();
         let now = memory.state_time;

@@ -1,8 +1,10 @@
-//! Simulation of a whole cluster with its agents and receivers in one thread, with power cuts and network faults.
+//! Simulation of a whole cluster with its agents and receivers in one thread, with power cuts and
+//! network faults.
 //!
-//! The log store, the state machine, openraft, alert submission, dispatch and the decisions of the agents are
-//! production code. Disks, network, spools and receivers are simulated. `tiercel_interpose` controls time and random
-//! numbers, so the same seed gives the same run, down to the microsecond.
+//! The log store, the state machine, openraft, alert submission, dispatch and the decisions of the
+//! agents are production code. Disks, network, spools and receivers are simulated.
+//! `tiercel_interpose` controls time and random numbers, so the same seed gives the same run, down
+//! to the microsecond.
 
 #![expect(clippy::unwrap_used, reason = "a test ends where it fails")]
 #![expect(
@@ -59,7 +61,8 @@ const FIRST: &str = "TIERCEL_SIMULATION_FIRST";
 /// Default number of seeds.
 const SEEDS_DEFAULT: u64 = 16;
 
-/// Limit for the real time of a seed in seconds, because simulated time does not advance in an endless loop.
+/// Limit for the real time of a seed in seconds, because simulated time does not advance in an
+/// endless loop.
 const SECONDS_MAX: &str = "300";
 
 /// After this number of failed seeds, no further ones are started.
@@ -68,8 +71,8 @@ const FAILURES_MAX: usize = 3;
 /// Duration of the faults.
 const TROUBLE: Duration = Duration::from_secs(20);
 
-/// Time limit for all remaining work after the faults: the pause for a failed receiver is up to a minute, and some
-/// notifications need several attempts.
+/// Time limit for all remaining work after the faults: the pause for a failed receiver is up to a
+/// minute, and some notifications need several attempts.
 const TIMEOUT_MAX: Duration = Duration::from_secs(400);
 
 /// Time until groups repeat a finding.
@@ -125,7 +128,8 @@ fn credentials() -> Credentials {
     .unwrap()
 }
 
-/// Pager and siren get all alerts, each finding in a notification of its own. The chat gets the severe ones in groups.
+/// Pager and siren get all alerts, each finding in a notification of its own. The chat gets the
+/// severe ones in groups.
 fn route() -> Route {
     let child = |name: &str| Route {
         continue_matching: true,
@@ -234,7 +238,8 @@ impl Simulation {
             .sum()
     }
 
-    /// Describes the remaining work: alerts in spools, entries to apply, alerts to copy or archive, or pending notifications.
+    /// Describes the remaining work: alerts in spools, entries to apply, alerts to copy or archive,
+    /// or pending notifications.
     fn unfinished(&self) -> Option<String> {
         let waiting = self.sum(|counts| &counts.waiting);
         if waiting > 0 {
@@ -400,7 +405,8 @@ async fn live(seed: u64) -> (Summary, Faults) {
     (simulation.check(), faults)
 }
 
-/// Simulates one seed in its own process and thread, because only new ones always start in the same state.
+/// Simulates one seed in its own process and thread, because only new ones always start in the same
+/// state.
 #[test]
 fn one_seed() {
     let Ok(seed) = env::var(SEED) else { return };
@@ -450,7 +456,8 @@ fn one_seed() {
 }
 
 fn run(seed: u64) -> Output {
-    // In an empty folder, temporary names never collide. A collision would consume a random number and change the run.
+    // In an empty folder, temporary names never collide. A collision would consume a random number
+    // and change the run.
     let folder = tempfile::tempdir().unwrap();
     Command::new("timeout")
         .arg(SECONDS_MAX)
@@ -513,7 +520,8 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
     );
 }
 
-/// With 61, a reply named only the last of two places. With 302, the clock was set back between a failed attempt and its commit.
+/// With 61, a reply named only the last of two places. With 302, the clock was set back between a
+/// failed attempt and its commit.
 #[test]
 fn seeds_that_have_found_bugs_pass() {
     for seed in [61, 302] {

@@ -71,7 +71,8 @@ pub(super) struct Node {
     runs: u64,
     /// Cluster handle and power of the current run; `None` without power.
     running: Option<(Cluster, CancellationToken)>,
-    /// Alert submitters of all runs. Dropping one would end its actor, which would stop the thread of the simulation.
+    /// Alert submitters of all runs. Dropping one would end its actor, which would stop the thread
+    /// of the simulation.
     submitters: Vec<AlertSubmitter>,
 }
 
@@ -263,7 +264,8 @@ async fn watch_leadership(raft: Raft, checker: InvariantChecker, run: Run) {
     }
 }
 
-/// Checks that a leader never confirms a read index below an index that any node had already applied.
+/// Checks that a leader never confirms a read index below an index that any node had already
+/// applied.
 async fn ask(cluster: Cluster, checker: InvariantChecker, run: Run, power: CancellationToken) {
     while !power.is_cancelled() {
         tokio::time::sleep(up_to(QUESTION_PAUSE_MS_MAX)).await;
@@ -280,8 +282,8 @@ async fn ask(cluster: Cluster, checker: InvariantChecker, run: Run, power: Cance
     }
 }
 
-/// openraft 0.9 fails if a leader loses its office while it starts to send a snapshot. The service manager restarts the
-/// node, as after a crash.
+/// openraft 0.9 fails if a leader loses its office while it starts to send a snapshot. The service
+/// manager restarts the node, as after a crash.
 const KNOWN_FAILURE: &str = "replication channel closed";
 
 /// Checks that a node fails only if its disk has failed.

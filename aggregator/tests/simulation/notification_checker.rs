@@ -1,7 +1,8 @@
 //! Finds accepted alerts about which a receiver was not notified by mistake.
 //!
-//! What a receiver must know follows from the accepted alerts, the route tree and the actions of people. What it knows is
-//! the content of the notifications that arrived. Fingerprints and counters of the state are not used.
+//! What a receiver must know follows from the accepted alerts, the route tree and the actions of
+//! people. What it knows is the content of the notifications that arrived. Fingerprints and
+//! counters of the state are not used.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,14 +19,15 @@ use super::{REPEAT_INTERVAL_MS, WITH_INCIDENTS, route};
 /// Rule name of summaries for senders that exceed their limit for all rules.
 const OTHER_RULES: &str = "other rules";
 
-/// Longest time for which a notification replaces later ones about the same: a finding that a group does not repeat yet
-/// opens a new deduplication window.
+/// Longest time for which a notification replaces later ones about the same: a finding that a group
+/// does not repeat yet opens a new deduplication window.
 const KNOWN_MS: u64 = REPEAT_INTERVAL_MS + POLICY.dedup_window_ms;
 
 /// The same for a receiver with incidents: a thread repeats a finding after four hours.
 const THREAD_KNOWN_MS: u64 = 4 * 3_600_000 + POLICY.dedup_window_ms;
 
-/// What people did, and what receivers were notified about. All times are those of the replicated state.
+/// What people did, and what receivers were notified about. All times are those of the replicated
+/// state.
 #[derive(Default)]
 pub(super) struct NotificationChecker {
     /// First arrival of each notification.
@@ -64,8 +66,8 @@ impl NotificationChecker {
         self.arrivals.values().map(|(_, content)| content)
     }
 
-    /// Returns a description of each alert that a receiver should know about and does not. `receivers` are those that get
-    /// every notification at least once.
+    /// Returns a description of each alert that a receiver should know about and does not.
+    /// `receivers` are those that get every notification at least once.
     pub(super) fn find_unnotified<'a>(
         &self,
         records: impl Iterator<Item = &'a Record>,
@@ -156,8 +158,8 @@ impl NotificationChecker {
         }
     }
 
-    /// Whether a notification names the subject of the last alert, a summary counts it, or a person silenced or resolved it before
-    /// the notification was sent.
+    /// Whether a notification names the subject of the last alert, a summary counts it, or a person
+    /// silenced or resolved it before the notification was sent.
     fn is_notified(&self, receiver: &str, subject: &Subject, alerts: &[AcceptedAlert<'_>]) -> bool {
         let Some(AcceptedAlert { record, alert }) = alerts.last() else {
             return true;
@@ -215,7 +217,8 @@ impl NotificationChecker {
             let is_silenced = self
                 .silences_of(alert)
                 .any(|(_, silence)| record.received_at < silence.ends_at);
-            // The outcome is also that of other receivers, while a thread may already have the finding.
+            // The outcome is also that of other receivers, while a thread may already have the
+            // finding.
             let mut arrivals = self
                 .arrivals
                 .iter()

@@ -1,4 +1,5 @@
-//! Simulated people, who silence alerts and acknowledge or resolve findings that a receiver was notified about.
+//! Simulated people, who silence alerts and acknowledge or resolve findings that a receiver was
+//! notified about.
 
 use std::time::Instant;
 
@@ -77,7 +78,8 @@ fn resolve(finding: &Finding) -> UserAction {
 }
 
 pub(super) fn acknowledge(finding: &Finding) -> UserAction {
-    // A notification about a further replica also names its node, but the finding is that of the whole workload.
+    // A notification about a further replica also names its node, but the finding is that of the
+    // whole workload.
     let note = Subject::of(&finding.alert).to_string().into();
     let idle_timeout_ms = rand::rng().random_range(1..=DURATION_MS_MAX);
     let status = NewStatus::Acknowledged {

@@ -1,5 +1,5 @@
-//! The same alerts, people and checks of notifications without a cluster. A seed takes milliseconds, so this reaches rare
-//! orders of alerts, silences and failed attempts.
+//! The same alerts, people and checks of notifications without a cluster. A seed takes
+//! milliseconds, so this reaches rare orders of alerts, silences and failed attempts.
 
 use rand::Rng as _;
 use rand::seq::IteratorRandom as _;

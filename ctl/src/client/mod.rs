@@ -88,7 +88,8 @@ pub(crate) enum RequestError {
 }
 
 impl Client {
-    /// Reads the certificates, the token or the session of `tiercelctl login`. Connects at the first request.
+    /// Reads the certificates, the token or the session of `tiercelctl login`. Connects at the
+    /// first request.
     pub(crate) fn new(connection: &Connection) -> anyhow::Result<Self> {
         let mut connection = connection.clone();
         let has_credentials = connection.cert.is_some()

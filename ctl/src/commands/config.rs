@@ -46,8 +46,8 @@ pub(crate) enum ConfigCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Convert a configuration to a part of aggregator.yaml, or Falco's Helm values to those of Tiercel, and list what has
-    /// no equivalent. Secrets are not printed.
+    /// Convert a configuration to a part of aggregator.yaml, or Falco's Helm values to those of
+    /// Tiercel, and list what has no equivalent. Secrets are not printed.
     Import(import::ImportArguments),
 }
 

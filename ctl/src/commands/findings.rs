@@ -15,7 +15,8 @@ pub(crate) enum FindingsCommand {
     List(FindingsArguments),
     /// Acknowledge findings: no notifications until they have been inactive for the idle timeout.
     Acknowledge(AcknowledgeArguments),
-    /// Resolve findings. An attack is open again with its next alert; others are not notified until they get more severe.
+    /// Resolve findings. An attack is open again with its next alert; others are not notified until
+    /// they get more severe.
     Resolve(ResolveArguments),
     /// Reopen acknowledged and resolved findings.
     Reopen(Selection),
@@ -27,7 +28,8 @@ pub(crate) struct FindingsArguments {
     #[arg(long, value_parser = ["open", "acknowledged", "silenced", "resolved"])]
     status: Option<String>,
 
-    /// Only findings with an alert that matches this condition, such as 'proc.name = cat and priority <= warning'.
+    /// Only findings with an alert that matches this condition, such as 'proc.name = cat and
+    /// priority <= warning'.
     #[arg(long)]
     condition: Option<String>,
 

@@ -32,7 +32,8 @@ pub(crate) enum IncidentsCommand {
     Show(Selection),
     /// Acknowledge an incident: repetitions are not notified, and a new finding opens it again.
     Acknowledge(Decision),
-    /// Resolve an incident. An attack is open again with its next alert; anything else is not notified any more.
+    /// Resolve an incident. An attack is open again with its next alert; anything else is not
+    /// notified any more.
     Resolve {
         #[command(flatten)]
         decision: Decision,

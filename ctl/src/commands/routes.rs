@@ -14,7 +14,8 @@ use crate::table::Table;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RouteCommand {
-    /// List routes in the order of evaluation, with the alerts of the last 24 h that each one selects now.
+    /// List routes in the order of evaluation, with the alerts of the last 24 h that each one
+    /// selects now.
     List,
     /// Show which receivers would get an alert now, or what suppresses it.
     Test(RouteTestArguments),

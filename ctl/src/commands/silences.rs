@@ -38,7 +38,8 @@ pub(crate) enum SilenceCommand {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SilenceArguments {
-    /// Matchers; an alert must match all of them. Format: FIELD OPERATOR VALUE, operators = != =~ !~ < <= > >=.
+    /// Matchers; an alert must match all of them. Format: FIELD OPERATOR VALUE, operators = != =~
+    /// !~ < <= > >=.
     #[arg(required = true, value_name = "MATCHER")]
     matchers: Vec<String>,
 
@@ -83,7 +84,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Shows which alerts the silence would have matched, and adds it unless only the preview was requested.
+/// Shows which alerts the silence would have matched, and adds it unless only the preview was
+/// requested.
 async fn add(
     client: &Client,
     arguments: &SilenceArguments,

@@ -40,7 +40,8 @@ pub(crate) enum UserCommand {
         /// Name of the user.
         name: String,
     },
-    /// Remove the password of a user, end all sessions, and print a one-time link to set a new password.
+    /// Remove the password of a user, end all sessions, and print a one-time link to set a new
+    /// password.
     ResetPassword {
         /// Name of the user.
         name: String,
@@ -111,7 +112,8 @@ pub(crate) struct NewTokenArguments {
     #[arg(long, default_value = "viewer", value_parser = ROLES)]
     role: String,
 
-    /// Condition that all visible alerts match, such as 'k8s.ns.name = shop' [default: all alerts of the user].
+    /// Condition that all visible alerts match, such as 'k8s.ns.name = shop' [default: all alerts
+    /// of the user].
     #[arg(
         long,
         value_name = "CONDITION",

@@ -1,4 +1,5 @@
-//! Converts the values of Falco's chart that select rules: those of falcoctl, `rules_files` and `append_output`.
+//! Converts the values of Falco's chart that select rules: those of falcoctl, `rules_files` and
+//! `append_output`.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Converts the configuration of falcosidekick: its YAML file, its environment variables, or the values of a Helm chart.
+//! Converts the configuration of falcosidekick: its YAML file, its environment variables, or the
+//! values of a Helm chart.
 
 use std::path::Path;
 use std::sync::LazyLock;

@@ -1,4 +1,5 @@
-//! Converts templates of Go (https://pkg.go.dev/text/template) to those of Jinja: fields, `if`, `range` and common functions.
+//! Converts templates of Go (https://pkg.go.dev/text/template) to those of Jinja: fields, `if`,
+//! `range` and common functions.
 
 use super::labels::field_of_label;
 

@@ -45,9 +45,9 @@ pub(crate) struct ImportArguments {
     /// Program that the file belongs to.
     source: ImportSource,
 
-    /// alertmanager.yml or values.yaml; for falcosidekick its YAML file, environment variables (NAME=value, or a directory
-    /// with a file for each) or the values of a Helm chart; a Secret, ConfigMap, HelmRelease or Compose file with them; - for
-    /// standard input.
+    /// alertmanager.yml or values.yaml; for falcosidekick its YAML file, environment variables
+    /// (NAME=value, or a directory with a file for each) or the values of a Helm chart; a Secret,
+    /// ConfigMap, HelmRelease or Compose file with them; - for standard input.
     file: PathBuf,
 
     /// Directory for files with secrets, on the aggregators.
@@ -70,7 +70,8 @@ pub(crate) struct ImportArguments {
     #[arg(long, value_name = "DIRECTORY")]
     variables: Option<PathBuf>,
 
-    /// Leave out the receivers and sections that `check` of this tiercel-aggregator refuses, so that it can start.
+    /// Leave out the receivers and sections that `check` of this tiercel-aggregator refuses, so
+    /// that it can start.
     #[arg(long, value_name = "PROGRAM", requires_all = ["output_dir", "program"])]
     check_with: Option<PathBuf>,
 }

@@ -131,7 +131,8 @@ pub(super) fn is_empty(value: &Value) -> bool {
         Value::Null => true,
         Value::String(text) => text.is_empty(),
         Value::Array(items) => items.is_empty(),
-        // A mapping counts as empty if all of its values are empty, as in `slack: {webhookurl: ""}`.
+        // A mapping counts as empty if all of its values are empty, as in
+        // `slack: {webhookurl: ""}`.
         Value::Object(entries) => entries.values().all(is_empty),
         Value::Bool(_) | Value::Number(_) => false,
     }

@@ -1,4 +1,5 @@
-//! Fuzzes the condition parser: accepted text must be displayed as text that parses to the same condition.
+//! Fuzzes the condition parser: accepted text must be displayed as text that parses to the same
+//! condition.
 
 #![no_main]
 
@@ -12,8 +13,8 @@ fuzz_target!(|text: &str| {
     // Errors are allowed, panics are not.
     drop(required_kinds(&expression));
     let printed = expression.to_string();
-    // Several negations are parsed as one or none. Falco's canonical form omits quotes around brackets and commas, and
-    // replaces invalid UTF-8 by U+FFFD.
+    // Several negations are parsed as one or none. Falco's canonical form omits quotes around
+    // brackets and commas, and replaces invalid UTF-8 by U+FFFD.
     if printed.contains("not not")
         || printed.contains('\u{fffd}')
         || text.contains(['"', '\'', '\\'])

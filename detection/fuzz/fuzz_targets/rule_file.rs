@@ -1,5 +1,5 @@
-//! Fuzzes rule files: errors must have a position in the file, and loaded rules must be linted and evaluated without
-//! panics.
+//! Fuzzes rule files: errors must have a position in the file, and loaded rules must be linted and
+//! evaluated without panics.
 
 #![no_main]
 

@@ -92,7 +92,8 @@ pub(crate) enum Comparison {
     BoolIn(Vec<bool>),
     /// An IP address in (`true`) or not in (`false`) the sorted list.
     Address(Vec<IpAddr>, bool),
-    /// An IP address in (`true`) or not in (`false`) one of the networks, which are sorted and disjoint.
+    /// An IP address in (`true`) or not in (`false`) one of the networks, which are sorted and
+    /// disjoint.
     Network(Vec<IpNet>, bool),
 }
 
@@ -110,7 +111,8 @@ pub(crate) enum TextTest {
     PathMatch(PrefixSet),
 }
 
-/// A set of texts. Most tested texts are not in the set, and most of them can be excluded by their length.
+/// A set of texts. Most tested texts are not in the set, and most of them can be excluded by their
+/// length.
 #[derive(Debug, Clone)]
 pub(crate) struct TextSet {
     texts: FxHashSet<Box<[u8]>>,
@@ -118,8 +120,8 @@ pub(crate) struct TextSet {
     lengths: u64,
 }
 
-/// Returns the bit that stands for a length in a 64-bit set of the lengths of texts. The highest bit
-/// stands for all lengths from 63 on.
+/// Returns the bit that stands for a length in a 64-bit set of the lengths of texts. The highest
+/// bit stands for all lengths from 63 on.
 pub(crate) fn length_bit(length: usize) -> u64 {
     1 << length.min(63)
 }

@@ -64,8 +64,8 @@ fn compile_each(parts: &[Expression], plan: &mut Plan) -> Result<Vec<NodeId>, Co
     parts.iter().map(|part| compile(part, plan)).collect()
 }
 
-/// Returns a text that identifies the test, so that equal tests are evaluated once. Tests with invalid UTF-8 have no
-/// identity, because all such bytes are printed as U+FFFD.
+/// Returns a text that identifies the test, so that equal tests are evaluated once. Tests with
+/// invalid UTF-8 have no identity, because all such bytes are printed as U+FFFD.
 fn identity(check: &ast::Check) -> Option<String> {
     let side = match &check.test {
         Test::Exists => "exists",

@@ -1,5 +1,5 @@
-//! Estimates the cost of tests and how often they match. The estimates determine only the order of tests, not their
-//! result.
+//! Estimates the cost of tests and how often they match. The estimates determine only the order of
+//! tests, not their result.
 
 use super::compare::{Comparison, Relation, TextTest};
 use super::predicate::{Check, Predicate};
@@ -69,8 +69,8 @@ impl Cost {
         }
     }
 
-    /// Returns the expected cost of proving that the condition does not match. Conjunctions evaluate the lowest rank
-    /// first.
+    /// Returns the expected cost of proving that the condition does not match. Conjunctions
+    /// evaluate the lowest rank first.
     pub(crate) fn rank(self) -> f64 {
         self.nanoseconds / (1.0 - self.probability).max(0.001)
     }

@@ -23,8 +23,8 @@ pub(crate) struct LabelTest {
 }
 
 impl LabelTest {
-    /// Compiles a test. `operator` is `=`, `regex`, or one of `<`, `<=`, `>` and `>=`, which compare
-    /// numbers.
+    /// Compiles a test. `operator` is `=`, `regex`, or one of `<`, `<=`, `>` and `>=`, which
+    /// compare numbers.
     pub(crate) fn new(label: &str, operator: Operator, value: &str) -> Result<Self, CompileError> {
         let id = if operator.orders() {
             FieldId::AlertLabelNumber

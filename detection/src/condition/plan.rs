@@ -1,5 +1,5 @@
-//! The conditions of all rules as a graph in which equal parts are the same node. A [`super::Program`] is compiled from
-//! it for evaluation.
+//! The conditions of all rules as a graph in which equal parts are the same node. A
+//! [`super::Program`] is compiled from it for evaluation.
 
 use rustc_hash::FxHashMap;
 
@@ -48,7 +48,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Returns whether the condition matches, evaluated without optimisations. Tests compare the program with it.
+    /// Returns whether the condition matches, evaluated without optimisations. Tests compare the
+    /// program with it.
     #[cfg(test)]
     pub(crate) fn holds<F: Fields>(&self, id: NodeId, fields: &F) -> bool {
         match self.node(id) {

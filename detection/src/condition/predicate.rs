@@ -25,7 +25,8 @@ pub(crate) enum Check {
     Values(Operator, Source),
 }
 
-/// A comparison. If `every` is set, all values of a field with several values must match, otherwise one is enough.
+/// A comparison. If `every` is set, all values of a field with several values must match, otherwise
+/// one is enough.
 #[derive(Debug, Clone)]
 pub(crate) struct Quantified {
     pub(crate) every: bool,

@@ -1,5 +1,5 @@
-//! The compiled conditions of all rules, simplified for each kind of event. Each part that several rules share is
-//! evaluated at most once per event.
+//! The compiled conditions of all rules, simplified for each kind of event. Each part that several
+//! rules share is evaluated at most once per event.
 
 use std::sync::Arc;
 
@@ -82,8 +82,8 @@ struct Counts {
     held: u32,
 }
 
-/// Cached results for the current event. An entry is valid only if it contains the number of the current round, so that
-/// starting a new event costs nothing.
+/// Cached results for the current event. An entry is valid only if it contains the number of the
+/// current round, so that starting a new event costs nothing.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memo {
     round: u64,
@@ -151,8 +151,8 @@ impl Program {
         holds
     }
 
-    /// Sorts the parts of each conjunction by the collected statistics, and resets the statistics. The result of a
-    /// condition does not change, because tests have no side effects.
+    /// Sorts the parts of each conjunction by the collected statistics, and resets the statistics.
+    /// The result of a condition does not change, because tests have no side effects.
     pub(crate) fn reorder(&mut self, memo: &mut Memo) {
         // Steps come after their parts, so the estimates for the parts are already updated.
         for (index, step) in self.steps.iter().enumerate() {
@@ -194,8 +194,8 @@ impl Program {
         })
     }
 
-    /// Returns the conditions that must all match for this one to match: the condition itself if it is not a
-    /// conjunction.
+    /// Returns the conditions that must all match for this one to match: the condition itself if it
+    /// is not a conjunction.
     pub(crate) fn conjuncts<'a>(&'a self, link: &'a Link) -> &'a [Link] {
         match self.operation(*link) {
             Operation::All(first, end) if !link.is_negated() => {
@@ -218,7 +218,8 @@ impl Program {
         }
     }
 
-    /// Returns whether the structure proves that the condition matches whenever all conditions in `given` match.
+    /// Returns whether the structure proves that the condition matches whenever all conditions in
+    /// `given` match.
     pub(crate) fn follows(&self, link: Link, given: &[Link]) -> bool {
         if given.contains(&link) {
             return true;
@@ -239,7 +240,8 @@ impl Program {
         is_conjunction && parts.iter().all(|part| self.follows(*part, given))
     }
 
-    /// Returns a field and patterns: the test can match only if a value of the field matches one of the patterns.
+    /// Returns a field and patterns: the test can match only if a value of the field matches one of
+    /// the patterns.
     pub(crate) fn patterns(&self, test: NecessaryTest) -> Option<(&Source, Vec<Pattern<'_>>)> {
         self.plan.test(test.0).patterns()
     }

@@ -1,5 +1,6 @@
-//! Compiles a plan to a program for each kind of event: tests of the event type become constants, and cheap and
-//! selective tests come first. The order does not change the result, because tests have no side effects.
+//! Compiles a plan to a program for each kind of event: tests of the event type become constants,
+//! and cheap and selective tests come first. The order does not change the result, because tests
+//! have no side effects.
 
 use std::sync::Arc;
 
@@ -48,7 +49,8 @@ pub(crate) struct Compiler {
 }
 
 impl Compiler {
-    /// Starts a program. With `batches`, alternatives that test the same field are combined into one operation.
+    /// Starts a program. With `batches`, alternatives that test the same field are combined into
+    /// one operation.
     pub(crate) fn new(plan: Arc<Plan>, batches: bool) -> Self {
         let kind_tests = plan
             .tests()
@@ -80,7 +82,8 @@ impl Compiler {
         }
     }
 
-    /// Returns the results of all tests of the event type. Kinds with the same results have the same conditions.
+    /// Returns the results of all tests of the event type. Kinds with the same results have the
+    /// same conditions.
     pub(crate) fn signature(&self, kind: EventKind) -> Vec<bool> {
         self.kind_tests
             .iter()
@@ -205,8 +208,8 @@ impl Compiler {
         link
     }
 
-    /// Replaces the negated tests of each field in a conjunction by the negation of one disjunction:
-    /// `not a and not b` becomes `not (a or b)`, which reads the field only once.
+    /// Replaces the negated tests of each field in a conjunction by the negation of one
+    /// disjunction: `not a and not b` becomes `not (a or b)`, which reads the field only once.
     fn batch(&mut self, links: &mut Vec<Link>) {
         let plan = self.program.plan.clone();
         let mut fields: Vec<(&FieldRef, Vec<TestId>)> = Vec::new();

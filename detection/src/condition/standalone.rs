@@ -10,8 +10,8 @@ use super::{
 use crate::event::KindSet;
 use crate::field::{FieldRef, Fields};
 
-/// A condition without a rule, lists and macros. Conditions of rules are compiled by [`crate::RuleSet`], where they
-/// share common parts.
+/// A condition without a rule, lists and macros. Conditions of rules are compiled by
+/// [`crate::RuleSet`], where they share common parts.
 #[derive(Debug, Clone)]
 pub struct Condition {
     pub(crate) program: Program,
@@ -22,8 +22,8 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Compiles a condition. `depth_max` is the maximum nesting depth of groups: in Falco [`super::DEPTH_MAX`] for
-    /// rules and 100 for other conditions.
+    /// Compiles a condition. `depth_max` is the maximum nesting depth of groups: in Falco
+    /// [`super::DEPTH_MAX`] for rules and 100 for other conditions.
     pub fn compile(text: &str, depth_max: usize) -> Result<Self, CompileError> {
         with_deep_stack(|| Self::of(&parse(text, depth_max)?))
     }

@@ -151,7 +151,8 @@ impl Correlator {
             state.counters.hits += hits.len() as u64;
 
             if state.correlation.is_ordered {
-                // From the last step to the first, so that an event never counts twice in one match.
+                // From the last step to the first, so that an event never counts twice in one
+                // match.
                 matches.extend(
                     hits.iter()
                         .rev()

@@ -29,7 +29,8 @@ pub(super) enum Content {
     /// The events of the steps that a partial match has passed. In a correlation without an order,
     /// each step has an entry of its own with one event.
     Steps(Vec<StepEvent>),
-    /// The latest events of a step with `count`, oldest first: the time, and a hash of the `distinct` values.
+    /// The latest events of a step with `count`, oldest first: the time, and a hash of the
+    /// `distinct` values.
     Window(VecDeque<(u64, u128)>),
     /// A threshold has raised its alert, and raises no other for this key until the entry expires.
     Quiet,

@@ -1,7 +1,7 @@
 //! Correlations: sequences and thresholds over several events.
 //!
-//! The engine tests the conditions of the steps together with the rules. A [`Correlator`] gets the hits in the order of their
-//! events, and keeps the partial matches.
+//! The engine tests the conditions of the steps together with the rules. A [`Correlator`] gets the
+//! hits in the order of their events, and keeps the partial matches.
 
 mod correlator;
 mod memory;

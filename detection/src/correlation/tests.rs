@@ -1,4 +1,5 @@
-//! Rule files and events in, alerts out. In a script, `a5` is an event with the letter `a` at second 5.
+//! Rule files and events in, alerts out. In a script, `a5` is an event with the letter `a` at
+//! second 5.
 
 use expect_test::{Expect, expect};
 use serde_json::{Value, json};
@@ -33,7 +34,8 @@ fn engine(text: &str) -> Engine {
     engine_with(text, LoadOptions::default())
 }
 
-/// A correlation with these further keys. The macros `a`, `b` and `c` match the events with their letter.
+/// A correlation with these further keys. The macros `a`, `b` and `c` match the events with their
+/// letter.
 fn correlation(keys: &str) -> String {
     let macros = ["a", "b", "c", "d"].map(|it| {
         format!("- {{macro: {it}, condition: evt.type = execve and proc.args contains {it}}}\n")

@@ -1,6 +1,8 @@
-//! Property test: the optimised engine matches the same rules as a direct evaluation of their conditions.
+//! Property test: the optimised engine matches the same rules as a direct evaluation of their
+//! conditions.
 //!
-//! `PROPTEST_CASES=4000 cargo nextest run -p tiercel-detection equivalence` evaluates millions of pairs.
+//! `PROPTEST_CASES=4000 cargo nextest run -p tiercel-detection equivalence` evaluates millions of
+//! pairs.
 
 use std::fmt::Write as _;
 

@@ -20,8 +20,8 @@ use crate::rule::index::Place;
 use crate::rule::rules_by_event::{Group, RulesByEvent};
 use crate::rule::{ExampleFailure, Matching, RuleSet};
 
-/// Number of events after which tests are reordered for the first time. The limit then doubles up to
-/// REORDER_EVENTS_MAX.
+/// Number of events after which tests are reordered for the first time. The limit then doubles up
+/// to REORDER_EVENTS_MAX.
 const REORDER_EVENTS_MIN: u64 = 8_192;
 
 /// Maximum number of events between two reorderings.
@@ -103,11 +103,13 @@ impl Engine {
         }
     }
 
-    /// Appends the alerts of rules, and returns the hits for [`Self::correlate`]. Events may come in any order.
+    /// Appends the alerts of rules, and returns the hits for [`Self::correlate`]. Events may come
+    /// in any order.
     ///
-    /// The event is evaluated with the path that the program passed, and then with each other name of the file. A rule
-    /// causes at most one alert, which contains the name that matched. With [`Matching::First`] there is at most one
-    /// alert per name, so that a harmless name cannot hide a match of another one.
+    /// The event is evaluated with the path that the program passed, and then with each other name
+    /// of the file. A rule causes at most one alert, which contains the name that matched. With
+    /// [`Matching::First`] there is at most one alert per name, so that a harmless name cannot hide
+    /// a match of another one.
     pub fn evaluate_rules(&mut self, event: &Event, alerts: &mut Vec<Alert>) -> &[Hit] {
         self.evaluated += 1;
         if self.evaluated >= self.reorder_at {
@@ -237,8 +239,8 @@ impl Engine {
             self.evaluated + self.evaluated.clamp(REORDER_EVENTS_MIN, REORDER_EVENTS_MAX);
     }
 
-    /// Returns whether the event matches the rule at this index of [`RuleSet::rules`], or a step of it. Does not change the
-    /// counters; used to measure the cost of single rules.
+    /// Returns whether the event matches the rule at this index of [`RuleSet::rules`], or a step of
+    /// it. Does not change the counters; used to measure the cost of single rules.
     pub fn would_fire(&mut self, rule: usize, event: &Event) -> bool {
         let entries = &self.rules_by_event.group(Some(event.kind)).entries;
         let first = entries.partition_point(|entry| entry.rule < rule);
@@ -258,8 +260,8 @@ impl Engine {
         })
     }
 
-    /// Runs the examples of all enabled rules, each for its own rule only. Returns the number of examples and the
-    /// failures.
+    /// Runs the examples of all enabled rules, each for its own rule only. Returns the number of
+    /// examples and the failures.
     pub fn check_examples(&mut self) -> (usize, Vec<ExampleFailure>) {
         let mut run = 0;
         let mut failures = Vec::new();

@@ -15,9 +15,11 @@ pub struct CaptureDetails {
     pub without_process: bool,
     /// Falco recorded only the number of the system call.
     pub generic: bool,
-    /// The leaders of the session, of the process group in its PID namespace, and of the process group, in this order.
+    /// The leaders of the session, of the process group in its PID namespace, and of the process
+    /// group, in this order.
     pub leaders: [Option<Arc<Process>>; 3],
-    /// Type of an event that describes the capture or the host instead of a system call (`evt.asynctype`).
+    /// Type of an event that describes the capture or the host instead of a system call
+    /// (`evt.asynctype`).
     pub notice: Option<Text>,
     /// Nanoseconds since the first event (`evt.reltime`).
     pub since_first_ns: u64,
@@ -29,7 +31,8 @@ pub struct CaptureDetails {
     pub fd_limit: i64,
     /// Number of open descriptors (`proc.fdopencount`).
     pub fd_count: u64,
-    /// Kinds of the open descriptors without duplicates (`fd.types`); empty if there is no descriptor table.
+    /// Kinds of the open descriptors without duplicates (`fd.types`); empty if there is no
+    /// descriptor table.
     pub fd_kinds: Vec<FdKind>,
     /// Kind and name of descriptors 0, 1 and 2 (`proc.stdin.name`, ...).
     pub standard: [Option<(FdKind, Text)>; 3],

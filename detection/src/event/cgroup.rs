@@ -1,7 +1,8 @@
 //! Determines the container of a cgroup by its path.
 //!
-//! The paths follow the naming schemes of the container runtimes. A path that ends with a plain name may also have been
-//! created by a service manager, so it is only a candidate until a runtime confirms it.
+//! The paths follow the naming schemes of the container runtimes. A path that ends with a plain
+//! name may also have been created by a service manager, so it is only a candidate until a runtime
+//! confirms it.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
@@ -91,7 +92,8 @@ fn id_in<'a>(element: &'a str, above: &[&str]) -> Option<(&'static str, &'a str)
         return None;
     }
 
-    // Without systemd, a runtime uses systemd's notation `SLICE:PREFIX:ID` as the name of one directory.
+    // Without systemd, a runtime uses systemd's notation `SLICE:PREFIX:ID` as the name of one
+    // directory.
     let prefix = prefix.rsplit(':').next().unwrap_or(prefix);
     if let Some((_, engine)) = ID_PREFIXES.iter().find(|(known, _)| *known == prefix) {
         return Some((*engine, id));
@@ -204,7 +206,8 @@ pub fn is_id(text: &str) -> bool {
     text.len() == ID_LENGTH && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns the name under which runc or containerd may list a cgroup: `NAME`, or `runc-NAME.scope` with systemd.
+/// Returns the name under which runc or containerd may list a cgroup: `NAME`, or `runc-NAME.scope`
+/// with systemd.
 fn candidate_name(element: &str) -> Option<&str> {
     let name = match element.strip_suffix(".scope") {
         Some(unit) => unit.strip_prefix("runc-")?,

@@ -1,4 +1,5 @@
-//! The position of an event in its stream, and data that is read from the host only when a rule needs it.
+//! The position of an event in its stream, and data that is read from the host only when a rule
+//! needs it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,18 +30,20 @@ pub struct EventContext {
 pub struct Resources {
     /// Number of threads (`proc.nthreads`).
     pub threads: u64,
-    /// Memory in KiB: size, resident, swapped (`proc.vmsize`, ...); `None` for a process without memory.
+    /// Memory in KiB: size, resident, swapped (`proc.vmsize`, ...); `None` for a process without
+    /// memory.
     pub memory_kib: Option<[u64; 3]>,
     /// Page faults of the thread: major, minor (`thread.pfmajor`, ...).
     pub page_faults: [u64; 2],
-    /// CPU time in user space and in the kernel, in percent of the lifetime of the thread (`thread.cpu.user`, ...).
+    /// CPU time in user space and in the kernel, in percent of the lifetime of the thread
+    /// (`thread.cpu.user`, ...).
     pub cpu_percent: [f64; 2],
     /// Maximum number of descriptors (`proc.fdlimit`).
     pub fd_limit: i64,
 }
 
-/// Current state of the host, read while an event is evaluated; it can be newer than the event. All methods return
-/// `None` if the process has exited, even if its PID was reused.
+/// Current state of the host, read while an event is evaluated; it can be newer than the event. All
+/// methods return `None` if the process has exited, even if its PID was reused.
 pub trait HostState: std::fmt::Debug + Send + Sync {
     /// Returns the resource usage of the process.
     fn resources(&self, event: &Event) -> Option<Resources>;
@@ -54,7 +57,8 @@ pub trait HostState: std::fmt::Debug + Send + Sync {
     /// Returns kind and name of a descriptor (`proc.stdin.name`, ...).
     fn descriptor(&self, event: &Event, number: u32) -> Option<(FdKind, Text)>;
 
-    /// Returns the host names in rules that resolve to the address (`fd.sip.name`, ...). Never blocks.
+    /// Returns the host names in rules that resolve to the address (`fd.sip.name`, ...). Never
+    /// blocks.
     fn names_of(&self, address: IpAddr) -> Option<Arc<[Text]>>;
 
     /// Returns whether a call of another method of this trait has timed out for the event, on the

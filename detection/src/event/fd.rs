@@ -166,7 +166,8 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Returns the end that connected (`fd.cip`, `fd.cport`); `None` if the role is unknown or there is no peer.
+    /// Returns the end that connected (`fd.cip`, `fd.cport`); `None` if the role is unknown or
+    /// there is no peer.
     pub fn client(&self) -> Option<Endpoint> {
         match self.role {
             Role::Client => self.remote.and(self.local),
@@ -184,8 +185,8 @@ impl Socket {
         }
     }
 
-    /// Returns `end` if the fields for the local and the remote end (`fd.lip`, `fd.rip`, ...) exist,
-    /// which needs a peer and a known role.
+    /// Returns `end` if the fields for the local and the remote end (`fd.lip`, `fd.rip`, ...)
+    /// exist, which needs a peer and a known role.
     pub(crate) fn if_ends_are_known(&self, end: Option<Endpoint>) -> Option<Endpoint> {
         end.filter(|_| self.remote.is_some() && self.role != Role::Unknown)
     }
@@ -197,12 +198,14 @@ pub struct FileDescriptor {
     pub number: i64,
     /// Type of the descriptor; `None` if unknown, for example after a failed call.
     pub kind: Option<FdKind>,
-    /// The given path, made absolute and normalised as text (as in Falco), or the addresses of a socket (`fd.name`).
+    /// The given path, made absolute and normalised as text (as in Falco), or the addresses of a
+    /// socket (`fd.name`).
     pub name: Text,
-    /// The path exactly as the program passed it (`fd.nameraw`); empty if the descriptor was not opened by path.
+    /// The path exactly as the program passed it (`fd.nameraw`); empty if the descriptor was not
+    /// opened by path.
     pub raw_name: Text,
-    /// Other names of the same file: the path that the kernel resolved, and the canonical path of its device and inode.
-    /// Rules are evaluated for each name and match if one of them matches.
+    /// Other names of the same file: the path that the kernel resolved, and the canonical path of
+    /// its device and inode. Rules are evaluated for each name and match if one of them matches.
     pub aliases: SmallVec<[Text; 2]>,
     /// Device number of the file system, encoded as in `stat` (`fd.dev`); 0 if unknown.
     pub device: u64,
@@ -215,8 +218,8 @@ pub struct FileDescriptor {
     pub upper_layer: bool,
     /// Whether the file is in a lower layer of an overlay (`fd.is_lower_layer`).
     pub lower_layer: bool,
-    /// Whether the event changed the name of the descriptor (`fd.name_changed`): an unconnected UDP socket used a new
-    /// peer.
+    /// Whether the event changed the name of the descriptor (`fd.name_changed`): an unconnected UDP
+    /// socket used a new peer.
     pub name_changed: bool,
     /// Addresses and protocol of an IP socket.
     pub socket: Option<Socket>,

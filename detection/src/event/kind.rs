@@ -1,7 +1,8 @@
 //! Event kinds: the values of `evt.type`.
 //!
-//! The table contains every event of Falco's schema 4.5 and every system call of x86-64. A rule with another event type
-//! is invalid, while a rule with an event type that is not captured only causes a warning.
+//! The table contains every event of Falco's schema 4.5 and every system call of x86-64. A rule
+//! with another event type is invalid, while a rule with an event type that is not captured only
+//! causes a warning.
 
 /// The kind of an event: an index into the table of names.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

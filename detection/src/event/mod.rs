@@ -1,7 +1,8 @@
-//! Events as plain data: one operation of a process or one request to an API server, with all data that rules can use.
+//! Events as plain data: one operation of a process or one request to an API server, with all data
+//! that rules can use.
 //!
-//! Events are created by the `enrich` module of the agent and read by the engine. All text is UTF-8; other bytes are
-//! replaced by U+FFFD when the event is created, as in Falco 0.44.
+//! Events are created by the `enrich` module of the agent and read by the engine. All text is
+//! UTF-8; other bytes are replaced by U+FFFD when the event is created, as in Falco 0.44.
 
 mod audit_event;
 mod capture_details;
@@ -149,9 +150,9 @@ impl Event {
         }
     }
 
-    /// Guesses the service of a process that has none recorded: the key of the oldest ancestor below
-    /// init, and the name of the oldest one whose name is known. This is needed for Falco's captures,
-    /// and for a capture of one process tree, which does not reach up to init.
+    /// Guesses the service of a process that has none recorded: the key of the oldest ancestor
+    /// below init, and the name of the oldest one whose name is known. This is needed for Falco's
+    /// captures, and for a capture of one process tree, which does not reach up to init.
     fn service_from_lineage(&self) -> (ProcessKey, Text) {
         let mut ancestors = self
             .lineage

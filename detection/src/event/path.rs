@@ -1,4 +1,5 @@
-//! File paths in Falco's form: absolute, with `.` and `..` resolved without access to the file system.
+//! File paths in Falco's form: absolute, with `.` and `..` resolved without access to the file
+//! system.
 
 use std::borrow::Cow;
 
@@ -28,8 +29,8 @@ pub fn is_clean(path: &str) -> bool {
         && !path.contains("/.")
 }
 
-/// Normalises an absolute path: resolves `.`, `..` and empty components. A relative path is taken as
-/// relative to `/`.
+/// Normalises an absolute path: resolves `.`, `..` and empty components. A relative path is taken
+/// as relative to `/`.
 pub fn clean(path: &str) -> String {
     let mut cleaned = String::with_capacity(path.len());
     for component in path.split('/') {

@@ -1,4 +1,5 @@
-//! Processes, users and containers: the `proc.*`, `thread.*`, `user.*`, `group.*`, `container.*` and `k8s.*` fields.
+//! Processes, users and containers: the `proc.*`, `thread.*`, `user.*`, `group.*`, `container.*`
+//! and `k8s.*` fields.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -110,18 +111,21 @@ pub struct KubernetesObject {
     pub is_workload: bool,
 }
 
-/// The container of a process. Optional fields are `None` until the runtime has returned the metadata.
+/// The container of a process. Optional fields are `None` until the runtime has returned the
+/// metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Container {
     /// First 12 characters of the ID (`container.id`).
     pub id: Text,
     /// Full ID (`container.full_id`).
     pub full_id: Text,
-    /// Container engine, detected from the cgroup name: docker, podman, cri-o, containerd, lxc, ... (`container.type`).
+    /// Container engine, detected from the cgroup name: docker, podman, cri-o, containerd, lxc, ...
+    /// (`container.type`).
     pub engine: Text,
     /// Container name (`container.name`).
     pub name: Option<Text>,
-    /// Image reference as passed to the runtime (`container.image`); `None` if it consists of repository and tag.
+    /// Image reference as passed to the runtime (`container.image`); `None` if it consists of
+    /// repository and tag.
     pub image: Option<Text>,
     /// Image ID (`container.image.id`).
     pub image_id: Option<Text>,
@@ -151,8 +155,8 @@ pub struct Container {
     pub pod_namespace: Option<Text>,
     /// Pod UID, from the label `io.kubernetes.pod.uid`.
     pub pod_uid: Option<Text>,
-    /// Pod labels (`k8s.pod.label`, `k8s.pod.labels`), sorted by key; `None` if only the labels of the container are
-    /// known.
+    /// Pod labels (`k8s.pod.label`, `k8s.pod.labels`), sorted by key; `None` if only the labels of
+    /// the container are known.
     pub pod_labels: Option<Arc<[(Text, Text)]>>,
     /// Pod IPv4 address (`k8s.pod.ip`).
     pub pod_ip: Option<Text>,
@@ -162,7 +166,8 @@ pub struct Container {
     pub pod_objects: Arc<[KubernetesObject]>,
 }
 
-/// Number of ancestors in an alert. An attack that starts in a container or a login session is rarely deeper.
+/// Number of ancestors in an alert. An attack that starts in a container or a login session is
+/// rarely deeper.
 const SUMMARISED_ANCESTORS_MAX: usize = 8;
 
 impl From<&Process> for ProcessSummary {
@@ -179,7 +184,8 @@ impl From<&Process> for ProcessSummary {
     }
 }
 
-/// State of a process at a point in time. Immutable: the process table creates a new value for every change.
+/// State of a process at a point in time. Immutable: the process table creates a new value for
+/// every change.
 #[derive(Debug, Clone, Default)]
 pub struct Process {
     /// PID and start time.
@@ -202,7 +208,8 @@ pub struct Process {
     pub name: Text,
     /// First argument (`proc.exe`).
     pub exe: Text,
-    /// Path of the executable as the kernel has it, without the suffix ` (deleted)` (`proc.exepath`).
+    /// Path of the executable as the kernel has it, without the suffix ` (deleted)`
+    /// (`proc.exepath`).
     pub exe_path: Text,
     /// Arguments without the first.
     pub arguments: Arc<[Text]>,
@@ -252,7 +259,8 @@ pub struct Process {
     pub unexplained_privileges: bool,
     /// Time of the clone (`proc.pid.ts`); zero if unknown.
     pub started_at: Timestamp,
-    /// Start time of the init of the process's PID namespace (`proc.pidns_init_start_ts`); zero if unknown.
+    /// Start time of the init of the process's PID namespace (`proc.pidns_init_start_ts`); zero if
+    /// unknown.
     pub pid_namespace_started_at: Timestamp,
     /// Inode number of the PID namespace.
     pub pid_namespace: u32,
@@ -265,7 +273,8 @@ pub struct Process {
     /// The original parent and its ancestors, parent first, if that parent has exited. The kernel
     /// gives an orphan another parent, so a daemon would otherwise hide what started it.
     pub exited_ancestors: Arc<[ProcessSummary]>,
-    /// The chain of processes that have forked this one, nearest first, whether they still run or not.
+    /// The chain of processes that have forked this one, nearest first, whether they still run or
+    /// not.
     pub forebears: Arc<[ProcessKey]>,
     /// The first process of the tree; `None` if this process is the first one itself.
     pub inherited_tree: Option<ProcessKey>,
@@ -349,8 +358,9 @@ impl Process {
         }
     }
 
-    /// Returns whether this process belongs to the tree of its creator. A new tree starts with init,
-    /// with a service, with a child of a service, and when the container or the login user changes.
+    /// Returns whether this process belongs to the tree of its creator. A new tree starts with
+    /// init, with a service, with a child of a service, and when the container or the login user
+    /// changes.
     pub(super) fn continues_tree_of(
         &self,
         creator: &Self,

@@ -85,8 +85,8 @@ const LONG_WITH_VALUE: [&str; 7] = [
 const STANDARD_INPUT: [&str; 4] = ["-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0"];
 
 impl Process {
-    /// Returns the absolute path of the script, right after an exec. `executed` is the path that was passed to that call, or
-    /// empty if it is unknown.
+    /// Returns the absolute path of the script, right after an exec. `executed` is the path that
+    /// was passed to that call, or empty if it is unknown.
     pub fn find_script(&self, executed: &str) -> Option<Text> {
         // For a script with `#!`, the kernel puts the interpreter and at most one option before the
         // path. If the interpreter is `env`, the script is found at the next exec instead.
@@ -172,7 +172,8 @@ impl Interpreter {
         Some("-")
     }
 
-    /// Returns whether an option letter is followed by a program or a value, not by further letters.
+    /// Returns whether an option letter is followed by a program or a value, not by further
+    /// letters.
     fn takes_text(&self, letter: char) -> bool {
         [self.inline, self.with_value, self.with_rest]
             .iter()
@@ -191,7 +192,8 @@ mod tests {
     use super::*;
     use crate::event::Descriptors;
 
-    /// Each is the executable, the path passed to exec, the command line, the standard input, and the script.
+    /// Each is the executable, the path passed to exec, the command line, the standard input, and
+    /// the script.
     const CASES: &str = "
         dash        ./s.sh      /bin/sh ./s.sh               -             /dev/shm/d/s.sh
         gawk        ./a         /usr/bin/awk -f ./a          -             /dev/shm/d/a

@@ -102,8 +102,8 @@ impl FieldRef {
         }
     }
 
-    /// Returns the type of the value. For `evt.rawarg` this is the type of the parameter; `None` if it cannot be
-    /// compared.
+    /// Returns the type of the value. For `evt.rawarg` this is the type of the parameter; `None` if
+    /// it cannot be compared.
     pub fn value_type(&self) -> Option<FieldType> {
         let kind = self.field().kind;
         if kind != FieldType::Dynamic {
@@ -166,8 +166,8 @@ pub fn closest(name: &str) -> Option<&'static str> {
         .map(|(_, name)| name)
 }
 
-/// Returns the field with the longest name at the start of `text`, and the length of that name. Needed for output
-/// formats like `%proc.nameand`.
+/// Returns the field with the longest name at the start of `text`, and the length of that name.
+/// Needed for output formats like `%proc.nameand`.
 pub fn longest_prefix(text: &str) -> Option<(FieldRef, usize)> {
     let end = text
         .find(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_'))

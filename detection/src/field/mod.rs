@@ -1,9 +1,9 @@
 //! The field catalogue, and access to the fields of events.
 //!
 //! The catalogue has a row ([`Field`]) and an ID ([`FieldId`]) for each field that rules can name.
-//! A [`FieldRef`] is such an ID with its argument, as in `proc.aname[2]`. The trait [`Fields`] reads
-//! the [`Value`] of a field: [`EventView`] implements it for system calls, and [`AuditEventView`]
-//! for Kubernetes audit events.
+//! A [`FieldRef`] is such an ID with its argument, as in `proc.aname[2]`. The trait [`Fields`]
+//! reads the [`Value`] of a field: [`EventView`] implements it for system calls, and
+//! [`AuditEventView`] for Kubernetes audit events.
 
 mod attributes;
 mod audit_event;
@@ -124,11 +124,13 @@ impl FieldRef {
 
 /// Access to the fields of an event.
 pub trait Fields {
-    /// Returns the value of a field, or `None` if the event does not have it. For fields with several values in
-    /// conditions (`fd.ip`, `proc.aname` without an argument) this is the value for outputs.
+    /// Returns the value of a field, or `None` if the event does not have it. For fields with
+    /// several values in conditions (`fd.ip`, `proc.aname` without an argument) this is the value
+    /// for outputs.
     fn value(&self, field: &FieldRef) -> Option<Value<'_>>;
 
-    /// Calls `test` with each value that conditions compare, until it returns true. Returns whether it did.
+    /// Calls `test` with each value that conditions compare, until it returns true. Returns whether
+    /// it did.
     fn any_value(&self, field: &FieldRef, test: impl FnMut(&Value<'_>) -> bool) -> bool;
 
     /// Returns the event type. If it is unknown (`None`), all rules are evaluated for the event.

@@ -1,4 +1,5 @@
-//! Names of well-known ports. `/etc/services` is not used, so that a rule has the same meaning on every node.
+//! Names of well-known ports. `/etc/services` is not used, so that a rule has the same meaning on
+//! every node.
 
 /// (port, name), sorted by port.
 const SERVICES: &[(u16, &str)] = &[

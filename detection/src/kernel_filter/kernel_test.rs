@@ -17,10 +17,11 @@ pub enum Quantity {
     DescriptorKind,
     /// The protocol of a socket: an index in [`PROTOCOLS`].
     Protocol,
-    /// The local or remote port. The test passes if one of them is in the set, and fails for descriptors without ports.
+    /// The local or remote port. The test passes if one of them is in the set, and fails for
+    /// descriptors without ports.
     Port,
-    /// 1 if the event changed the name of the descriptor, otherwise 0. Only datagrams with a destination address can do
-    /// this.
+    /// 1 if the event changed the name of the descriptor, otherwise 0. Only datagrams with a
+    /// destination address can do this.
     Renamed,
     /// The effective user ID.
     User,
@@ -75,8 +76,8 @@ pub const PROTOCOLS: [L4Protocol; 5] = [
 /// a test that does not depend on the order of their components.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathSubject {
-    /// The path of the descriptor, with each of its names: given and made absolute, resolved by the kernel, and
-    /// canonical for its device and inode.
+    /// The path of the descriptor, with each of its names: given and made absolute, resolved by the
+    /// kernel, and canonical for its device and inode.
     Descriptor,
     /// The path as the program passed it, without repeated slashes (`fd.nameraw`).
     Given,
@@ -291,8 +292,8 @@ fn bits(event: &Event, name: &str, wanted: Option<&'static FlagTable>) -> Option
     }
 }
 
-/// Returns the names of a path if the kernel can know all of them: relative paths and paths that are not normalised
-/// have further names in user space.
+/// Returns the names of a path if the kernel can know all of them: relative paths and paths that
+/// are not normalised have further names in user space.
 fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
     let fd = event.fd.as_ref();
     let aliases = fd.map_or(&[][..], |fd| fd.aliases.as_slice());

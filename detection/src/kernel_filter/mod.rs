@@ -1,9 +1,10 @@
-//! Kernel filters: for each kind of event, tests of a few values that the BPF programs can perform cheaply. They reject
-//! only events that no rule can match.
+//! Kernel filters: for each kind of event, tests of a few values that the BPF programs can perform
+//! cheaply. They reject only events that no rule can match.
 //!
-//! A filter accepts a superset of the matching events. Parts of conditions about other values (process names, containers,
-//! ancestors) and tests of unknown values count as true. A back end that does not support a test omits it. See
-//! [`PathSubject`] for the conditions under which events may be filtered by path.
+//! A filter accepts a superset of the matching events. Parts of conditions about other values
+//! (process names, containers, ancestors) and tests of unknown values count as true. A back end
+//! that does not support a test omits it. See [`PathSubject`] for the conditions under which events
+//! may be filtered by path.
 
 mod kernel_test;
 mod patterns;

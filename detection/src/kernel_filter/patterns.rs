@@ -2,10 +2,12 @@
 
 use tiercel_alert::Text;
 
-/// Maximum number of texts, limited by the size of a BPF map. A larger set is omitted from its filter.
+/// Maximum number of texts, limited by the size of a BPF map. A larger set is omitted from its
+/// filter.
 const TEXTS_MAX: usize = 1_024;
 
-/// Maximum number of suffixes and substrings, because each is compared with all other texts when filters are merged.
+/// Maximum number of suffixes and substrings, because each is compared with all other texts when
+/// filters are merged.
 const SCANS_MAX: usize = 128;
 
 /// Patterns of which one must match. Redundant patterns are removed and each list is sorted.
@@ -137,7 +139,8 @@ impl PathPatterns {
     }
 
     fn begins(&self, path: &str) -> bool {
-        // Only the last prefix that is not greater than the path can match, because none begins with another.
+        // Only the last prefix that is not greater than the path can match, because none begins
+        // with another.
         let behind = self.prefixes.partition_point(|text| **text <= *path);
         behind > 0 && path.starts_with(&*self.prefixes[behind - 1])
     }

@@ -1,7 +1,7 @@
 //! Sets of integers as a limited number of intervals.
 
-/// Maximum number of intervals, because the BPF programs test a limited number. If there are more, the nearest ones are
-/// merged.
+/// Maximum number of intervals, because the BPF programs test a limited number. If there are more,
+/// the nearest ones are merged.
 const INTERVALS_MAX: usize = 8;
 
 /// A set of integers: sorted intervals that do not overlap or touch.
@@ -9,7 +9,8 @@ const INTERVALS_MAX: usize = 8;
 pub struct Ranges(Vec<(i64, i64)>);
 
 impl Ranges {
-    /// Creates a set from inclusive intervals. If there are too many, the set contains further numbers.
+    /// Creates a set from inclusive intervals. If there are too many, the set contains further
+    /// numbers.
     pub(crate) fn new(intervals: impl IntoIterator<Item = (i64, i64)>) -> Self {
         let mut sorted: Vec<(i64, i64)> = intervals
             .into_iter()

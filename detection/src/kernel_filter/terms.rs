@@ -1,5 +1,5 @@
-//! Disjunctions of conjunctions of kernel tests. A disjunction that becomes too large is replaced by
-//! a simpler one that accepts more events.
+//! Disjunctions of conjunctions of kernel tests. A disjunction that becomes too large is replaced
+//! by a simpler one that accepts more events.
 
 use super::kernel_test::{KernelTest, Quantity};
 use crate::field::access;
@@ -7,7 +7,8 @@ use crate::field::access;
 /// Maximum number of terms in a filter. If more are needed, the filter accepts all events.
 pub(super) const TERMS_MAX: usize = 24;
 
-/// Maximum number of tests in a term. Further tests are omitted, so that the term accepts more events.
+/// Maximum number of tests in a term. Further tests are omitted, so that the term accepts more
+/// events.
 const TESTS_MAX: usize = 4;
 
 /// Maximum number of terms while a filter is built.
@@ -71,7 +72,8 @@ impl Term {
             .all(|test| self.0.iter().any(|own| own.implies(test)))
     }
 
-    /// Returns a term that is equivalent to the disjunction, if the terms differ in one test that can be merged.
+    /// Returns a term that is equivalent to the disjunction, if the terms differ in one test that
+    /// can be merged.
     fn or(&self, other: &Self) -> Option<Self> {
         let mut own = self.0.iter().filter(|test| !other.0.contains(test));
         let mut theirs = other.0.iter().filter(|test| !self.0.contains(test));

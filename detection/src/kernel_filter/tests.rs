@@ -1,6 +1,7 @@
 //! Property test: the filters never reject an event that matches a rule.
 //!
-//! `PROPTEST_CASES=2600 cargo nextest run -p tiercel-detection no_matching_event` evaluates a million events.
+//! `PROPTEST_CASES=2600 cargo nextest run -p tiercel-detection no_matching_event` evaluates a
+//! million events.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -40,7 +41,8 @@ const KINDS: [EventKind; 13] = [
     kinds::UNSHARE,
 ];
 
-/// Few paths, so that rules and events often match, with all differences in form: dots, slashes, relative paths.
+/// Few paths, so that rules and events often match, with all differences in form: dots, slashes,
+/// relative paths.
 const PATHS: [&str; 14] = [
     "/etc/shadow",
     "/etc/ssl/cert",

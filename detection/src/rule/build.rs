@@ -583,7 +583,8 @@ fn added_fields(
     parsed.collect()
 }
 
-/// Parses a format that prints missing fields as `<NA>`. Only fields of the event source are allowed.
+/// Parses a format that prints missing fields as `<NA>`. Only fields of the event source are
+/// allowed.
 fn parse_format(
     text: &str,
     source: EventSource,

@@ -1,4 +1,5 @@
-//! Describes the loaded rules, macros and lists in the JSON format of Falco's `-L` with `json_output`.
+//! Describes the loaded rules, macros and lists in the JSON format of Falco's `-L` with
+//! `json_output`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Finds the rules that can match an event by the values of its fields, so that rules about other values cost nothing.
+//! Finds the rules that can match an event by the values of its fields, so that rules about other
+//! values cost nothing.
 
 use std::rc::Rc;
 
@@ -9,8 +10,9 @@ use rustc_hash::FxHashMap;
 use crate::condition::{NecessaryTests, Pattern, Program, Source, length_bit};
 use crate::field::Fields;
 
-/// Minimum number of rules for a substring search: it reads the whole text, and for fewer rules that costs more than
-/// evaluating them. Exact and prefix lookups are faster even for a single rule. Measured with the official rules.
+/// Minimum number of rules for a substring search: it reads the whole text, and for fewer rules
+/// that costs more than evaluating them. Exact and prefix lookups are faster even for a single
+/// rule. Measured with the official rules.
 const RULES_WITHIN_MIN: usize = 3;
 
 /// Index of a rule in its group.

@@ -1,4 +1,5 @@
-//! Rule files: parses YAML, merges lists, macros, exceptions and overrides, and reports errors with their position.
+//! Rule files: parses YAML, merges lists, macros, exceptions and overrides, and reports errors with
+//! their position.
 //!
 //! Loading has two phases. The module `file` decodes the items of all files and applies overrides.
 //! The module `build` then turns each item into a [`Rule`] with a compiled condition and output.
@@ -46,12 +47,14 @@ impl RuleSet {
         })
     }
 
-    /// Finds valid rules that are probably wrong, for example rules that never match. Reports only what can be proved.
+    /// Finds valid rules that are probably wrong, for example rules that never match. Reports only
+    /// what can be proved.
     pub fn lint(files: &[RuleFile], options: &LoadOptions) -> Vec<Diagnostic> {
         Self::check(files, options).1
     }
 
-    /// Returns the report of [`RuleSet::load`] and the result of [`RuleSet::lint`], but reads the files only once.
+    /// Returns the report of [`RuleSet::load`] and the result of [`RuleSet::lint`], but reads the
+    /// files only once.
     pub fn check(files: &[RuleFile], options: &LoadOptions) -> (LoadReport, Vec<Diagnostic>) {
         with_deep_stack(|| Self::check_here(files, options))
     }

@@ -34,12 +34,14 @@ pub struct LoadOptions {
     pub switches: Vec<Switch>,
     /// Supported event sources. Rules of other sources are omitted with a warning.
     pub sources: Vec<EventSource>,
-    /// The captured event types of a live source. Rules that use other event types, or fields that live events do not
-    /// have, cause a warning. `None` for capture files, which may contain any event.
+    /// The captured event types of a live source. Rules that use other event types, or fields that
+    /// live events do not have, cause a warning. `None` for capture files, which may contain any
+    /// event.
     pub recorded: Option<KindSet>,
     /// Names and values of `static.*`.
     pub static_fields: Vec<(Text, Text)>,
-    /// Whether plugins are configured that are not built in. Rules with unknown fields are then omitted with a warning.
+    /// Whether plugins are configured that are not built in. Rules with unknown fields are then
+    /// omitted with a warning.
     pub lacks_plugins: bool,
     /// Whether the agent does not use the Kubernetes API. Rules with fields that need the API then
     /// cause a warning.

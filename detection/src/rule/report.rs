@@ -70,8 +70,8 @@ impl Code {
         self <= Self::Validate
     }
 
-    /// Returns whether the code is a lint, which is reported only by `rules check`. Missing fields and event types are
-    /// not lints, so that such rules are also reported when they are loaded.
+    /// Returns whether the code is a lint, which is reported only by `rules check`. Missing fields
+    /// and event types are not lints, so that such rules are also reported when they are loaded.
     pub fn is_lint(self) -> bool {
         self >= Self::LintAppendOr
     }
@@ -316,7 +316,8 @@ pub struct LoadReport {
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize)]
 pub struct SigmaReport {
     pub loaded: usize,
-    /// The number of rules that are not loaded because they are below the minimum level or priority.
+    /// The number of rules that are not loaded because they are below the minimum level or
+    /// priority.
     pub below_level: usize,
     /// The number of rules that are skipped because of their log source, by the name of the source.
     pub other_sources: BTreeMap<String, usize>,

@@ -11,9 +11,9 @@ use super::report::Code;
 use crate::condition::ast::Expression;
 use crate::condition::{DEPTH_MAX, lint_warnings, parse};
 
-/// Maximum number of comparisons in a condition after macros have been expanded. Macros that use each other twice
-/// double the number with each level, so 40 lines could take years to compile. The largest official rule has a few
-/// hundred.
+/// Maximum number of comparisons in a condition after macros have been expanded. Macros that use
+/// each other twice double the number with each level, so 40 lines could take years to compile. The
+/// largest official rule has a few hundred.
 const COMPARISONS_MAX: usize = 100_000;
 
 /// The reason why a macro cannot be used. The number is the offset in the condition that uses it.
@@ -26,8 +26,8 @@ pub(crate) enum MacroError {
 }
 
 impl Builder {
-    /// Replaces items that are names of earlier lists with the items of those lists. As in Falco, only one level is
-    /// resolved.
+    /// Replaces items that are names of earlier lists with the items of those lists. As in Falco,
+    /// only one level is resolved.
     pub(crate) fn resolve_lists(&mut self) {
         let lists = &self.merged.lists;
         let place: FxHashMap<&str, usize> = lists
@@ -109,7 +109,8 @@ impl Builder {
         }
     }
 
-    /// Replaces names of macros with their conditions. Only macros that were defined earlier are visible.
+    /// Replaces names of macros with their conditions. Only macros that were defined earlier are
+    /// visible.
     pub(crate) fn resolve(
         &mut self,
         expression: Expression,
@@ -119,8 +120,8 @@ impl Builder {
             .map(|(expression, _)| expression)
     }
 
-    /// Expands the macros of an expression, and fails if the result is too deep or too large. Nested
-    /// macros could grow without limit, and conditions are compiled recursively.
+    /// Expands the macros of an expression, and fails if the result is too deep or too large.
+    /// Nested macros could grow without limit, and conditions are compiled recursively.
     fn resolve_within_limit(
         &mut self,
         expression: Expression,

@@ -187,7 +187,8 @@ impl Group {
         }
     }
 
-    /// Returns the rules that can match an event, in order of definition. `found` is a reused buffer.
+    /// Returns the rules that can match an event, in order of definition. `found` is a reused
+    /// buffer.
     pub(crate) fn candidates<'a, F: Fields>(
         &'a self,
         fields: &F,

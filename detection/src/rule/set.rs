@@ -29,7 +29,8 @@ pub struct RuleFile {
 pub struct Rule {
     pub name: Text,
     pub description: String,
-    /// The condition in canonical form, including exceptions, lists and macros. For a correlation, a description of its steps with their conditions.
+    /// The condition in canonical form, including exceptions, lists and macros. For a correlation,
+    /// a description of its steps with their conditions.
     pub condition: String,
     /// The output format, including appended parts.
     pub output: String,
@@ -47,15 +48,16 @@ pub struct Rule {
     pub correlation: Option<Arc<Correlation>>,
     /// The one condition of a plain rule, or the condition of each step of a correlation.
     pub(crate) conditions: Vec<CompiledCondition>,
-    /// Whether the rule is exempt from [`Matching::First`]: an earlier match does not hide it, and it
-    /// hides no later rule. This is true for correlations and Sigma rules.
+    /// Whether the rule is exempt from [`Matching::First`]: an earlier match does not hide it, and
+    /// it hides no later rule. This is true for correlations and Sigma rules.
     pub(crate) is_independent: bool,
     /// Fields that have the same value in every alert of the rule, such as `sigma.author`.
     pub(crate) constants: Vec<(Text, FieldValue)>,
     /// All fields in the condition and the output.
     pub(super) fields: BTreeSet<FieldId>,
     pub(super) format: Format,
-    /// Additional values in `output_fields`: a text if there is a key, otherwise the fields of the format.
+    /// Additional values in `output_fields`: a text if there is a key, otherwise the fields of the
+    /// format.
     pub(super) added: Vec<(Option<Text>, Format)>,
     pub(super) written: WrittenRule,
 }
@@ -169,7 +171,8 @@ impl RuleSet {
             .any(|rule| rule.enabled && rule.fields.iter().any(|field| test(*field)))
     }
 
-    /// Returns the kinds of events for which an enabled rule reads a field for which `test` returns true, in its condition or its output.
+    /// Returns the kinds of events for which an enabled rule reads a field for which `test` returns
+    /// true, in its condition or its output.
     pub fn kinds_that_read(&self, test: impl Fn(FieldId) -> bool) -> KindSet {
         let readers = self
             .rules

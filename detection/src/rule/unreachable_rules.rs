@@ -66,7 +66,8 @@ fn shadows_in(program: &Program, group: &Group) -> Vec<(usize, Option<usize>)> {
     found
 }
 
-/// Earlier rules, by a part of their condition. A rule can only be shadowed if it contains such a part.
+/// Earlier rules, by a part of their condition. A rule can only be shadowed if it contains such a
+/// part.
 #[derive(Default)]
 struct Earlier {
     by_part: FxHashMap<Link, Vec<Entry>>,

@@ -9,7 +9,8 @@ use crate::event::EventKind;
 use crate::kernel_filter::{KindFilter, Terms, ValueFilters};
 
 impl RuleSet {
-    /// Returns filters that reject only events that no enabled rule can match with any name of the file.
+    /// Returns filters that reject only events that no enabled rule can match with any name of the
+    /// file.
     pub fn value_filters(&self) -> ValueFilters {
         let mut compiler = Compiler::new(Arc::clone(self.plan()), false);
         let mut filters = Vec::new();

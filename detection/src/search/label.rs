@@ -33,8 +33,8 @@ const OTHER_NAMES: [(&str, &str); 20] = [
 /// Limit for the typing errors in a name.
 const DIFFERENCES_MAX: usize = 2;
 
-/// Returns a hint if agents and Falco send no alert with this label. The name is still valid, because other programs can
-/// post alerts with any fields.
+/// Returns a hint if agents and Falco send no alert with this label. The name is still valid,
+/// because other programs can post alerts with any fields.
 pub fn hint(name: &str) -> Option<String> {
     if COMMON.contains(&name) || FieldRef::parse(name).is_ok() {
         return None;

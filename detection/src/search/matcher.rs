@@ -1,4 +1,5 @@
-//! Matchers over alerts, for routes, silences and rate limits: `priority <= warning`, `rule =~ "Read.*"`.
+//! Matchers over alerts, for routes, silences and rate limits: `priority <= warning`,
+//! `rule =~ "Read.*"`.
 
 use std::collections::BTreeMap;
 
@@ -38,12 +39,13 @@ impl From<CompileError> for MatcherError {
 
 /// A condition on one property of an alert.
 ///
-/// Keys are `rule`, `priority`, `source`, `hostname`, `tags` and the name of any output field. Regular expressions are
-/// anchored at both ends, and `.` also matches line breaks: programs choose their command lines, and must not escape
-/// from a matcher with them. Priorities are ordered as in syslog: `priority <= warning` matches warning and everything
-/// more severe. `tags` matches if any tag matches; its negations match if no tag does. A missing field counts as empty
-/// text, so `k8s.ns.name != kube-system` matches a process outside Kubernetes. An empty text is neither above nor below
-/// any number.
+/// Keys are `rule`, `priority`, `source`, `hostname`, `tags` and the name of any output field.
+/// Regular expressions are anchored at both ends, and `.` also matches line breaks: programs choose
+/// their command lines, and must not escape from a matcher with them. Priorities are ordered as in
+/// syslog: `priority <= warning` matches warning and everything more severe. `tags` matches if any
+/// tag matches; its negations match if no tag does. A missing field counts as empty text, so
+/// `k8s.ns.name != kube-system` matches a process outside Kubernetes. An empty text is neither
+/// above nor below any number.
 #[derive(Clone)]
 pub struct Matcher {
     text: String,
@@ -57,7 +59,8 @@ pub struct Matcher {
 }
 
 impl Matcher {
-    /// Parses `key operator value`. The value may be quoted and then contain `\n`, `\"` and `\\`, as in Alertmanager.
+    /// Parses `key operator value`. The value may be quoted and then contain `\n`, `\"` and `\\`,
+    /// as in Alertmanager.
     pub fn parse(text: &str) -> Result<Self, MatcherError> {
         let (key, operator, value) =
             split(text).ok_or_else(|| MatcherError::Shape(text.to_owned()))?;
@@ -103,7 +106,8 @@ impl Matcher {
         (&self.key, self.operator, &self.value)
     }
 
-    /// Returns whether an alert with these properties matches; `None` if the matcher tests another property.
+    /// Returns whether an alert with these properties matches; `None` if the matcher tests another
+    /// property.
     pub fn matches_head(&self, rule: &str, hostname: &str, priority: Priority) -> Option<bool> {
         let found = match self.key.as_str() {
             "rule" => self.accepts(rule),

@@ -103,8 +103,8 @@ impl From<CompileError> for SearchError {
     }
 }
 
-/// A condition over alerts. The caller provides the values of [`SearchCondition::fields`], so it can read them from
-/// columns.
+/// A condition over alerts. The caller provides the values of [`SearchCondition::fields`], so it
+/// can read them from columns.
 #[derive(Debug, Clone)]
 pub struct SearchCondition {
     text: String,
@@ -171,8 +171,8 @@ impl SearchField {
         &self.words
     }
 
-    /// Whether the field is the label of a matcher. A label is one of [`label::COMMON`] or an output
-    /// field. Unlike other fields, a missing label can match.
+    /// Whether the field is the label of a matcher. A label is one of [`label::COMMON`] or an
+    /// output field. Unlike other fields, a missing label can match.
     pub fn is_label(&self) -> bool {
         matches!(
             self.reference.id,
@@ -180,7 +180,8 @@ impl SearchField {
         )
     }
 
-    /// Converts a value of an alert to the type of the field; `None` if the field cannot have this value.
+    /// Converts a value of an alert to the type of the field; `None` if the field cannot have this
+    /// value.
     pub fn convert<'a>(&self, value: Option<Value<'a>>) -> Option<Value<'a>> {
         if self.is_label() {
             return label_value(value, self.value_type() == FieldType::Double);
@@ -257,7 +258,8 @@ impl SearchCondition {
         Self::with_lists(text, &Lists::new())
     }
 
-    /// Compiles what a person has typed. Words that do not look like a condition are texts that an alert must contain.
+    /// Compiles what a person has typed. Words that do not look like a condition are texts that an
+    /// alert must contain.
     pub fn parse_or_words(text: &str) -> Result<Self, SearchError> {
         Self::parse(text).or_else(|error| {
             if error.kind == SearchErrorKind::UnknownField || !is_plain_words(text) {
@@ -548,8 +550,8 @@ fn insert_lists(expression: &mut Expression, lists: &Lists) {
     }
 }
 
-/// Replaces the names that only alerts have by internal fields with an argument, so that the compiler for rules can
-/// compile the condition.
+/// Replaces the names that only alerts have by internal fields with an argument, so that the
+/// compiler for rules can compile the condition.
 fn resolve(expression: &mut Expression) -> Result<(), SearchError> {
     match expression {
         Expression::And(parts) | Expression::Or(parts) => parts.iter_mut().try_for_each(resolve),

@@ -12,7 +12,8 @@ const DEPTH_MAX: usize = 64;
 /// Limit for the translated condition, which repeats a selection each time it is named.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Returns a condition that is true for the events of the category that `detection` matches. `text` is the whole file.
+/// Returns a condition that is true for the events of the category that `detection` matches. `text`
+/// is the whole file.
 pub(crate) fn translate(
     detection: &Node,
     category: Category,

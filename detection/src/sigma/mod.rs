@@ -1,4 +1,5 @@
-//! Translates the detections of Sigma rules into conditions (<https://sigmahq.io/sigma-specification>).
+//! Translates the detections of Sigma rules into conditions
+//! (<https://sigmahq.io/sigma-specification>).
 
 mod detection;
 mod field;
@@ -22,7 +23,8 @@ pub const LEVELS: [(&str, Priority); 5] = [
 /// ordinary administration.
 pub const DEFAULT_LEVEL: Priority = Priority::Warning;
 
-/// The fields that every alert of a Sigma rule has. The licence of SigmaHQ's rules requires the author.
+/// The fields that every alert of a Sigma rule has. The licence of SigmaHQ's rules requires the
+/// author.
 pub(crate) const AUTHOR: &str = "sigma.author";
 pub(crate) const ID: &str = "sigma.id";
 
@@ -68,7 +70,8 @@ impl SigmaError {
     }
 }
 
-/// Converts `attack.t1059.004` to `T1059.004` and `attack.defense-evasion` to `mitre_defense_evasion`, as in Falco's rules.
+/// Converts `attack.t1059.004` to `T1059.004` and `attack.defense-evasion` to
+/// `mitre_defense_evasion`, as in Falco's rules.
 pub(crate) fn tag(tag: &str) -> String {
     match tag.strip_prefix("attack.") {
         Some(id) if id.contains(|character: char| character.is_ascii_digit()) => {

@@ -74,7 +74,8 @@ pub(crate) fn named(name: &str) -> Option<Context> {
     })
 }
 
-/// Returns the fields that the event cannot contain: those of Falco's tests, and bytes that are not UTF-8.
+/// Returns the fields that the event cannot contain: those of Falco's tests, and bytes that are not
+/// UTF-8.
 fn given(name: &str) -> &'static str {
     match name {
         "E0" => {

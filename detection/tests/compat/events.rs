@@ -125,8 +125,8 @@ pub(crate) fn open(number: i64, name: &str) -> Event {
     }
 }
 
-/// Returns a connection from port 54321 to port 443. Neither address is local, so Falco treats the server as the local
-/// end.
+/// Returns a connection from port 54321 to port 443. Neither address is local, so Falco treats the
+/// server as the local end.
 pub(crate) fn connect(client: &str, server: &str) -> Event {
     let end = |address: &str, port| Endpoint {
         address: address.parse::<IpAddr>().expect("an address"),

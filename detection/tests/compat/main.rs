@@ -1,7 +1,7 @@
 //! Runs the test cases in `$TIERCEL_COMPAT_DIR/cases/*.jsonl`: conditions with Falco's results.
 //!
-//! The keys of a line determine what is tested. New files in the same format are found automatically. The other modules
-//! contain tests for behaviour that the files do not cover.
+//! The keys of a line determine what is tested. New files in the same format are found
+//! automatically. The other modules contain tests for behaviour that the files do not cover.
 
 #![expect(clippy::unwrap_used, reason = "invalid test data fails the test")]
 #![expect(clippy::print_stdout, reason = "the tests print their results")]

@@ -25,7 +25,8 @@ impl Alert {
         }
     }
 
-    /// The command, followed by the object unless the command names it. Without both, the message of the rule.
+    /// The command, followed by the object unless the command names it. Without both, the message
+    /// of the rule.
     pub fn activity(&self) -> String {
         match (self.command(), self.object()) {
             (Some(command), Some(object)) if !command.contains(object) => {

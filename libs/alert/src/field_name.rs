@@ -1,7 +1,7 @@
 //! Names of output fields, and what their words say about the values.
 //!
-//! The names of Falco and of all other programs are read in the same way, so `evt.time`, `eventTime` and `event_time` are
-//! all times.
+//! The names of Falco and of all other programs are read in the same way, so `evt.time`,
+//! `eventTime` and `event_time` are all times.
 
 use std::sync::LazyLock;
 
@@ -85,7 +85,8 @@ impl FieldName {
         let mut characters = name.chars().peekable();
         let mut previous = ' ';
         while let Some(character) = characters.next() {
-            // A capital letter after another one continues an acronym, unless a small letter follows.
+            // A capital letter after another one continues an acronym, unless a small letter
+            // follows.
             let is_acronym = previous.is_uppercase()
                 && !characters.peek().is_some_and(|next| next.is_lowercase());
             let starts_word = character.is_uppercase() && previous.is_alphanumeric() && !is_acronym;
@@ -121,8 +122,9 @@ impl FieldName {
     /// Returns what the value of this field is. The names of counters and of process IDs are common
     /// words, so they count only if the value is a number.
     pub(super) fn meaning(&self, is_number: bool) -> Meaning {
-        // In the alert of a correlation, `step1.proc.pid` means the same as `proc.pid`. All prefixes
-        // are removed in a loop, not by recursion, because a sender can choose how many there are.
+        // In the alert of a correlation, `step1.proc.pid` means the same as `proc.pid`. All
+        // prefixes are removed in a loop, not by recursion, because a sender can choose how many
+        // there are.
         let mut name = self.as_str();
         while let [b's', b't', b'e', b'p', b'0'..=b'9', b'.', ..] = name.as_bytes() {
             name = &name["step1.".len()..];

@@ -1,9 +1,9 @@
 //! The identity of an alert: what tells its finding apart from others.
 //!
 //! Everything that an alert says is part of its identity, except what changes by itself at every
-//! repetition. So the output of a rule decides what a finding is, for every source. In case of doubt
-//! an alert is a new finding: grouping limits a surplus of notifications, but nothing reveals an
-//! attack that was taken for a duplicate.
+//! repetition. So the output of a rule decides what a finding is, for every source. In case of
+//! doubt an alert is a new finding: grouping limits a surplus of notifications, but nothing reveals
+//! an attack that was taken for a duplicate.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,7 +18,8 @@ use super::normalise::{normalise, without_times, words};
 use super::resource::without_random_suffix;
 use super::{Alert, FieldValue, LIST_DEPTH_MAX, Text};
 
-/// Version of the calculation. It is the seed of the hash, so that fingerprints of different versions do not collide.
+/// Version of the calculation. It is the seed of the hash, so that fingerprints of different
+/// versions do not collide.
 const FINGERPRINT_VERSION: u64 = 1;
 
 /// First port that Linux assigns to clients (`net.ipv4.ip_local_port_range`).
@@ -68,8 +69,8 @@ impl Alert {
     /// Returns the identity of the alert. `sender` is the name that the cluster knows, for example
     /// from a certificate.
     ///
-    /// Alerts from different kinds of senders never have the same identity, because anybody can post
-    /// an alert that looks like one from an agent.
+    /// Alerts from different kinds of senders never have the same identity, because anybody can
+    /// post an alert that looks like one from an agent.
     pub fn identity(&self, sender_kind: &str, sender: &str) -> Identity {
         let resource = self.resource(sender);
         let is_connection =
@@ -109,7 +110,8 @@ impl Alert {
 struct Description<'a> {
     alert: &'a Alert,
     is_in_pod: bool,
-    /// Whether a field contains both ends of a connection. Separate fields with ports then add nothing.
+    /// Whether a field contains both ends of a connection. Separate fields with ports then add
+    /// nothing.
     is_connected: bool,
     /// What happened: the same on all resources.
     said: Parts,
@@ -223,8 +225,9 @@ impl Description<'_> {
         }
     }
 
-    /// Adds the words of the output that are not part of a field. Falco and the agents write everything into fields, but
-    /// other programs may name the person or the object only in the text.
+    /// Adds the words of the output that are not part of a field. Falco and the agents write
+    /// everything into fields, but other programs may name the person or the object only in the
+    /// text.
     fn add_unnamed_words(&mut self) {
         let Alert {
             hostname,
@@ -233,7 +236,8 @@ impl Description<'_> {
             ..
         } = self.alert;
 
-        // Falco can leave out the fields. Then the text is all that the alert says, so its numbers count too.
+        // Falco can leave out the fields. Then the text is all that the alert says, so its numbers
+        // count too.
         if fields.is_empty() {
             return self.add_without_hostname(&normalise(self.alert.message()));
         }
@@ -334,7 +338,8 @@ fn is_private(address: &str) -> bool {
     }
 }
 
-/// The input of a hash. Each part has a length, so that different lists of parts never have the same bytes.
+/// The input of a hash. Each part has a length, so that different lists of parts never have the
+/// same bytes.
 #[derive(Default)]
 struct Parts {
     bytes: Vec<u8>,

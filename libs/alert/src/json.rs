@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use super::{Alert, FieldValue, Priority, Text, Timestamp};
 
-/// Limit for nested lists; deeper ones are converted to text. The deepest field of the catalogue is a list of strings.
+/// Limit for nested lists; deeper ones are converted to text. The deepest field of the catalogue is
+/// a list of strings.
 pub const LIST_DEPTH_MAX: usize = 8;
 
 /// A JSON document is not a valid alert.
@@ -53,7 +54,8 @@ impl Default for JsonKeys {
 }
 
 impl Alert {
-    /// Returns the alert as Falco's `json_output` prints it: one line with sorted keys and without spaces.
+    /// Returns the alert as Falco's `json_output` prints it: one line with sorted keys and without
+    /// spaces.
     pub fn to_falco_json(&self) -> String {
         self.to_json(JsonKeys::default())
     }
@@ -116,8 +118,9 @@ impl Alert {
         Self::from_falco_value(&serde_json::from_str(text)?)
     }
 
-    /// Converts an alert in the JSON format of Falco. Falco does not repeat an alert, so only `priority` and `rule` are
-    /// required. All other keys may be missing or have another type; without a valid `time` the time is 0.
+    /// Converts an alert in the JSON format of Falco. Falco does not repeat an alert, so only
+    /// `priority` and `rule` are required. All other keys may be missing or have another type;
+    /// without a valid `time` the time is 0.
     pub fn from_falco_value(document: &Value) -> Result<Self, AlertParseError> {
         let document = document.as_object().ok_or(AlertParseError::Object)?;
         let text = |key: &str| document.get(key).map(text_of).unwrap_or_default();
@@ -173,8 +176,8 @@ impl Alert {
 }
 
 impl FieldValue {
-    /// Converts a JSON value. Objects, which Falco never writes, and lists nested more than `depth` deep are converted
-    /// to text.
+    /// Converts a JSON value. Objects, which Falco never writes, and lists nested more than `depth`
+    /// deep are converted to text.
     pub fn from_json(value: &Value, depth: usize) -> Self {
         match value {
             Value::Null => Self::Missing,

@@ -1,6 +1,7 @@
 //! Corrects JSON that other programs write, although the format does not permit it.
 //!
-//! Whoever causes an event often chooses a part of its text, so one invalid value must not lose the alert.
+//! Whoever causes an event often chooses a part of its text, so one invalid value must not lose the
+//! alert.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -17,15 +18,16 @@ const DEPTH_MAX: usize = 100;
 /// Limit for the listed names of corrected members.
 const LISTED_MAX: usize = 16;
 
-/// Matches the tokens of JSON: strings, brackets, and all other values. Commas and colons are skipped.
+/// Matches the tokens of JSON: strings, brackets, and all other values. Commas and colons are
+/// skipped.
 static TOKENS: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"(?s)"(?:[^"\\]|\\.)*"|["{}\[\]]|[^\s"{}\[\],:]+"#)
         .expect("the expression is valid")
 });
 
 /// Matches, within a string: pairs of surrogates, single surrogates, other escape sequences, and
-/// characters that lack an escape. Python and JavaScript write single surrogates for file names that
-/// are not UTF-8.
+/// characters that lack an escape. Python and JavaScript write single surrogates for file names
+/// that are not UTF-8.
 static ESCAPES: LazyLock<Regex> = LazyLock::new(|| {
     let hex = "[0-9a-fA-F]{2}";
     let surrogates = format!(r"\\u[dD][89abAB]{hex}\\u[dD][c-fC-F]{hex}|\\u[dD][89a-fA-F]{hex}");
@@ -55,8 +57,9 @@ pub enum Uncorrectable {
 
 /// Returns the object or array at the start of a text as valid JSON; `None` if its end is missing.
 ///
-/// Values that JSON does not have, such as `NaN`, and those that a parser changes or rejects, such as integers above 64 bits,
-/// become texts. If a name occurs twice in an object, the second one gets a suffix.
+/// Values that JSON does not have, such as `NaN`, and those that a parser changes or rejects, such
+/// as integers above 64 bits, become texts. If a name occurs twice in an object, the second one
+/// gets a suffix.
 pub fn correct(text: &str) -> Option<CorrectedJson> {
     correct_within(text, usize::MAX).ok()
 }

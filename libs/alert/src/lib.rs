@@ -75,8 +75,8 @@ pub enum Origin {
 }
 
 impl ProcessSummary {
-    /// Returns whether both are the same process. The start time is computed from the clock of the host, which can be
-    /// adjusted in between, but the kernel does not reuse a PID within a second.
+    /// Returns whether both are the same process. The start time is computed from the clock of the
+    /// host, which can be adjusted in between, but the kernel does not reuse a PID within a second.
     pub fn is_same(&self, other: &Self) -> bool {
         self.pid == other.pid && self.started_near(other.started_at)
     }
@@ -207,8 +207,8 @@ pub struct Alert {
     pub fields: Vec<(Text, FieldValue)>,
     /// Tags of the rule, sorted and without duplicates.
     pub tags: Arc<[Text]>,
-    /// The process that caused the event, and the ones that started it, parent first. Falco's formats do not contain them;
-    /// empty for other sources than system calls.
+    /// The process that caused the event, and the ones that started it, parent first. Falco's
+    /// formats do not contain them; empty for other sources than system calls.
     pub processes: Vec<ProcessSummary>,
 }
 
@@ -224,7 +224,8 @@ impl Alert {
 }
 
 impl FieldValue {
-    /// Returns the value as text as conditions compare it, or all items of a list; nothing for a missing value.
+    /// Returns the value as text as conditions compare it, or all items of a list; nothing for a
+    /// missing value.
     pub fn texts(&self) -> Vec<Cow<'_, str>> {
         match self {
             Self::Missing => Vec::new(),

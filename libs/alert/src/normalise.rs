@@ -1,7 +1,8 @@
 //! Texts without the parts that change by themselves at every repetition.
 //!
-//! Removed are times, process IDs, generated names and numbers without a meaning; names stay as they are. `web-1` and
-//! `web-2` are two hosts, but `/proc/12/environ` and `/proc/977/environ` are the same.
+//! Removed are times, process IDs, generated names and numbers without a meaning; names stay as
+//! they are. `web-1` and `web-2` are two hosts, but `/proc/12/environ` and `/proc/977/environ` are
+//! the same.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -164,7 +165,8 @@ fn is_quantity(word: &str) -> bool {
             .all(|byte| byte.is_ascii_digit() || byte == b'.')
 }
 
-/// Whether a number after this word says something: the mode of a file, the port of a host, the value of an option.
+/// Whether a number after this word says something: the mode of a file, the port of a host, the
+/// value of an option.
 fn is_meaningful_after(previous: &str) -> bool {
     let is_option = previous.starts_with('-')
         && previous.contains(|character: char| character.is_ascii_alphabetic());
@@ -186,7 +188,8 @@ fn is_meaningful_after(previous: &str) -> bool {
         )
 }
 
-/// Whether the text before a value ends with the name of an identifier: `/subscriptions/`, `customer `.
+/// Whether the text before a value ends with the name of an identifier: `/subscriptions/`,
+/// `customer `.
 fn names_identifier(before: &str) -> bool {
     let before = before.trim_end_matches(|character: char| !character.is_alphanumeric());
     let name = before
@@ -196,7 +199,8 @@ fn names_identifier(before: &str) -> bool {
     FieldName::new(name.strip_suffix('s').unwrap_or(name)).meaning(true) == Meaning::Identifier
 }
 
-/// Whether a value is the first label of a domain: `https://` is before it, and `.eu.example.org` after it.
+/// Whether a value is the first label of a domain: `https://` is before it, and `.eu.example.org`
+/// after it.
 fn is_label_of_domain(before: &str, after: &str) -> bool {
     if before.ends_with(['/', '-', '_', '.']) && !before.ends_with("//") {
         return false;
@@ -215,8 +219,8 @@ fn is_label_of_domain(before: &str, after: &str) -> bool {
 /// Appends a path to `normal`, without the parts that change at every repetition: the numbers that
 /// the kernel assigns below `/proc` and `/dev`, and generated names in temporary directories.
 fn push_path(path: &str, normal: &mut String) {
-    // These flags say whether the current name is below `/proc/PID`, below `/dev`, or in a temporary
-    // directory.
+    // These flags say whether the current name is below `/proc/PID`, below `/dev`, or in a
+    // temporary directory.
     let mut is_process = false;
     let mut is_device = false;
     let mut is_temporary = false;
@@ -309,7 +313,8 @@ fn is_random(text: &str) -> bool {
 }
 
 /// Whether the text is hexadecimal and as long as a hash, or as the 12 digits of a container ID.
-/// Decimal numbers are not, because they may be accounts, and other lengths may be encoded commands.
+/// Decimal numbers are not, because they may be accounts, and other lengths may be encoded
+/// commands.
 fn is_hash(text: &str) -> bool {
     matches!(text.len(), 12 | 16 | 24 | 32 | 40 | 64)
         && text.bytes().all(|byte| byte.is_ascii_hexdigit())

@@ -8,7 +8,8 @@ const RANDOM: &str = "bcdfghjklmnpqrstvwxz2456789";
 /// The characters of the hash that a Deployment adds to the names of its ReplicaSets.
 const TEMPLATE_HASH: &str = "456789bcdf";
 
-/// Adjectives in the names that Docker and Podman give to containers without a name, such as `happy_turing2`.
+/// Adjectives in the names that Docker and Podman give to containers without a name, such as
+/// `happy_turing2`.
 const ADJECTIVES: &str = "admiring adoring affectionate agitated amazing angry awesome beautiful blissful bold boring brave \
     busy charming clever compassionate competent condescending confident cool cranky crazy dazzling determined distracted \
     dreamy eager ecstatic elastic elated elegant eloquent epic exciting fervent festive flamboyant focused friendly frosty \
@@ -104,8 +105,9 @@ pub(super) fn workload(pod: &str) -> &str {
     })
 }
 
-/// Removes what Kubernetes adds to the names of Deployments and CronJobs for their pods: the hash of the pod template or
-/// the scheduled minute, and five random characters. No other name looks like that.
+/// Removes what Kubernetes adds to the names of Deployments and CronJobs for their pods: the hash
+/// of the pod template or the scheduled minute, and five random characters. No other name looks
+/// like that.
 pub(super) fn without_random_suffix(pod: &str) -> Option<&str> {
     let (name, _) = pod.rsplit_once('-').filter(|(_, end)| is_random(end))?;
     let (owner, generation) = name.rsplit_once('-')?;

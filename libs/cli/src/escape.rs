@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-/// Escapes characters that end a line, control a terminal or reorder text. The escapes are those of JSON, so a line of JSON
-/// or YAML keeps its meaning.
+/// Escapes characters that end a line, control a terminal or reorder text. The escapes are those of
+/// JSON, so a line of JSON or YAML keeps its meaning.
 pub fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

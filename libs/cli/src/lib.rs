@@ -1,4 +1,5 @@
-//! What all command-line programs share: logging, completion scripts, manual pages, and safe text for terminals.
+//! What all command-line programs share: logging, completion scripts, manual pages, and safe text
+//! for terminals.
 //!
 //! A program adds [`Generate`] to its subcommands, calls [`logging::start`] once, and prints texts
 //! from alerts through [`escape_controls`].

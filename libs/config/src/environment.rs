@@ -2,7 +2,8 @@
 
 use crate::yaml::{self, Node, NodeValue};
 
-/// Returns the variables of this process. Those that are not UTF-8 are left out: they belong to other programs.
+/// Returns the variables of this process. Those that are not UTF-8 are left out: they belong to
+/// other programs.
 pub fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))

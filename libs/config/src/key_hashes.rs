@@ -17,8 +17,8 @@ impl KeyHashes {
         hashes
     }
 
-    /// Adds the hashes of all values in `node`. If all items of a list have a `name`, each is hashed
-    /// on its own; any other list is hashed as a whole.
+    /// Adds the hashes of all values in `node`. If all items of a list have a `name`, each is
+    /// hashed on its own; any other list is hashed as a whole.
     fn add(&mut self, node: &Node, key: &str) {
         let item_name = |item: &Node| {
             item.get("name")
@@ -49,8 +49,9 @@ impl KeyHashes {
         }
     }
 
-    /// Returns the keys that were added, removed or changed, such as `route.routes` or `receivers[pager].webhook.url`.
-    /// An item with a name that was added or removed is one key, such as `receivers[pager]`.
+    /// Returns the keys that were added, removed or changed, such as `route.routes` or
+    /// `receivers[pager].webhook.url`. An item with a name that was added or removed is one key,
+    /// such as `receivers[pager]`.
     pub fn changed(&self, new: &Self) -> Vec<String> {
         let keys: BTreeSet<&String> = self.0.keys().chain(new.0.keys()).collect();
         let changed = keys

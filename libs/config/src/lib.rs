@@ -1,7 +1,9 @@
-//! Reads configuration files and environment variables into serde types, and reports every error with its place.
+//! Reads configuration files and environment variables into serde types, and reports every error
+//! with its place.
 //!
-//! The types describe a file: `#[serde(deny_unknown_fields)]` makes misspelt keys an error, and `schemars` derives a JSON
-//! schema for editors. [`Located`] keeps the place of a value that has to be checked after reading.
+//! The types describe a file: `#[serde(deny_unknown_fields)]` makes misspelt keys an error, and
+//! `schemars` derives a JSON schema for editors. [`Located`] keeps the place of a value that has to
+//! be checked after reading.
 //!
 //! Start with [`Document`], which holds a file, its variables and the errors found so far. [`yaml`]
 //! parses the text into nodes with positions, and `reader.rs` hands these nodes to serde.
@@ -31,8 +33,9 @@
 //!
 //! # Sections
 //!
-//! A [`Section`] has a place but no type yet. Whoever knows the type reads it later, and its errors appear among all
-//! others. This is how a registry reads a list of receivers, each of one of many kinds:
+//! A [`Section`] has a place but no type yet. Whoever knows the type reads it later, and its errors
+//! appear among all others. This is how a registry reads a list of receivers, each of one of many
+//! kinds:
 //!
 //! ```
 //! # use std::collections::BTreeMap;

@@ -1,7 +1,8 @@
 //! Reads nodes into serde types.
 //!
-//! Serde stops at the first error. [`Document::read`](crate::Document::read) therefore reads again after each one, and a
-//! key that was reported reads as an empty value from then on, so that the next error appears.
+//! Serde stops at the first error. [`Document::read`](crate::Document::read) therefore reads again
+//! after each one, and a key that was reported reads as an empty value from then on, so that the
+//! next error appears.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -191,7 +192,8 @@ impl<'a> Reader<'a> {
         all
     }
 
-    /// Returns the entries of a mapping. `fields` are the fields of the struct that is read, if any.
+    /// Returns the entries of a mapping. `fields` are the fields of the struct that is read, if
+    /// any.
     fn mapping(&self, fields: &'static [&'static str]) -> Result<Children<'a>, ReadError> {
         if let Some(node) = self.node
             && matches!(node.value, NodeValue::Scalar(_) | NodeValue::Sequence(_))

@@ -1,8 +1,8 @@
 //! Positions inside of scalars.
 
-/// Converts an offset in the value of a scalar to one in the scalar as written. Quotes, folding and indentation only change
-/// white space, so both texts have the same sequence of other characters if escape sequences are counted as the characters
-/// they represent.
+/// Converts an offset in the value of a scalar to one in the scalar as written. Quotes, folding and
+/// indentation only change white space, so both texts have the same sequence of other characters if
+/// escape sequences are counted as the characters they represent.
 pub fn offset_in(written: &str, value: &str, value_offset: usize) -> usize {
     let before = value.get(..value_offset).unwrap_or(value);
     let wanted = before.chars().filter(|c| !c.is_whitespace()).count();
@@ -50,7 +50,8 @@ impl Iterator for Characters<'_> {
     }
 }
 
-/// Returns the length of an escape sequence in a double-quoted scalar, and whether it represents white space.
+/// Returns the length of an escape sequence in a double-quoted scalar, and whether it represents
+/// white space.
 fn escape(text: &str) -> (usize, bool) {
     let Some(kind) = text[1..].chars().next() else {
         return (1, false);
@@ -69,7 +70,8 @@ fn escape(text: &str) -> (usize, bool) {
     }
 }
 
-/// Returns the start of the text of a scalar: after its quote, or after the header of a block scalar.
+/// Returns the start of the text of a scalar: after its quote, or after the header of a block
+/// scalar.
 fn body_start(written: &str) -> usize {
     match written.chars().next() {
         Some('"' | '\'') => 1,

@@ -1,4 +1,5 @@
-//! Finds and recognises Sigma files among other YAML files, in the same way for the programs that load and that distribute them.
+//! Finds and recognises Sigma files among other YAML files, in the same way for the programs that
+//! load and that distribute them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

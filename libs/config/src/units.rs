@@ -11,7 +11,8 @@ use serde::Deserialize;
 #[serde(try_from = "String")]
 pub struct TimeSpan(pub Duration);
 
-/// A number of bytes, plain or with a unit. As in Prometheus, `8MB` and `8MiB` are both 8 × 1024 × 1024 bytes.
+/// A number of bytes, plain or with a unit. As in Prometheus, `8MB` and `8MiB` are both 8 × 1024 ×
+/// 1024 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
 #[serde(try_from = "String")]
 #[schemars(extend("type" = ["string", "integer"]))]

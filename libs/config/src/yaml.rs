@@ -1,8 +1,8 @@
 //! YAML as a tree in which every node has its position and every scalar keeps its text.
 //!
 //! The type of a scalar depends on what the reader expects: `010` is the text "010" in a list of a
-//! Falco rules file, and 10 where a number is expected. The parser resolves types itself, so the text
-//! of a scalar that it has read as a number or a truth value is taken from the file again.
+//! Falco rules file, and 10 where a number is expected. The parser resolves types itself, so the
+//! text of a scalar that it has read as a number or a truth value is taken from the file again.
 
 use std::fmt;
 
@@ -84,8 +84,8 @@ pub(crate) fn parse_with(
         .collect())
 }
 
-/// Returns the limits of the parser. They grow with the text, because they are meant to stop aliases
-/// that multiply its size, and not long lists.
+/// Returns the limits of the parser. They grow with the text, because they are meant to stop
+/// aliases that multiply its size, and not long lists.
 fn budget(text: &str) -> Budget {
     let mut budget = Budget::default();
     budget.max_nodes += text.len();
@@ -147,7 +147,8 @@ enum Parsed {
     Mapping(Vec<(Placed, Placed)>),
 }
 
-/// A parsed node with its position. It has the size of a [`Node`], which is much smaller than [`Spanned`].
+/// A parsed node with its position. It has the size of a [`Node`], which is much smaller than
+/// [`Spanned`].
 struct Placed {
     offset: usize,
     length: usize,

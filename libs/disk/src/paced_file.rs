@@ -7,8 +7,9 @@ use std::path::Path;
 /// The file is synced after this many bytes, which an SSD writes within a few milliseconds.
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
-/// A new file that is synced in small steps. An fsync of the log, and so each ack, waits for all data that was sent to
-/// the disk before it: with a single fsync at the end, that would be the whole file.
+/// A new file that is synced in small steps. An fsync of the log, and so each ack, waits for all
+/// data that was sent to the disk before it: with a single fsync at the end, that would be the
+/// whole file.
 #[derive(Debug)]
 pub struct PacedFile {
     file: File,

@@ -1,5 +1,5 @@
-//! The health model: each component has one state, with reason and time. Only the component sets it; checks, lists, metrics
-//! and alerts show it.
+//! The health model: each component has one state, with reason and time. Only the component sets
+//! it; checks, lists, metrics and alerts show it.
 //!
 //! A [`Component`] is a part of a program, such as the history or a receiver, with its [`State`].
 //! Start with [`Components`], the table of one process, to which all its parts report.
@@ -82,7 +82,8 @@ struct Entry {
     component: Component,
     /// A deadline for the next report of progress, and the failed component that is shown after it.
     stall: Option<(Instant, Component)>,
-    /// A degraded component that is shown instead of an ok one, and the time until which it is shown.
+    /// A degraded component that is shown instead of an ok one, and the time until which it is
+    /// shown.
     warning: Option<(Instant, Component)>,
 }
 

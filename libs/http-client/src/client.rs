@@ -56,8 +56,8 @@ pub struct RequestError {
 }
 
 impl HttpOptions {
-    /// Builds the client and checks every option; opens no connection. `own_headers` are those that the caller sets
-    /// itself and that `headers` must not contain.
+    /// Builds the client and checks every option; opens no connection. `own_headers` are those that
+    /// the caller sets itself and that `headers` must not contain.
     pub fn client(&self, own_headers: &[&str]) -> Result<HttpClient, OptionError> {
         let url = self.url()?;
         let timeout = self.timeout()?;
@@ -103,7 +103,8 @@ impl HttpClient {
         origin(&self.url)
     }
 
-    /// Adds parameters to the configured URL. Parameters that the URL already has keep their values.
+    /// Adds parameters to the configured URL. Parameters that the URL already has keep their
+    /// values.
     pub fn add_query(&mut self, parameters: &BTreeMap<String, String>) {
         let known: Vec<String> = self
             .url
@@ -133,7 +134,8 @@ impl HttpClient {
         url
     }
 
-    /// Returns a URL relative to the configured one, as for a link in a document. The server is always the same.
+    /// Returns a URL relative to the configured one, as for a link in a document. The server is
+    /// always the same.
     pub fn url_relative(&self, reference: &str) -> Option<Url> {
         self.url
             .join(reference)
@@ -156,11 +158,12 @@ impl HttpClient {
         self.client.request(method, url)
     }
 
-    /// Sends a request once, with the configured credentials. Every status other than 2xx is an error.
+    /// Sends a request once, with the configured credentials. Every status other than 2xx is an
+    /// error.
     ///
-    /// Redirects are followed if the request stays the same (307 and 308) and stays on the host, so that neither alerts
-    /// nor credentials go to a server that is not configured. [`Response::url`] is the final URL. `Authorization` is not
-    /// sent again if scheme or port change.
+    /// Redirects are followed if the request stays the same (307 and 308) and stays on the host, so
+    /// that neither alerts nor credentials go to a server that is not configured. [`Response::url`]
+    /// is the final URL. `Authorization` is not sent again if scheme or port change.
     pub async fn send(&self, request: RequestBuilder) -> Result<Response, RequestError> {
         let response = self
             .options
@@ -179,7 +182,8 @@ impl HttpClient {
     fn no_response(&self, error: &reqwest::Error) -> RequestError {
         let cause = root_cause(error);
         let tls_error = cause.downcast_ref::<TlsError>();
-        // In TLS 1.3 the client may send its request before the server rejects the client certificate.
+        // In TLS 1.3 the client may send its request before the server rejects the client
+        // certificate.
         let is_rejected = matches!(tls_error, Some(TlsError::AlertReceived(_)));
 
         let tls_error = tls_error.map(|error| tls::describe(&HandshakeError::of_tls(error)));
@@ -276,7 +280,8 @@ pub async fn read_text(mut response: Response) -> Result<String, RequestError> {
     Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
-/// Follows only redirects that repeat the same request on the same host, and never from HTTPS to HTTP.
+/// Follows only redirects that repeat the same request on the same host, and never from HTTPS to
+/// HTTP.
 fn redirect() -> Policy {
     Policy::custom(|attempt| {
         let is_same_request = matches!(attempt.status().as_u16(), 307 | 308);
@@ -305,12 +310,15 @@ fn origin(url: &Url) -> String {
     url.origin().ascii_serialization()
 }
 
-/// Whether the request may succeed later, and whether the server may have processed it all the same.
+/// Whether the request may succeed later, and whether the server may have processed it all the
+/// same.
 fn classify(status: StatusCode) -> (bool, bool) {
     match status.as_u16() {
-        // Not processed: the server is busy, or the URL or the credentials are wrong until an operator corrects them.
+        // Not processed: the server is busy, or the URL or the credentials are wrong until an
+        // operator corrects them.
         401 | 403 | 404 | 405 | 407 | 408 | 425 | 429 | 503 => (true, false),
-        // A gateway may have lost the response, and some servers redirect after they have processed a request.
+        // A gateway may have lost the response, and some servers redirect after they have processed
+        // a request.
         300..=399 | 500..=599 => (true, true),
         _ => (false, false),
     }

@@ -1,5 +1,5 @@
-//! Outgoing HTTP for the agent's outputs and the aggregator's receivers: TLS, proxies, redirects, credentials, and what
-//! a response means for the next attempt.
+//! Outgoing HTTP for the agent's outputs and the aggregator's receivers: TLS, proxies, redirects,
+//! credentials, and what a response means for the next attempt.
 //!
 //! Start with [`HttpOptions`], the options as they are configured. [`HttpOptions::client`] checks
 //! them and builds an [`HttpClient`] for one server. The client sends each request once; a

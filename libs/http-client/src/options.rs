@@ -19,8 +19,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// Headers that describe the connection and the body.
 const RESERVED_HEADERS: [&str; 3] = ["content-length", "host", "transfer-encoding"];
 
-/// Where requests go, and how. There is no option that disables the verification of certificates: `ca_file` accepts the
-/// certificate of the server itself.
+/// Where requests go, and how. There is no option that disables the verification of certificates:
+/// `ca_file` accepts the certificate of the server itself.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct HttpOptions {
@@ -28,15 +28,15 @@ pub struct HttpOptions {
     pub url: Option<String>,
     /// File that contains the URL, if the URL is a secret.
     pub url_file: Option<PathBuf>,
-    /// PEM file with the CA certificates to trust instead of the system's. It may also contain the certificate of the
-    /// server itself, for example a self-signed one.
+    /// PEM file with the CA certificates to trust instead of the system's. It may also contain the
+    /// certificate of the server itself, for example a self-signed one.
     pub ca_file: Option<PathBuf>,
     /// PEM file with the client certificate. It is read again for each connection.
     pub cert_file: Option<PathBuf>,
     /// PEM file with the private key of the client certificate.
     pub key_file: Option<PathBuf>,
-    /// URL of the HTTP proxy. Default: the environment variables `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and
-    /// `NO_PROXY`. Loopback addresses are always requested directly.
+    /// URL of the HTTP proxy. Default: the environment variables `HTTPS_PROXY`, `HTTP_PROXY`,
+    /// `ALL_PROXY` and `NO_PROXY`. Loopback addresses are always requested directly.
     pub proxy_url: Option<String>,
     /// Additional request headers.
     pub headers: BTreeMap<String, String>,
@@ -52,8 +52,8 @@ pub struct HttpOptions {
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct TlsOptions {
-    /// PEM file with the CA certificates to trust instead of the system's. It may also contain the certificate of the
-    /// server itself, for example a self-signed one.
+    /// PEM file with the CA certificates to trust instead of the system's. It may also contain the
+    /// certificate of the server itself, for example a self-signed one.
     pub ca_file: Option<PathBuf>,
     /// PEM file with the client certificate. It is read again for each connection.
     pub cert_file: Option<PathBuf>,

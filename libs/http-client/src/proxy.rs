@@ -10,9 +10,10 @@ use reqwest::{ClientBuilder, Proxy, Url};
 pub struct Proxies(Matcher);
 
 impl Proxies {
-    /// Sets the proxy of a client: the given one, or that of the environment. Servers on the loopback interface and those
-    /// with link-local addresses, such as the metadata services of clouds, are always requested directly. So are Services of
-    /// Kubernetes, unless the proxy is given.
+    /// Sets the proxy of a client: the given one, or that of the environment. Servers on the
+    /// loopback interface and those with link-local addresses, such as the metadata services of
+    /// clouds, are always requested directly. So are Services of Kubernetes, unless the proxy is
+    /// given.
     pub fn configure(
         builder: ClientBuilder,
         server: &Url,
@@ -41,7 +42,8 @@ impl Proxies {
             .is_ok_and(|url| self.0.intercept(&url).is_some())
     }
 
-    /// Names the server and the proxy of a request for error messages. Paths, queries and passwords are left out.
+    /// Names the server and the proxy of a request for error messages. Paths, queries and passwords
+    /// are left out.
     pub fn route(&self, url: &Url) -> String {
         let origin = url.origin().ascii_serialization();
         match url
@@ -56,7 +58,8 @@ impl Proxies {
     }
 }
 
-/// Whether nobody on the network can read or change requests to this URL: it uses TLS, or the server is on this host.
+/// Whether nobody on the network can read or change requests to this URL: it uses TLS, or the
+/// server is on this host.
 pub fn is_confidential(url: &Url) -> bool {
     let is_loopback =
         || host(url) == "localhost" || address(url).is_some_and(|address| address.is_loopback());

@@ -121,8 +121,9 @@ impl ResolvesClientCert for ClientCertificate {
 const NOT_LISTED: &str =
     "certificate is self-signed or has X.509 version 1; add the certificate itself to ca_file";
 
-/// Accepts what curl accepts: certificates that a trusted CA has signed, and trusted certificates themselves. The latter
-/// are often self-signed, which webpki rejects: as CA certificates, or because of version 1.
+/// Accepts what curl accepts: certificates that a trusted CA has signed, and trusted certificates
+/// themselves. The latter are often self-signed, which webpki rejects: as CA certificates, or
+/// because of version 1.
 #[derive(Debug)]
 struct Trust {
     trusted: Vec<CertificateDer<'static>>,
@@ -185,7 +186,8 @@ impl ServerCertVerifier for Trust {
             now,
         );
         verified.map_err(|error| {
-            // How webpki rejects self-signed certificates and those of version 1 says nothing to an operator.
+            // How webpki rejects self-signed certificates and those of version 1 says nothing to an
+            // operator.
             let is_unclear = matches!(HandshakeError::of_tls(&error), HandshakeError::Other(_));
             if is_unclear {
                 HandshakeError::Other(NOT_LISTED.to_owned()).into_tls_error()

@@ -33,7 +33,8 @@ pub enum Protocol {
     /// HTTP/1.1, and HTTP/2 if the TLS configuration offers it and the client asks for it.
     Http {
         /// Whether a request is cancelled when its client closes the connection. Some clients close
-        /// their side before they read the response, so requests that must not be lost need `false`.
+        /// their side before they read the response, so requests that must not be lost need
+        /// `false`.
         cancels_requests: bool,
     },
     /// gRPC, whose bodies are streams of messages that may last for days.

@@ -1,4 +1,5 @@
-//! Clients that use the wrong protocol or exceed a limit are counted and logged, and keep nobody out.
+//! Clients that use the wrong protocol or exceed a limit are counted and logged, and keep nobody
+//! out.
 
 #![expect(clippy::unwrap_used, reason = "a test ends where it fails")]
 
@@ -116,7 +117,8 @@ impl std::io::Write for Log {
 }
 
 impl Log {
-    /// Returns the line with this text. The client may notice the end of the connection before it is written.
+    /// Returns the line with this text. The client may notice the end of the connection before it
+    /// is written.
     async fn wait_for(&self, expected: &str) -> String {
         for _ in 0..500 {
             let log = String::from_utf8(self.0.lock().unwrap().clone()).unwrap();

@@ -1,4 +1,5 @@
-//! Pulls rule files from an OCI registry, in the format of `falcoctl registry push --type rulesfile`.
+//! Pulls rule files from an OCI registry, in the format of
+//! `falcoctl registry push --type rulesfile`.
 //!
 //! [`Reference::parse`] reads the address of an artifact. [`pull`] downloads its manifest and its
 //! layer from a [`Registry`], verifies their digests, and returns the files as an [`Artifact`].
@@ -25,7 +26,8 @@ const OFFICIAL_HOST: &str = "ghcr.io/";
 /// Limit for a response, and for the files in it. Falco's largest file has 90 kB.
 const BYTES_MAX: u64 = 4 << 20;
 
-/// Limit for the requests of one download: without credentials, with them, and redirects to a storage service.
+/// Limit for the requests of one download: without credentials, with them, and redirects to a
+/// storage service.
 const REQUESTS_MAX: usize = 5;
 
 /// How to connect to a registry.
@@ -84,8 +86,8 @@ struct Token {
 }
 
 impl Reference {
-    /// Parses `HOST/NAME` or a short name such as `falco-rules` or `k8saudit-rules`, followed by `:TAG` or `@DIGEST`. `mirror`
-    /// replaces the host `ghcr.io`, and can have a path.
+    /// Parses `HOST/NAME` or a short name such as `falco-rules` or `k8saudit-rules`, followed by
+    /// `:TAG` or `@DIGEST`. `mirror` replaces the host `ghcr.io`, and can have a path.
     pub fn parse(text: &str, mirror: Option<&str>) -> Option<Self> {
         let text = text.trim_start_matches("oci://");
         if text.contains("://") {
@@ -132,8 +134,8 @@ impl Reference {
     }
 }
 
-/// Returns the address at the Falco project for a short name such as `falco-rules:3`. Any other text
-/// is returned as it is.
+/// Returns the address at the Falco project for a short name such as `falco-rules:3`. Any other
+/// text is returned as it is.
 fn expand_short_name(text: &str) -> String {
     let name_end = text.find([':', '@']).unwrap_or(text.len());
     let (short, version) = text.split_at(name_end);
@@ -242,8 +244,8 @@ async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
     bail!("too many redirects")
 }
 
-/// Gets a token from the service in a challenge such as `realm="URL",service="NAME",scope="SCOPE"`. Most registries require
-/// one even for public artifacts.
+/// Gets a token from the service in a challenge such as `realm="URL",service="NAME",scope="SCOPE"`.
+/// Most registries require one even for public artifacts.
 async fn token(challenge: &str, registry: &Registry) -> anyhow::Result<String> {
     let parameter = |name| challenge_parameter(challenge, name);
     let mut url: Url = parameter("realm")

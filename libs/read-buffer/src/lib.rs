@@ -1,7 +1,7 @@
 //! Reads the parts of a capture file without an allocation for each.
 //!
-//! [`ReadBuffer`] returns any number of bytes as one slice of its own buffer, so that the readers of
-//! capture formats can parse them in place.
+//! [`ReadBuffer`] returns any number of bytes as one slice of its own buffer, so that the readers
+//! of capture formats can parse them in place.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};

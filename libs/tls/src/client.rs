@@ -49,8 +49,8 @@ const MEMBER_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Buffer for the first bytes of the server; its HTTP/2 settings take about 60 bytes.
 const GREETING_BYTES_MAX: usize = 1024;
 
-/// Connects to members of the cluster. The certificate of the server must be issued by our CA for the host name of the
-/// connection, and have role aggregator and our trust domain.
+/// Connects to members of the cluster. The certificate of the server must be issued by our CA for
+/// the host name of the connection, and have role aggregator and our trust domain.
 #[derive(Debug, Clone)]
 pub struct ClientTls {
     current: CurrentCredentials,
@@ -76,8 +76,8 @@ impl ClientTls {
         self.config(&[&TLS13, &TLS12], &[b"http/1.1"])
     }
 
-    /// Opens a gRPC connection to `host:port`. The certificate must match `server_name`, by default the host. Returns
-    /// after both sides have accepted each other.
+    /// Opens a gRPC connection to `host:port`. The certificate must match `server_name`, by default
+    /// the host. Returns after both sides have accepted each other.
     pub async fn connect(
         &self,
         address: &str,
@@ -94,7 +94,8 @@ impl ClientTls {
             .map_err(error)
     }
 
-    /// Like [`ClientTls::connect`], for members: connects at the first request and reconnects when the connection is lost.
+    /// Like [`ClientTls::connect`], for members: connects at the first request and reconnects when
+    /// the connection is lost.
     pub fn connect_lazy(
         &self,
         address: &str,
@@ -139,7 +140,8 @@ impl ClientTls {
             .with_client_cert_resolver(Arc::new(CurrentCertificate(self.current.clone())));
         config.alpn_protocols = alpn.iter().map(|name| name.to_vec()).collect();
 
-        // A resumed session would skip the certificate check and could outlive expiration or a change of the CA.
+        // A resumed session would skip the certificate check and could outlive expiration or a
+        // change of the CA.
         config.resumption = Resumption::disabled();
         config
     }
@@ -297,8 +299,9 @@ type Greeted =
 
 /// Waits for the first bytes of the server, which prove that it has accepted our certificate.
 ///
-/// In TLS 1.3 the client completes the handshake before the server has verified the client certificate; a rejection
-/// would only fail a later request. A gRPC server sends its HTTP/2 settings first, and only to accepted peers.
+/// In TLS 1.3 the client completes the handshake before the server has verified the client
+/// certificate; a rejection would only fail a later request. A gRPC server sends its HTTP/2
+/// settings first, and only to accepted peers.
 async fn greeted(mut stream: TlsStream<TcpStream>) -> io::Result<Greeted> {
     let mut greeting = BytesMut::with_capacity(GREETING_BYTES_MAX);
     if stream.read_buf(&mut greeting).await? == 0 {

@@ -15,8 +15,8 @@ use super::handshake_error::HandshakeError;
 use super::identity::{Identity, Role, role_of_ca};
 use super::rejections::Rejections;
 
-/// Certificates of a process. Clones share them: [`Credentials::reload`] applies to every listener and connector
-/// created from them. Existing connections keep their certificates.
+/// Certificates of a process. Clones share them: [`Credentials::reload`] applies to every listener
+/// and connector created from them. Existing connections keep their certificates.
 #[derive(Debug, Clone)]
 pub struct Credentials {
     files: Arc<TlsFiles>,
@@ -42,8 +42,8 @@ impl Credentials {
         })
     }
 
-    /// Returns an error if every peer will reject our certificate. `address` is the `host:port` at which other members
-    /// connect to this one, if there are any.
+    /// Returns an error if every peer will reject our certificate. `address` is the `host:port` at
+    /// which other members connect to this one, if there are any.
     pub fn verify(&self, address: Option<&str>) -> Result<(), TlsFileError> {
         self.verify_loaded(&self.current.0.load(), address)
     }

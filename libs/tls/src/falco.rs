@@ -22,8 +22,8 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 use super::files::{CaVerifiers, TlsFileError, read_certificates, read_key_pair};
 
-/// Creates the configuration of a server with this certificate: TLS 1.3, HTTP/2, and only clients with a certificate that
-/// this CA has issued.
+/// Creates the configuration of a server with this certificate: TLS 1.3, HTTP/2, and only clients
+/// with a certificate that this CA has issued.
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or is invalid.
@@ -67,7 +67,8 @@ impl FalcoClientVerifier {
         Ok(Self { ca, ca_keys })
     }
 
-    /// Verifies validity and signature of a certificate of version 1, which contains nothing else to verify.
+    /// Verifies validity and signature of a certificate of version 1, which contains nothing else
+    /// to verify.
     fn verify_version_1(
         &self,
         certificate: &X509Certificate<'_>,

@@ -138,7 +138,8 @@ impl CaVerifiers {
         check_key_of_peer(certificate)
     }
 
-    /// Verifies the certificate of a server, except its identity. Without `name`, any host name is accepted.
+    /// Verifies the certificate of a server, except its identity. Without `name`, any host name is
+    /// accepted.
     pub(super) fn verify_server(
         &self,
         certificate: &CertificateDer<'_>,

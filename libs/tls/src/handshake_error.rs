@@ -11,7 +11,8 @@ use super::identity::{Identity, IdentityError, Role};
 /// Limit for the rest of the handshake: ten times what the slowest link to a node needs.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Limit for the ClientHello. Peers send it as soon as they are connected, so this is enough for three lost packets.
+/// Limit for the ClientHello. Peers send it as soon as they are connected, so this is enough for
+/// three lost packets.
 pub(super) const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) const SECONDS_PER_DAY: u64 = 86_400;
@@ -21,7 +22,8 @@ pub(super) const SECONDS_PER_DAY: u64 = 86_400;
 pub enum HandshakeError {
     /// The peer does not use TLS.
     Plaintext,
-    /// The peer uses TLS for another protocol, usually because the port is that of another listener.
+    /// The peer uses TLS for another protocol, usually because the port is that of another
+    /// listener.
     OtherProtocol,
     /// The certificate was issued by an unknown CA.
     UnknownAuthority,

@@ -91,7 +91,8 @@ impl Handshakes {
     }
 }
 
-/// Answers a GET request without TLS. Returns false if the client begins with something else, which stays unread.
+/// Answers a GET request without TLS. Returns false if the client begins with something else, which
+/// stays unread.
 async fn redirect(socket: &mut TcpStream) -> io::Result<bool> {
     const HEAD_BYTES_MAX: usize = 16 << 10;
     let mut first = [0];

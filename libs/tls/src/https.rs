@@ -11,8 +11,8 @@ use rustls::version::{TLS12, TLS13};
 
 use super::files::{CaVerifiers, TlsFileError, read_key_pair};
 
-/// Creates a server configuration with this certificate. If `client_ca` is set, clients need a certificate issued by
-/// it.
+/// Creates a server configuration with this certificate. If `client_ca` is set, clients need a
+/// certificate issued by it.
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or is invalid.

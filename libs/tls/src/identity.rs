@@ -97,7 +97,8 @@ impl FromStr for ClientRole {
     }
 }
 
-/// Identity of a peer: `spiffe://<trust domain>/<role>/<name>`; for clients, `.../client/<client role>/<name>`.
+/// Identity of a peer: `spiffe://<trust domain>/<role>/<name>`; for clients,
+/// `.../client/<client role>/<name>`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity {
     trust_domain: String,

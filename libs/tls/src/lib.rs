@@ -6,8 +6,9 @@
 //! [`Identity`], and [`HandshakeError`] explains why a peer was rejected. [`https_config`] and
 //! [`falco_config`] serve third-party clients, whose certificates have no identity.
 //!
-//! A peer is identified by the SAN URI of its certificate, `spiffe://<trust domain>/<role>/<name>`, never by a message.
-//! It is accepted if its certificate was issued by our CA, is valid now, and has our trust domain and a permitted role.
+//! A peer is identified by the SAN URI of its certificate, `spiffe://<trust domain>/<role>/<name>`,
+//! never by a message. It is accepted if its certificate was issued by our CA, is valid now, and
+//! has our trust domain and a permitted role.
 
 mod client;
 mod credentials;
@@ -41,7 +42,8 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-/// The only cryptography provider. It is passed explicitly, so that nothing depends on the default of the process.
+/// The only cryptography provider. It is passed explicitly, so that nothing depends on the default
+/// of the process.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

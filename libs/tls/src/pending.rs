@@ -1,8 +1,8 @@
 //! Connections whose peer is not authenticated yet.
 //!
-//! Opening a connection costs a peer nothing, so these connections have a limit of their own. When it is reached, a new
-//! connection replaces the oldest one of the network that has the most. Networks whose last peer was authenticated are
-//! replaced last.
+//! Opening a connection costs a peer nothing, so these connections have a limit of their own. When
+//! it is reached, a new connection replaces the oldest one of the network that has the most.
+//! Networks whose last peer was authenticated are replaced last.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -12,14 +12,17 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-/// Limit for a listener of the aggregator. A handshake needs at most 30 KiB, so all of them need at most 60 MiB.
+/// Limit for a listener of the aggregator. A handshake needs at most 30 KiB, so all of them need at
+/// most 60 MiB.
 pub const PENDING_MAX: usize = 2048;
 
-/// How long a connection is protected after its ClientHello: the time for [`PENDING_MAX`] handshakes of 1 ms each. If
-/// they were evicted earlier, none would succeed while all agents reconnect at once.
+/// How long a connection is protected after its ClientHello: the time for [`PENDING_MAX`]
+/// handshakes of 1 ms each. If they were evicted earlier, none would succeed while all agents
+/// reconnect at once.
 const HANDSHAKE_PROTECTION: Duration = Duration::from_secs(2);
 
-/// Limit for known networks: a cluster has at most 10,000 agents. If it is reached, a new one replaces any other.
+/// Limit for known networks: a cluster has at most 10,000 agents. If it is reached, a new one
+/// replaces any other.
 const KNOWN_NETWORKS_MAX: usize = 16_384;
 
 /// The unauthenticated connections of a listener.
@@ -188,7 +191,8 @@ impl Table {
     }
 }
 
-/// Returns the address, or the /64 network of an IPv6 address, because a single host can use all addresses in it.
+/// Returns the address, or the /64 network of an IPv6 address, because a single host can use all
+/// addresses in it.
 pub fn network_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),

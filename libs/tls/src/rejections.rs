@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Log lines of one reason per [`LOG_INTERVAL`]: they name the hosts of a faulty deployment, but do not fill a disk.
+/// Log lines of one reason per [`LOG_INTERVAL`]: they name the hosts of a faulty deployment, but do
+/// not fill a disk.
 const LOG_LINES_MAX: u64 = 20;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 

@@ -38,8 +38,8 @@ impl ServerTls {
         self.config(ClientAuth::Required, &[&TLS13], &[b"h2"])
     }
 
-    /// Returns the configuration for browsers and API clients: HTTP/2 and HTTP/1.1, and also TLS 1.2.
-    /// A client certificate is optional, but must be valid if it is presented.
+    /// Returns the configuration for browsers and API clients: HTTP/2 and HTTP/1.1, and also TLS
+    /// 1.2. A client certificate is optional, but must be valid if it is presented.
     pub fn web_config(&self) -> ServerConfig {
         self.config(
             ClientAuth::Optional,
@@ -65,8 +65,8 @@ impl ServerTls {
             .with_client_cert_verifier(Arc::new(verifier))
             .with_cert_resolver(Arc::new(CurrentCertificate(self.current.clone())));
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
-        // Disables session resumption: a resumed session skips the certificate check, so it could outlive expiration or
-        // a change of the CA.
+        // Disables session resumption: a resumed session skips the certificate check, so it could
+        // outlive expiration or a change of the CA.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         config
@@ -140,7 +140,8 @@ impl ClientCertVerifier for ClientVerifier {
         self.client_auth == ClientAuth::Required
     }
 
-    /// No hints: peers have a single certificate, and the returned list could not change with the CA.
+    /// No hints: peers have a single certificate, and the returned list could not change with the
+    /// CA.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -563,7 +563,8 @@ fn invalid_files_are_named_with_reason() {
     );
 }
 
-/// Files as others create them: a CA, and the key and certificate of an aggregator in the variables of the script.
+/// Files as others create them: a CA, and the key and certificate of an aggregator in the variables
+/// of the script.
 const OPENSSL: &str = r#"
 authority() { openssl req -x509 -newkey $1 -nodes -subj /O=Lab/CN=lab.example -keyout ca.key -out ca.pem; }
 names=URI:spiffe://lab/aggregator/one,DNS:localhost
@@ -706,7 +707,8 @@ fn certificates_that_peers_reject_are_explained() {
     }
 }
 
-/// Names of certificates with their key, and whether the server accepts them. Both CAs have the same name.
+/// Names of certificates with their key, and whether the server accepts them. Both CAs have the
+/// same name.
 #[tokio::test]
 async fn clients_of_falco_need_a_certificate_of_the_ca() {
     const CLIENTS: &str = "
@@ -825,8 +827,8 @@ fn certificate_that_peers_reject_does_not_replace_a_valid_one() {
     }
 }
 
-/// Opens more unauthenticated connections than the listener permits, which send a part of a ClientHello at most. One
-/// byte in 100 ms is not progress.
+/// Opens more unauthenticated connections than the listener permits, which send a part of a
+/// ClientHello at most. One byte in 100 ms is not progress.
 #[tokio::test]
 async fn silent_connections_do_not_keep_out_agents() {
     let (_, open_files_max) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();

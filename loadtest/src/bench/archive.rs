@@ -226,7 +226,8 @@ fn fill_rate(alerts: f64, stored: impl Fn() -> Option<f64>) -> anyhow::Result<f6
     Ok((alerts - first) / started_at.elapsed().as_secs_f64())
 }
 
-/// Inserts archived alerts into another table, each in a transaction of its own, and returns how many per second.
+/// Inserts archived alerts into another table, each in a transaction of its own, and returns how
+/// many per second.
 fn insert_singly(database: &Postgresql, directory: &Path) -> anyhow::Result<f64> {
     database.query("CREATE TABLE single (LIKE falco_alerts INCLUDING ALL)")?;
 

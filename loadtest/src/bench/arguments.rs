@@ -20,7 +20,8 @@ pub struct BenchArguments {
     /// Duration of the outage in the archive benchmark, in seconds.
     #[arg(long, default_value_t = 120)]
     pub outage: u64,
-    /// Alerts per second in the archive benchmark, and twice as many as in that of routes. A debug build accepts about 100.
+    /// Alerts per second in the archive benchmark, and twice as many as in that of routes. A debug
+    /// build accepts about 100.
     #[arg(long, default_value_t = 1_000)]
     pub rate: u64,
     /// Number of alerts in the storm benchmark.
@@ -47,10 +48,11 @@ pub enum Part {
     Outage,
     /// Alerts per second accepted by Alertmanager.
     Alertmanager,
-    /// Lost and repeated notifications of both systems after a node failure and a network partition.
+    /// Lost and repeated notifications of both systems after a node failure and a network
+    /// partition.
     Faults,
-    /// Alerts in four archives after an outage in which the leader was killed, and throughput of PostgreSQL and Kafka beside
-    /// one request per alert.
+    /// Alerts in four archives after an outage in which the leader was killed, and throughput of
+    /// PostgreSQL and Kafka beside one request per alert.
     Archive,
     /// Notifications about a storm of alerts, and the latency of a critical one in its middle.
     Storm,

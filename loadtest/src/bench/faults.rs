@@ -1,7 +1,8 @@
-//! Injects the same faults into Tiercel and Alertmanager during a constant load, and counts lost and duplicate
-//! notifications.
+//! Injects the same faults into Tiercel and Alertmanager during a constant load, and counts lost
+//! and duplicate notifications.
 //!
-//! Each run has its own network, so that all run in parallel. Producers and the receiver can always reach all nodes.
+//! Each run has its own network, so that all run in parallel. Producers and the receiver can always
+//! reach all nodes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,8 +32,8 @@ const FAULT_AFTER: Duration = Duration::from_secs(6);
 /// Duration of the network partition.
 const CUT: Duration = Duration::from_secs(25);
 
-/// Time until Alertmanager has sent all notifications. Its third node waits for 30 s after the group
-/// wait of 5 s.
+/// Time until Alertmanager has sent all notifications. Its third node waits for 30 s after the
+/// group wait of 5 s.
 const OVER_AFTER: Duration = Duration::from_secs(55);
 
 /// Time limit for Tiercel to deliver all notifications.

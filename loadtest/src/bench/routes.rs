@@ -1,4 +1,5 @@
-//! Changes a route while alerts arrive. Exactly one version of the route must notify about each alert.
+//! Changes a route while alerts arrive. Exactly one version of the route must notify about each
+//! alert.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -121,7 +122,8 @@ fn check_invalid_route(cluster: &Cluster, report: &Report<'_>) -> anyhow::Result
     Ok(())
 }
 
-/// Returns the IDs of the alerts that a receiver was notified about, without the cluster's own alerts.
+/// Returns the IDs of the alerts that a receiver was notified about, without the cluster's own
+/// alerts.
 fn notified(webhook: &WebhookReceiver) -> BTreeSet<String> {
     let bodies = webhook
         .deliveries()

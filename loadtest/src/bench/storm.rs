@@ -1,4 +1,5 @@
-//! A storm of alerts of few rules from many nodes, with a critical alert in the middle, and a receiver that hangs.
+//! A storm of alerts of few rules from many nodes, with a critical alert in the middle, and a
+//! receiver that hangs.
 
 use std::net::TcpListener;
 use std::path::Path;

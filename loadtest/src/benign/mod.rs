@@ -1,4 +1,5 @@
-//! `tiercel-loadtest benign`: runs benign workloads under the default rules. Every alert is a false positive.
+//! `tiercel-loadtest benign`: runs benign workloads under the default rules. Every alert is a false
+//! positive.
 
 mod report;
 mod workload;

@@ -63,8 +63,8 @@ impl Workload {
         Ok(workloads)
     }
 
-    /// Runs the workload in a new subdirectory of `directory`, which is removed afterwards. Its home directory
-    /// `directory/shared` is kept for the next workloads.
+    /// Runs the workload in a new subdirectory of `directory`, which is removed afterwards. Its
+    /// home directory `directory/shared` is kept for the next workloads.
     ///
     /// # Errors
     /// Fails if the workload cannot be started or exceeds its time limit.

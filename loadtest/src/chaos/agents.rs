@@ -1,5 +1,5 @@
-//! Synthetic agents of a run: two that send continuously, one that lost its disk and starts with a new spool, and one
-//! with a copied spool.
+//! Synthetic agents of a run: two that send continuously, one that lost its disk and starts with a
+//! new spool, and one with a copied spool.
 
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -51,8 +51,8 @@ pub(super) struct Fleet<'a> {
 }
 
 impl Fleet<'_> {
-    /// Starts all agents. The agent with the copied spool starts last, after `wait_for_original` has
-    /// confirmed that the cluster knows the original spool.
+    /// Starts all agents. The agent with the copied spool starts last, after `wait_for_original`
+    /// has confirmed that the cluster knows the original spool.
     pub(super) fn start(
         &self,
         seed: u64,

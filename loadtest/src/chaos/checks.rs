@@ -297,8 +297,9 @@ impl Evidence {
         }
     }
 
-    /// Checks that at most one delivery of each notification lacks the mark as a possible duplicate.
-    /// The order is ignored, because a delayed first delivery can arrive after the repeated one.
+    /// Checks that at most one delivery of each notification lacks the mark as a possible
+    /// duplicate. The order is ignored, because a delayed first delivery can arrive after the
+    /// repeated one.
     fn check_duplicates_are_marked(&self, note: &mut impl FnMut(u64, String)) {
         if self.members.is_empty() {
             return;

@@ -1,5 +1,5 @@
-//! `tiercel-loadtest chaos`: injects faults derived from a seed into a real cluster, and checks all counters
-//! afterwards.
+//! `tiercel-loadtest chaos`: injects faults derived from a seed into a real cluster, and checks all
+//! counters afterwards.
 
 mod agents;
 mod checks;

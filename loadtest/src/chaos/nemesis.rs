@@ -16,7 +16,8 @@ use super::plan::{DamagedFile, DiskFault, Fault, Target};
 /// Position of the member with the small disk.
 pub(super) const SMALL_DISK: usize = 2;
 
-/// Time limit for a member to respond or exit after its start, and for a new member to receive the whole log.
+/// Time limit for a member to respond or exit after its start, and for a new member to receive the
+/// whole log.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// The smallest clock skew that cannot be an error of measurement, even on a busy machine.
@@ -129,7 +130,8 @@ impl Nemesis<'_> {
 
         for position in 0..self.cluster.len() {
             let node = self.cluster.node_mut(position);
-            // Restarts only members killed by this test; a member that exited by itself is reported by the checks.
+            // Restarts only members killed by this test; a member that exited by itself is reported
+            // by the checks.
             if node.daemon().pid() == 0 {
                 node.restart()?;
                 had_effect = true;
@@ -245,8 +247,8 @@ impl Nemesis<'_> {
         only_snapshot(&node.data().join("snapshots"))
     }
 
-    /// Changes the name of an agent in the snapshot of a member and updates the checksum, as if the memory had been
-    /// corrupt when the snapshot was written.
+    /// Changes the name of an agent in the snapshot of a member and updates the checksum, as if the
+    /// memory had been corrupt when the snapshot was written.
     fn corrupt_state(&mut self, member: usize) -> anyhow::Result<()> {
         let file = self.stop_with_snapshot(member)?;
 

@@ -1,5 +1,5 @@
-//! Client that continuously reads and writes through alternating members, and checks that counters never decrease and
-//! confirmed writes stay visible.
+//! Client that continuously reads and writes through alternating members, and checks that counters
+//! never decrease and confirmed writes stay visible.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

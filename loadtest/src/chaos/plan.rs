@@ -9,7 +9,8 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::receiver::ResponseMode;
 
-/// Duration of a fault in milliseconds. An election takes 2 to 3 s, so that some faults end before it and some after.
+/// Duration of a fault in milliseconds. An election takes 2 to 3 s, so that some faults end before
+/// it and some after.
 const FAULT_MS: std::ops::RangeInclusive<u64> = 500..=4_500;
 
 /// Pause between recovery and the next fault in milliseconds.
@@ -24,7 +25,8 @@ pub(super) enum Fault {
     Pause(Target),
     /// SIGKILL to all members at once.
     RestartAll,
-    /// Connections to other members are cut in both directions; agents and receivers are still reachable.
+    /// Connections to other members are cut in both directions; agents and receivers are still
+    /// reachable.
     Isolate(Target),
     /// Packets to other members are dropped.
     CutOutgoing(Target),
@@ -38,8 +40,8 @@ pub(super) enum Fault {
     FullDisk,
     /// A file of a stopped follower is damaged. The follower must detect it, and is replaced.
     Damage(DiskFault, DamagedFile),
-    /// A follower restarts with a state that differs but has a valid checksum. It must quarantine itself, and is
-    /// replaced.
+    /// A follower restarts with a state that differs but has a valid checksum. It must quarantine
+    /// itself, and is replaced.
     WrongState,
     /// A follower restarts with a skewed clock (in seconds) and becomes leader.
     WrongClock(i64),
@@ -131,8 +133,8 @@ const OF_NETWORKS: [Fault; 9] = [
     Fault::SlowLink(Follower),
 ];
 
-/// Faults that need libfaketime. Certificates are backdated by five minutes, so a node with a slower clock could not
-/// connect.
+/// Faults that need libfaketime. Certificates are backdated by five minutes, so a node with a
+/// slower clock could not connect.
 const OF_CLOCKS: [Fault; 2] = [Fault::WrongClock(3_600), Fault::WrongClock(-240)];
 
 /// Plans the faults that fit into this duration, but at least one. Consecutive seeds start with

@@ -1,5 +1,5 @@
-//! Run of one seed: starts cluster and agents, injects faults, waits until all notifications are delivered, and
-//! collects the evidence.
+//! Run of one seed: starts cluster and agents, injects faults, waits until all notifications are
+//! delivered, and collects the evidence.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -35,11 +35,12 @@ const ARCHIVE: &str = "archive.ndjson";
 /// Size of the small disk: several times what a run writes.
 const DISK_BYTES: u64 = 192 << 20;
 
-/// Time limit for the recovery from a fault. It takes 3 s on an idle machine, but can take more than
-/// 30 s on a machine that compiles at the same time.
+/// Time limit for the recovery from a fault. It takes 3 s on an idle machine, but can take more
+/// than 30 s on a machine that compiles at the same time.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
-/// Time limit after the last fault for delivering all alerts and notifications: twice the longest retry interval.
+/// Time limit after the last fault for delivering all alerts and notifications: twice the longest
+/// retry interval.
 const DELIVERY_LIMIT: Duration = Duration::from_secs(120);
 
 /// How long an episode waits for a delivery attempt to meet the failing receiver.
@@ -375,8 +376,8 @@ fn describe(episode: &Episode, was_notified: bool) -> String {
     format!("{} {seconds:.1} s (receiver {receiver})", episode.fault)
 }
 
-/// Waits until all members have counted that many alerts, no notification is pending, and all states are equal; returns
-/// the states.
+/// Waits until all members have counted that many alerts, no notification is pending, and all
+/// states are equal; returns the states.
 fn wait_for_delivery(
     cluster: &Cluster,
     alerts: u64,

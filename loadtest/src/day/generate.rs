@@ -335,7 +335,8 @@ impl Activity {
         }
     }
 
-    /// Returns the Kubernetes fields, if the activity happens in a workload. Each host has its own pod.
+    /// Returns the Kubernetes fields, if the activity happens in a workload. Each host has its own
+    /// pod.
     fn workload_fields(&self, host: u32) -> Option<[(&'static str, Text); 3]> {
         let (namespace, workload) = self.workload.as_ref()?.split_once('/')?;
         let pod = format!("{workload}-7d9f6c5b8d-x2k{}{}", 4 + host % 5, 4 + host / 5);

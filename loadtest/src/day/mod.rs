@@ -1,4 +1,5 @@
-//! `tiercel-loadtest day`: the alerts of a realistic day, for people and tests that have to find its three attacks.
+//! `tiercel-loadtest day`: the alerts of a realistic day, for people and tests that have to find
+//! its three attacks.
 //!
 //! The events are spread over the last 24 hours, but the cluster receives them within seconds.
 
@@ -22,8 +23,8 @@ use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Number of alerts in one round, in which all hosts send at the same time. Within a round, only the
-/// alerts of the same host keep their order.
+/// Number of alerts in one round, in which all hosts send at the same time. Within a round, only
+/// the alerts of the same host keep their order.
 const ROUND_ALERTS: usize = 1_000;
 
 /// Time limit for a round, with its retries.
@@ -41,7 +42,8 @@ pub struct DayArguments {
     /// URL of its HTTP input, for the hosts that run Falco.
     #[arg(long)]
     http_input: String,
-    /// Directory with ca.pem and ca.key, as `tiercel-certs init` creates it. Each host gets a temporary certificate.
+    /// Directory with ca.pem and ca.key, as `tiercel-certs init` creates it. Each host gets a
+    /// temporary certificate.
     #[arg(long)]
     certs: PathBuf,
     /// Seed of the first day [default: random].
@@ -55,7 +57,8 @@ pub struct DayArguments {
     days: u64,
 }
 
-/// Sends the alerts, and prints the seed and the hosts of the attacks of each day as one line of JSON.
+/// Sends the alerts, and prints the seed and the hosts of the attacks of each day as one line of
+/// JSON.
 ///
 /// # Errors
 /// Fails if an alert is not accepted.

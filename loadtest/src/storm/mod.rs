@@ -1,7 +1,7 @@
 //! `tiercel-loadtest storm`: a synthetic agent that sends alerts over gRPC and counts acks.
 //!
-//! The content of each alert is derived from its sequence, so that a retransmission is identical, and the history can
-//! be compared with what was sent.
+//! The content of each alert is derived from its sequence, so that a retransmission is identical,
+//! and the history can be compared with what was sent.
 
 mod send_window;
 mod sender;

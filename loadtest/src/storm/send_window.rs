@@ -23,8 +23,8 @@ pub struct Counters {
     pub elapsed_ms: u64,
 }
 
-/// Tracks which sequences of one lane are sent and acked. After a failure, all alerts after the last
-/// ack are sent again (go-back-N).
+/// Tracks which sequences of one lane are sent and acked. After a failure, all alerts after the
+/// last ack are sent again (go-back-N).
 #[derive(Debug, Clone)]
 pub struct SendWindow {
     alerts: u64,
@@ -108,7 +108,8 @@ impl SendWindow {
         self.last_progress = now;
     }
 
-    /// Continues after the last acked alert, because the connection was lost or a batch was deferred.
+    /// Continues after the last acked alert, because the connection was lost or a batch was
+    /// deferred.
     pub fn retransmit(&mut self) {
         self.next = self.acked + 1;
     }

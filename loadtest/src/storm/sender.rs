@@ -1,5 +1,5 @@
-//! Connection of the synthetic agent: sends within the window, reads acks, and changes to the next aggregator on
-//! errors.
+//! Connection of the synthetic agent: sends within the window, reads acks, and changes to the next
+//! aggregator on errors.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -20,8 +20,8 @@ use tonic::Streaming;
 use super::send_window::{Counters, SendWindow};
 use super::traffic::{LANE, Traffic, alert};
 
-/// The connection counts as lost without a response for this time. It must be shorter than the failover time of the
-/// cluster, which the storm measures.
+/// The connection counts as lost without a response for this time. It must be shorter than the
+/// failover time of the cluster, which the storm measures.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// The timeout doubles with each reconnection without progress, so that a busy cluster gets time to
@@ -119,7 +119,8 @@ impl Storm {
         }
     }
 
-    /// Creates an agent for a cluster under test, which first connects to the member at position `first`.
+    /// Creates an agent for a cluster under test, which first connects to the member at position
+    /// `first`.
     ///
     /// # Errors
     /// Fails if the certificate cannot be loaded.
@@ -147,7 +148,8 @@ impl Storm {
         ))
     }
 
-    /// Sets the directory in the file names, which gives the agent distinct findings. Digits in the name are ignored.
+    /// Sets the directory in the file names, which gives the agent distinct findings. Digits in the
+    /// name are ignored.
     #[must_use]
     pub fn below(self, directory: &str) -> Self {
         Self {
@@ -301,7 +303,8 @@ impl Storm {
         self.due().saturating_sub(self.started.elapsed())
     }
 
-    /// Reads one response, or waits until the next batch is due. Returns `None` if the connection is lost or timed out.
+    /// Reads one response, or waits until the next batch is due. Returns `None` if the connection
+    /// is lost or timed out.
     async fn wait_for_response(
         &mut self,
         responses: &mut Streaming<v1::ForwardResponse>,

@@ -1,4 +1,5 @@
-//! Any file as a capture, the whole way: blocks, present-day events, the state of the machine, rules, alerts.
+//! Any file as a capture, the whole way: blocks, present-day events, the state of the machine,
+//! rules, alerts.
 
 #![no_main]
 

@@ -31,7 +31,8 @@ use crate::shutdown::{self, GRACE_PERIOD, ShutdownReport, Stop};
 use crate::status::{self, Server};
 use crate::uplink::{ConnectionState, UplinkHandle};
 
-/// Part of the grace period that is reserved for the steps after capture, which waits while detection is busy.
+/// Part of the grace period that is reserved for the steps after capture, which waits while
+/// detection is busy.
 const AFTER_CAPTURE: Duration = Duration::from_secs(6);
 
 /// Part of the grace period that is reserved for the steps after detection.
@@ -122,7 +123,8 @@ impl Running {
         })
     }
 
-    /// Stops reading events, evaluates those that were read, sends the alerts, and closes the connections.
+    /// Stops reading events, evaluates those that were read, sends the alerts, and closes the
+    /// connections.
     pub(super) async fn stop(self, config: &Config, stop: &Stop, server: &Server) -> Statistics {
         // After a clean shutdown, the next start must not blame the bundle on trial for a crash.
         if let (Stop::Signal(_), Some(bundles)) = (stop, &config.bundles) {
@@ -224,7 +226,8 @@ async fn start_capture(
     Ok(capture)
 }
 
-/// Starts self-protection after all other BPF objects and threads of the agent exist. A failure does not stop the agent.
+/// Starts self-protection after all other BPF objects and threads of the agent exist. A failure
+/// does not stop the agent.
 fn start_self_protection(
     options: MonitorOptions,
     context: &OutputContext,

@@ -24,7 +24,8 @@ use crate::uplink::{ConnectionState, UplinkHandle, UplinkMetrics};
 /// Time between two rounds of health checks.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Rounds with a stalled stage after which the agent asks to be restarted. The cluster has raised its alert by then.
+/// Rounds with a stalled stage after which the agent asks to be restarted. The cluster has raised
+/// its alert by then.
 const STALLED_ROUNDS_MAX: u32 = 20;
 
 /// Updates the health of a component that cannot report it by itself. A probe must not block.
@@ -111,7 +112,8 @@ impl Supervision {
     }
 }
 
-/// Logs and publishes each change of a state, and tells the service manager whether the agent is alive.
+/// Logs and publishes each change of a state, and tells the service manager whether the agent is
+/// alive.
 async fn watch(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
     let mut known = BTreeMap::new();
     let mut stalled_rounds = 0;

@@ -1,7 +1,8 @@
 //! Moves events from the source to detection, on its own arbiter.
 //!
-//! Overflow policy: while the mailbox of detection is full, only critical events are read from the source, up to a limit.
-//! The others are dropped in the kernel, where each class has its own ring buffer and every drop is counted.
+//! Overflow policy: while the mailbox of detection is full, only critical events are read from the
+//! source, up to a limit. The others are dropped in the kernel, where each class has its own ring
+//! buffer and every drop is counted.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -177,7 +178,8 @@ impl CaptureActor {
         }
     }
 
-    /// Forwards a few batches; returns the delay until the next turn, `None` to continue immediately.
+    /// Forwards a few batches; returns the delay until the next turn, `None` to continue
+    /// immediately.
     fn turn(&mut self) -> Option<Duration> {
         for _ in 0..TURN_BATCHES_MAX {
             if !self.send_pending() {
@@ -272,8 +274,8 @@ impl CaptureActor {
 
 /// Registers a file descriptor with the tokio runtime of this thread.
 pub(crate) fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
-    // SAFETY: the `AsyncFd` owns this descriptor, so it stays open and refers to the same file until the `AsyncFd` is
-    // dropped.
+    // SAFETY: the `AsyncFd` owns this descriptor, so it stays open and refers to the same file
+    // until the `AsyncFd` is dropped.
     unsafe { AsyncFd::register(descriptor) }.map_err(io::Error::from)
 }
 

@@ -114,7 +114,8 @@ impl CapabilityMatrix {
     }
 }
 
-/// The current capabilities, shared with the modules that report them. They change when rules are reloaded.
+/// The current capabilities, shared with the modules that report them. They change when rules are
+/// reloaded.
 #[derive(Debug, Clone, Default)]
 pub struct SharedCapabilities(Arc<Mutex<CapabilityMatrix>>);
 

@@ -3,8 +3,8 @@
 use super::Class;
 use super::kernel_event::Text;
 
-/// Events of one class on one CPU. `captured = delivered + dropped + rate_limited + malformed + still in the ring
-/// buffer`.
+/// Events of one class on one CPU. `captured = delivered + dropped + rate_limited + malformed +
+/// still in the ring buffer`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClassDrops {
     pub class: Class,
@@ -13,11 +13,13 @@ pub struct ClassDrops {
     pub captured: u64,
     /// Events dropped because the ring buffer was full.
     pub dropped: u64,
-    /// Events dropped because their cgroup exceeded its rate limit while the bulk ring buffer was nearly full.
+    /// Events dropped because their cgroup exceeded its rate limit while the bulk ring buffer was
+    /// nearly full.
     pub rate_limited: u64,
 }
 
-/// Dropped events of one cgroup. The counts restart from 0 if the BPF map has evicted the cgroup in between.
+/// Dropped events of one cgroup. The counts restart from 0 if the BPF map has evicted the cgroup in
+/// between.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CgroupDrops {
     /// ID of the cgroup: the inode number of its directory in the unified hierarchy.
@@ -37,7 +39,8 @@ impl CgroupDrops {
     }
 }
 
-/// System calls that were filtered in the kernel because no rule can match them, by the deciding criterion.
+/// System calls that were filtered in the kernel because no rule can match them, by the deciding
+/// criterion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FilteredSyscalls {
     /// Calls excluded by their result or arguments, or because the process is not in a container.
@@ -53,7 +56,8 @@ pub struct DropReport {
     pub classes: Vec<ClassDrops>,
     /// Records that could not be decoded.
     pub malformed: u64,
-    /// Processes of the captured process tree that are not captured, because the BPF map of the scope was full.
+    /// Processes of the captured process tree that are not captured, because the BPF map of the
+    /// scope was full.
     pub untracked: u64,
     /// System calls that were filtered in the kernel; they are neither captured nor dropped.
     pub filtered: FilteredSyscalls,

@@ -1,14 +1,16 @@
-//! Events as decoded from the records of the BPF programs: the interface between `capture` and `enrich`.
+//! Events as decoded from the records of the BPF programs: the interface between `capture` and
+//! `enrich`.
 //!
-//! A kernel event contains only the data of its record. `enrich` adds user names, ancestors, containers and Falco's
-//! parameters. Text is UTF-8; invalid bytes are replaced.
+//! A kernel event contains only the data of its record. `enrich` adds user names, ancestors,
+//! containers and Falco's parameters. Text is UTF-8; invalid bytes are replaced.
 
 use std::net::IpAddr;
 
 use serde::{Deserialize, Deserializer, Serialize};
 pub use tiercel_alert::Text;
 
-/// Ring buffer of a record. Each class has its own, so that frequent events cannot displace important ones.
+/// Ring buffer of a record. Each class has its own, so that frequent events cannot displace
+/// important ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Class {
     /// exec, fork, exit, credentials, modules, bpf, ptrace, mounts, namespaces.
@@ -19,7 +21,8 @@ pub enum Class {
     Bulk,
 }
 
-/// Kernel interface through which the event was caused. Capture files store the position of the variant.
+/// Kernel interface through which the event was caused. Capture files store the position of the
+/// variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Entry {
     /// The native system call table, or no system call at all.
@@ -69,15 +72,16 @@ pub enum KernelEventData {
     Open(Open),
     /// System calls on sockets.
     Network(Network),
-    /// System calls with one or two paths: unlink, rename, link, symlink, chmod, chown, mkdir, rmdir, mknod, mount,
-    /// umount, chdir, chroot ...
+    /// System calls with one or two paths: unlink, rename, link, symlink, chmod, chown, mkdir,
+    /// rmdir, mknod, mount, umount, chdir, chroot ...
     Path(PathCall),
     /// dup, dup2, dup3, fcntl(F_DUPFD).
     Dup(Dup),
-    /// System calls with numeric arguments and at most one short text: ptrace, setuid ..., setns, unshare, kill, bpf,
-    /// memfd_create, init_module, finit_module, userfaultfd, prctl, setsid ...
+    /// System calls with numeric arguments and at most one short text: ptrace, setuid ..., setns,
+    /// unshare, kill, bpf, memfd_create, init_module, finit_module, userfaultfd, prctl, setsid ...
     Scalar(Scalar),
-    /// A path was changed in user memory during a system call; follows the event of that system call.
+    /// A path was changed in user memory during a system call; follows the event of that system
+    /// call.
     PathChange(PathChange),
     /// A cgroup was created or removed.
     Cgroup(CgroupChange),
@@ -127,9 +131,11 @@ pub struct TaskIdentity {
 /// A program was executed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Exec {
-    /// Number of the system call: execve (59), or execveat (322) if it failed. A successful exec always has 59.
+    /// Number of the system call: execve (59), or execveat (322) if it failed. A successful exec
+    /// always has 59.
     pub syscall: u32,
-    /// 0, or the negative errno of a failed call; in that case only `filename`, `task` and the credentials are set.
+    /// 0, or the negative errno of a failed call; in that case only `filename`, `task` and the
+    /// credentials are set.
     pub result: i64,
     /// The task after the exec.
     pub task: TaskIdentity,
@@ -227,8 +233,9 @@ pub struct Exit {
 /// A file, read from kernel objects.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileObject {
-    /// Path through the mounts, relative to the root of the task's mount namespace. Files outside a directory tree have
-    /// a name without a slash: `pipe:[7]`, `socket:[7]`, `ns:[7]`, `memfd:name`, `anon_inode:[eventfd]`.
+    /// Path through the mounts, relative to the root of the task's mount namespace. Files outside a
+    /// directory tree have a name without a slash: `pipe:[7]`, `socket:[7]`, `ns:[7]`,
+    /// `memfd:name`, `anon_inode:[eventfd]`.
     #[serde(deserialize_with = "text")]
     pub path: Text,
     /// The file has been deleted.
@@ -321,8 +328,8 @@ pub struct SocketObject {
     pub unix_pointers: [u64; 2],
 }
 
-/// Results of `connect` on a TCP socket after which the kernel continues to connect: `EINTR` and `ERESTARTSYS` after a
-/// signal, `ECANCELED` for a cancelled io_uring request.
+/// Results of `connect` on a TCP socket after which the kernel continues to connect: `EINTR` and
+/// `ERESTARTSYS` after a signal, `ECANCELED` for a cancelled io_uring request.
 pub(crate) const CONNECT_CONTINUES: [i64; 3] = [-4, -512, -125];
 
 /// A system call on a socket.
@@ -335,10 +342,11 @@ pub struct Network {
     pub fd: i32,
     /// Raw arguments.
     pub arguments: [u64; 6],
-    /// The socket of `fd`, or of the new file descriptor for accept and socket; `None` if it could not be read.
+    /// The socket of `fd`, or of the new file descriptor for accept and socket; `None` if it could
+    /// not be read.
     pub socket: Option<SocketObject>,
-    /// Address argument, read from user memory: passed by the program (connect, bind, sendto, sendmsg) or returned to
-    /// it (recvfrom, recvmsg).
+    /// Address argument, read from user memory: passed by the program (connect, bind, sendto,
+    /// sendmsg) or returned to it (recvfrom, recvmsg).
     pub given: Option<Address>,
     /// First bytes of the data (sendto, sendmsg, recvfrom, recvmsg), at most 80.
     pub data: Vec<u8>,
@@ -369,8 +377,8 @@ pub struct PathCall {
     pub first: UserPath,
     /// The second path (new path, link path, mount point).
     pub second: Option<UserPath>,
-    /// For fchmod, fchown and fchdir the file of the file descriptor argument; for chdir and chroot the new current or
-    /// root directory.
+    /// For fchmod, fchown and fchdir the file of the file descriptor argument; for chdir and chroot
+    /// the new current or root directory.
     pub file: Option<FileObject>,
     /// For mount: the type of the file system.
     #[serde(deserialize_with = "text")]
@@ -389,7 +397,8 @@ pub struct PathChange {
     pub then: [Text; 2],
 }
 
-/// A cgroup was created or removed. Runtimes create the cgroup of a container before its first process.
+/// A cgroup was created or removed. Runtimes create the cgroup of a container before its first
+/// process.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CgroupChange {
     /// Inode number of the cgroup's directory.
@@ -414,7 +423,8 @@ pub struct Dup {
     pub file: Option<FileObject>,
     /// The socket of the new file descriptor, if it is one.
     pub socket: Option<SocketObject>,
-    /// The descriptors after the call, if it has replaced a standard stream and the rules read them.
+    /// The descriptors after the call, if it has replaced a standard stream and the rules read
+    /// them.
     #[serde(deserialize_with = "or_default")]
     pub descriptors: Option<Box<OpenDescriptors>>,
 }
@@ -427,13 +437,14 @@ pub struct Scalar {
     pub result: i64,
     /// Raw arguments.
     pub arguments: [u64; 6],
-    /// A short text: name of memfd_create and prctl(PR_SET_NAME), parameters of finit_module and init_module.
+    /// A short text: name of memfd_create and prctl(PR_SET_NAME), parameters of finit_module and
+    /// init_module.
     #[serde(deserialize_with = "text")]
     pub text: Text,
     /// The file of a file descriptor argument (setns, finit_module).
     pub file: Option<FileObject>,
-    /// The task after the call, for system calls that change it (setuid and similar, setns, unshare, setsid, setpgid,
-    /// capset, prctl(PR_SET_NAME)).
+    /// The task after the call, for system calls that change it (setuid and similar, setns,
+    /// unshare, setsid, setpgid, capset, prctl(PR_SET_NAME)).
     pub task: Option<Box<TaskIdentity>>,
 }
 

@@ -21,7 +21,8 @@ pub trait Source: Send {
     /// Returns how long to wait before the next call of `next_batch`.
     fn poll_interval(&self) -> Duration;
 
-    /// Returns the file descriptors that become readable when events are pending, before `poll_interval` has elapsed.
+    /// Returns the file descriptors that become readable when events are pending, before
+    /// `poll_interval` has elapsed.
     fn wake_descriptors(&self) -> Vec<BorrowedFd<'_>> {
         Vec::new()
     }
@@ -31,8 +32,8 @@ pub trait Source: Send {
         false
     }
 
-    /// Sets the system calls to capture after the rules have changed. System calls that were captured before and are
-    /// still required lose no event.
+    /// Sets the system calls to capture after the rules have changed. System calls that were
+    /// captured before and are still required lose no event.
     fn set_syscalls(&mut self, _syscalls: &RequiredSyscalls) -> Result<(), SourceError> {
         Ok(())
     }

@@ -20,7 +20,8 @@ use super::shared::{ConfigArguments, stdout};
 /// read-only for the service, because the agent renews its own certificate.
 const CERTIFICATES: &str = "/var/lib/tiercel/certs";
 
-/// The default port of aggregators for agents. An agent learns the other addresses from the first one that answers.
+/// The default port of aggregators for agents. An agent learns the other addresses from the first
+/// one that answers.
 const INGEST_PORT: u16 = 5050;
 
 /// This directory exists if the machine was started by systemd (`sd_booted(3)`).
@@ -65,8 +66,8 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let tls = uplink.map_or_else(new_files, |uplink| uplink.tls.clone());
     let name = &config.node_name;
 
-    // A configuration from an earlier attempt that is still waiting is replaced, because its address
-    // may be wrong.
+    // A configuration from an earlier attempt that is still waiting is replaced, because its
+    // address may be wrong.
     let is_waiting = uplink.is_some_and(|uplink| is_waiting_to_join(uplink, file, name));
     let uplink = uplink.filter(|_| !is_waiting);
 

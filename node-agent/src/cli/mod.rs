@@ -39,7 +39,8 @@ Examples:
   tiercel-agent record suspicious.tcap --seconds 30  record all events for 30 seconds
   tiercel-agent replay suspicious.tcap --output json print the alerts for these events";
 
-/// The Tiercel agent: captures system calls, evaluates them against rules, and sends alerts to the aggregators
+/// The Tiercel agent: captures system calls, evaluates them against rules, and sends alerts to the
+/// aggregators
 #[derive(Debug, Parser)]
 #[command(name = "tiercel-agent", version, after_help = EXAMPLES, arg_required_else_help = true)]
 struct Cli {
@@ -100,7 +101,8 @@ pub(crate) fn main() -> ExitCode {
         return ExitCode::from(INVALID_USAGE);
     }
 
-    // Several commands read TLS keys: no core dump, and no access to the memory without CAP_SYS_PTRACE.
+    // Several commands read TLS keys: no core dump, and no access to the memory without
+    // CAP_SYS_PTRACE.
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
         eprintln!("warning: failed to disable core dumps: {error}");
     }

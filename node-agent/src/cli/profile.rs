@@ -1,4 +1,5 @@
-//! `rules profile`: measures the evaluation time and the matches of each rule for the events in a capture file.
+//! `rules profile`: measures the evaluation time and the matches of each rule for the events in a
+//! capture file.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -28,7 +29,8 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    /// Returns the rule files and the capture file. If `--rules` is the last flag, it contains the capture file as well.
+    /// Returns the rule files and the capture file. If `--rules` is the last flag, it contains the
+    /// capture file as well.
     fn files(&self) -> anyhow::Result<(&[PathBuf], &Path)> {
         let (rules, recording) = match (&self.recording, self.rules.as_slice()) {
             (Some(recording), rules) => (rules, recording),
@@ -59,7 +61,8 @@ impl Cost {
     }
 }
 
-/// Prints a table of the rules, starting with the most expensive one. Returns false if a rule is invalid.
+/// Prints a table of the rules, starting with the most expensive one. Returns false if a rule is
+/// invalid.
 pub(super) fn profile(arguments: &Arguments) -> anyhow::Result<bool> {
     let (files, path) = arguments.files()?;
     let (set, report) = RuleSet::load(&rules::read_with_sigma(files)?, &LoadOptions::default());

@@ -1,6 +1,7 @@
 //! `replay`: prints the alerts for the events in a capture file or a Kubernetes audit log.
 //!
-//! For files of Tiercel, the output is the same on every machine. For other files, times are local, as in Falco.
+//! For files of Tiercel, the output is the same on every machine. For other files, times are local,
+//! as in Falco.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -19,7 +20,8 @@ use super::shared::{OutputFormat, stdout};
 /// The arguments of `replay`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Capture file of Tiercel (.tcap), or of Falco or sysdig (.scap), or Kubernetes audit log (JSON)
+    /// Capture file of Tiercel (.tcap), or of Falco or sysdig (.scap), or Kubernetes audit log
+    /// (JSON)
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Rule files and directories [default: the default rules]

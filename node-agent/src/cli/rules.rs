@@ -39,7 +39,8 @@ pub(super) enum Command {
         #[arg(value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Evaluate events from a file with one JSON object of fields per line, at the time in evt.rawtime. Print alerts as JSON, as in Falco
+    /// Evaluate events from a file with one JSON object of fields per line, at the time in
+    /// evt.rawtime. Print alerts as JSON, as in Falco
     Eval {
         /// Rule files and directories
         #[arg(long, required = true, num_args = 1.., value_name = "FILE")]

@@ -48,8 +48,8 @@ pub struct DropPolicy {
 }
 
 impl Default for DropPolicy {
-    /// Logs and sends an alert for every drop, at most once in ten seconds: a flood that causes drops must not cause a flood
-    /// of alerts. Each alert covers all drops since the previous one.
+    /// Logs and sends an alert for every drop, at most once in ten seconds: a flood that causes
+    /// drops must not cause a flood of alerts. Each alert covers all drops since the previous one.
     fn default() -> Self {
         Self {
             threshold: 0.0,

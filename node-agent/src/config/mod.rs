@@ -238,8 +238,8 @@ pub enum CaptureSource {
 /// Detection of access to the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SelfProtectionConfig {
-    /// Whether a BPF program checks the end of each system call: the only way to detect debuggers, access to the memory and
-    /// file descriptors of the agent, and queries for its BPF programs.
+    /// Whether a BPF program checks the end of each system call: the only way to detect debuggers,
+    /// access to the memory and file descriptors of the agent, and queries for its BPF programs.
     pub syscalls: bool,
     /// Whether accesses are denied with BPF LSM, and not only reported.
     pub enforce: bool,
@@ -375,8 +375,8 @@ pub enum Format {
 }
 
 impl Config {
-    /// Returns the directory for files that outlive the agent: the directory of the spool or, without
-    /// an uplink, the state directory that systemd provides.
+    /// Returns the directory for files that outlive the agent: the directory of the spool or,
+    /// without an uplink, the state directory that systemd provides.
     pub fn state_directory(&self) -> Option<PathBuf> {
         let spool = self
             .uplink
@@ -414,7 +414,8 @@ impl Config {
         )?)
     }
 
-    /// Reads a text and environment variables (`TIERCEL_AGENT__WEBSERVER__LISTEN`) and reports all errors at once.
+    /// Reads a text and environment variables (`TIERCEL_AGENT__WEBSERVER__LISTEN`) and reports all
+    /// errors at once.
     pub fn parse(
         file: &str,
         text: &str,

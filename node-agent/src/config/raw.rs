@@ -1,4 +1,5 @@
-//! `agent.yaml` as written. The descriptions appear in editors: `deploy/config/agent.schema.json` is made from them.
+//! `agent.yaml` as written. The descriptions appear in editors: `deploy/config/agent.schema.json`
+//! is made from them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -34,8 +35,8 @@ pub(super) struct RawNode {
     pub(super) name: Option<Located<String>>,
     /// Labels that select the rule bundle of this node. The label `hostname` is its name.
     pub(super) labels: BTreeMap<String, String>,
-    /// Add the labels of the node in Kubernetes. The connection is that of `containers.kubernetes_api`, which need not be
-    /// enabled. Default: false.
+    /// Add the labels of the node in Kubernetes. The connection is that of
+    /// `containers.kubernetes_api`, which need not be enabled. Default: false.
     pub(super) kubernetes_labels: bool,
 }
 
@@ -45,12 +46,14 @@ pub(super) struct RawNode {
 pub(super) struct RawRules {
     /// Rule files, or directories of them. Default: the built-in rules.
     pub(super) files: Vec<PathBuf>,
-    /// Run without those of `files` that do not exist, as Falco does, and report them as degraded. Default: false.
+    /// Run without those of `files` that do not exist, as Falco does, and report them as degraded.
+    /// Default: false.
     pub(super) skip_missing: bool,
     /// Load the built-in rules before `files`. Default: false.
     pub(super) builtin: bool,
     pub(super) pull: Option<Located<RawPull>>,
-    /// Enables and disables rules after all files are loaded. The last entry that selects a rule counts.
+    /// Enables and disables rules after all files are loaded. The last entry that selects a rule
+    /// counts.
     pub(super) switches: Vec<Located<RawSwitch>>,
     /// Additions to the outputs of rules.
     pub(super) append_output: Vec<RawAddition>,
@@ -66,8 +69,8 @@ pub(super) struct RawRules {
     pub(super) watch: Option<bool>,
     /// Threads that evaluate rules. Default: 0, one for each core, at most 4.
     pub(super) threads: u8,
-    /// Accept rule bundles that are signed with one of these keys from `tiercelctl rules keygen`. A bundle replaces `files`
-    /// and `builtin`.
+    /// Accept rule bundles that are signed with one of these keys from `tiercelctl rules keygen`. A
+    /// bundle replaces `files` and `builtin`.
     pub(super) public_keys: Vec<Located<String>>,
 }
 
@@ -77,17 +80,19 @@ pub(super) struct RawRules {
 pub(super) struct RawSigma {
     /// Sigma files, or directories that are read recursively.
     pub(super) files: Vec<PathBuf>,
-    /// Sigma rules with a lower level are not loaded, also from other files and bundles. Default: medium.
+    /// Sigma rules with a lower level are not loaded, also from other files and bundles. Default:
+    /// medium.
     #[schemars(extend("examples" = ["informational", "low", "medium", "high", "critical"]))]
     pub(super) minimum_level: Option<Located<String>>,
 }
 
-/// Rules from OCI registries, as with falcoctl. They replace the built-in rules, and are loaded before `rules.files`.
+/// Rules from OCI registries, as with falcoctl. They replace the built-in rules, and are loaded
+/// before `rules.files`.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawPull {
-    /// Such as `falco-rules:5`, `HOST/NAME:TAG` or `HOST/NAME@DIGEST`. The built-in rules are active until there is a copy of
-    /// the first one. Required; with `[]`, nothing is pulled.
+    /// Such as `falco-rules:5`, `HOST/NAME:TAG` or `HOST/NAME@DIGEST`. The built-in rules are
+    /// active until there is a copy of the first one. Required; with `[]`, nothing is pulled.
     pub(super) artifacts: Option<Vec<Located<String>>>,
     /// Names of the files in them to load, in this order. Default: all.
     pub(super) files: Vec<String>,
@@ -97,7 +102,8 @@ pub(super) struct RawPull {
     pub(super) interval: Option<TimeSpan>,
     /// Replaces `ghcr.io`, such as `harbor.example.org/ghcr`.
     pub(super) mirror: Option<Located<String>>,
-    /// Docker's `config.json`, or `HOST,USER,PASSWORD`. Default: the variable FALCOCTL_REGISTRY_AUTH_BASIC.
+    /// Docker's `config.json`, or `HOST,USER,PASSWORD`. Default: the variable
+    /// FALCOCTL_REGISTRY_AUTH_BASIC.
     pub(super) credentials_file: Option<PathBuf>,
     /// CA certificates to trust instead of those of the system, PEM.
     pub(super) ca_file: Option<PathBuf>,
@@ -137,7 +143,8 @@ pub(super) struct RawAddition {
     pub(super) text: String,
     /// Further output fields, such as `proc.cwd`.
     pub(super) fields: Vec<String>,
-    /// Further output fields with a name and a format, such as `place: "%k8s.ns.name/%k8s.pod.name"`.
+    /// Further output fields with a name and a format, such as
+    /// `place: "%k8s.ns.name/%k8s.pod.name"`.
     pub(super) formatted_fields: BTreeMap<String, String>,
 }
 
@@ -158,10 +165,11 @@ pub(super) struct RawCapture {
     pub(super) source: Option<Located<RawSource>>,
     /// Capture file for `source: recording`.
     pub(super) recording: Option<Located<PathBuf>>,
-    /// Size of the ring buffer for file events, a power of two. The buffers of rarer events are half as large.
-    /// Default: 4MiB on machines with up to 4 CPUs, otherwise 8MiB.
+    /// Size of the ring buffer for file events, a power of two. The buffers of rarer events are
+    /// half as large. Default: 4MiB on machines with up to 4 CPUs, otherwise 8MiB.
     pub(super) ring_buffer_size: Option<Located<ByteSize>>,
-    /// File events per second and cgroup while the ring buffer is nearly full. 0 is no limit. Default: 10000.
+    /// File events per second and cgroup while the ring buffer is nearly full. 0 is no limit.
+    /// Default: 10000.
     pub(super) cgroup_rate_limit: Option<u32>,
     /// Filter events in the kernel if no rule can match them. Default: true.
     pub(super) kernel_filtering: Option<bool>,
@@ -241,7 +249,8 @@ pub(super) struct RawServerTls {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawContainers {
-    /// How long the first events of a container may wait for its metadata, at most 10s. Default: 500ms.
+    /// How long the first events of a container may wait for its metadata, at most 10s. Default:
+    /// 500ms.
     pub(super) metadata_timeout: Option<Located<TimeSpan>>,
     /// Longer labels are omitted. Default: 100.
     pub(super) label_max_len: Option<usize>,
@@ -294,7 +303,8 @@ pub(super) struct RawUplink {
     pub(super) fallback: RawFallback,
 }
 
-/// Gets a certificate from the cluster whenever the agent has no valid one. Alerts wait in the spool meanwhile.
+/// Gets a certificate from the cluster whenever the agent has no valid one. Alerts wait in the
+/// spool meanwhile.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawJoin {
@@ -322,7 +332,8 @@ pub(super) struct RawTls {
 pub(super) struct RawSpool {
     /// Default: /var/lib/tiercel/spool.
     pub(super) directory: Option<PathBuf>,
-    /// The oldest alerts are evicted above this size, those with a low priority first. Default: 512MiB.
+    /// The oldest alerts are evicted above this size, those with a low priority first. Default:
+    /// 512MiB.
     pub(super) max_size: Option<Located<ByteSize>>,
 }
 
@@ -419,7 +430,8 @@ pub(super) struct RawHttp {
 pub(super) struct RawGrpc {
     /// Default: false.
     pub(super) enabled: Option<Located<bool>>,
-    /// `unix://PATH`, or `address:port` with `tls`. Default: unix:///run/falco/falco.sock, as in Falco.
+    /// `unix://PATH`, or `address:port` with `tls`. Default: unix:///run/falco/falco.sock, as in
+    /// Falco.
     pub(super) listen: Option<Located<String>>,
     /// Path of a socket for local clients, in addition to `listen`.
     pub(super) socket: Option<PathBuf>,
@@ -431,11 +443,11 @@ pub(super) struct RawGrpc {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawSelfProtection {
-    /// Check system calls for debuggers, access to the memory and file descriptors of the agent, and queries for its BPF
-    /// programs. Default: true.
+    /// Check system calls for debuggers, access to the memory and file descriptors of the agent,
+    /// and queries for its BPF programs. Default: true.
     pub(super) syscalls: Option<bool>,
-    /// Deny signals, debuggers, and changes of the BPF maps and files of the agent, except by its service manager. Requires
-    /// BPF LSM; not available in containers. Default: false.
+    /// Deny signals, debuggers, and changes of the BPF maps and files of the agent, except by its
+    /// service manager. Requires BPF LSM; not available in containers. Default: false.
     pub(super) enforce: Option<bool>,
 }
 

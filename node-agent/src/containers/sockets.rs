@@ -27,7 +27,8 @@ pub struct ContainerOptions {
 
 impl Default for ContainerOptions {
     fn default() -> Self {
-        // A runtime on a busy node answers within tens of milliseconds. 100 bytes per label is Falco's default.
+        // A runtime on a busy node answers within tens of milliseconds. 100 bytes per label is
+        // Falco's default.
         Self {
             metadata_timeout: Duration::from_millis(500),
             label_max_len: 100,
@@ -88,8 +89,8 @@ impl Engine {
         }
     }
 
-    /// Returns whether this socket may know containers of the given engine. Docker and containerd use the same cgroup
-    /// paths, also in pods.
+    /// Returns whether this socket may know containers of the given engine. Docker and containerd
+    /// use the same cgroup paths, also in pods.
     pub(super) fn may_know(self, engine: &str) -> bool {
         match self {
             Self::Podman => engine == "podman",

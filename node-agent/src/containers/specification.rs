@@ -6,7 +6,8 @@ use serde::Deserialize;
 
 use super::describe::{ContainerDetails, ContainerMount};
 
-/// Number of capabilities in Linux 4.19; a container with at least as many is considered to have all.
+/// Number of capabilities in Linux 4.19; a container with at least as many is considered to have
+/// all.
 const ALL_CAPABILITIES_MIN: usize = 38;
 
 /// The parts of the OCI runtime specification that are used in events.

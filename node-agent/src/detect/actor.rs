@@ -1,7 +1,7 @@
 //! The actor of detection, on its own arbiter.
 //!
-//! Overflow policy: alerts are never dropped. While the queue of the uplink is full, this actor processes no events. Then
-//! its mailbox fills, and the overflow policy of capture applies.
+//! Overflow policy: alerts are never dropped. While the queue of the uplink is full, this actor
+//! processes no events. Then its mailbox fills, and the overflow policy of capture applies.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -28,7 +28,8 @@ use crate::rules::{Express, LoadedRules, ReplaceRules, Request, UsageMeter};
 use crate::shutdown::{Failure, ShutdownReport};
 use crate::uplink::{NodeReport, UplinkHandle};
 
-/// Batches in the mailbox. A batch contains the events of one read of the ring buffers. The limit bounds the memory.
+/// Batches in the mailbox. A batch contains the events of one read of the ring buffers. The limit
+/// bounds the memory.
 const MAILBOX_BATCHES_MAX: usize = 16;
 
 /// Finishes all events that were sent before, and closes the outputs.
@@ -104,7 +105,8 @@ pub struct DetectActor {
     failure: Failure,
     shutdown_report: Arc<ShutdownReport>,
     subscribers: Option<RuleSubscribers>,
-    /// The mailbox of capture was full when the rules changed. The message is sent again with the next heartbeat.
+    /// The mailbox of capture was full when the rules changed. The message is sent again with the
+    /// next heartbeat.
     must_notify_capture: bool,
     metrics: DetectMetrics,
     statistics: Statistics,

@@ -35,8 +35,8 @@ pub struct DetectCounters {
 /// Enriches events and evaluates them against the rules. The detector reads no clock: the events
 /// carry the time.
 ///
-/// Enrichment runs on the calling thread, in the order of time, and only the evaluation is distributed. So the number of
-/// threads changes neither the alerts nor their order.
+/// Enrichment runs on the calling thread, in the order of time, and only the evaluation is
+/// distributed. So the number of threads changes neither the alerts nor their order.
 #[derive(Debug)]
 pub struct Detector {
     enricher: Enricher,
@@ -57,7 +57,8 @@ impl Detector {
         Self::with_threads(enricher, rules, context, NonZeroUsize::MIN)
     }
 
-    /// Creates a detector that evaluates events on this number of threads, including the calling thread.
+    /// Creates a detector that evaluates events on this number of threads, including the calling
+    /// thread.
     pub fn with_threads(
         mut enricher: Enricher,
         rules: RuleSet,
@@ -78,7 +79,8 @@ impl Detector {
         }
     }
 
-    /// Delays the first events of a container until its metadata is available, at most for this time.
+    /// Delays the first events of a container until its metadata is available, at most for this
+    /// time.
     pub fn set_metadata_timeout(&mut self, timeout: Duration) {
         let ticks = timeout.as_nanos().div_ceil(TICK.as_nanos());
         self.pending = PendingEvents::new(u32::try_from(ticks).unwrap_or(u32::MAX));
@@ -140,7 +142,8 @@ impl Detector {
         self.evaluate_delayed(delayed)
     }
 
-    /// Replaces the rules. Keeps the process table, the delayed events, and the state of the correlations that have not changed.
+    /// Replaces the rules. Keeps the process table, the delayed events, and the state of the
+    /// correlations that have not changed.
     pub fn replace_rules(&mut self, rules: RuleSet) {
         prepare(&mut self.enricher, &rules);
         let previous = std::mem::replace(

@@ -1,9 +1,9 @@
 //! Evaluates events on several threads and returns the alerts in the order of the events.
 //!
-//! An event contains everything that rules read, and rules have no state about earlier events. So any engine can
-//! evaluate any event. Events are distributed in chunks, and the calling thread evaluates chunks as well when the other
-//! threads are busy. Correlations do have state, so only the engine of the calling thread gets the
-//! events that match a step of a correlation (the hits).
+//! An event contains everything that rules read, and rules have no state about earlier events. So
+//! any engine can evaluate any event. Events are distributed in chunks, and the calling thread
+//! evaluates chunks as well when the other threads are busy. Correlations do have state, so only
+//! the engine of the calling thread gets the events that match a step of a correlation (the hits).
 
 use std::num::NonZeroUsize;
 use std::thread;
@@ -89,8 +89,8 @@ impl EnginePool {
         }
     }
 
-    /// Takes over the partial matches of the correlations that have not changed, and the events that wait for their turn.
-    /// Call it after [`EnginePool::finish`] of the previous pool.
+    /// Takes over the partial matches of the correlations that have not changed, and the events
+    /// that wait for their turn. Call it after [`EnginePool::finish`] of the previous pool.
     pub fn continue_from(&mut self, mut previous: Self) {
         self.engine.continue_from(&mut previous.engine);
         self.hits.unordered = previous.hits.unordered;

@@ -167,7 +167,8 @@ impl DropLog {
         DroppedEvents::of(&self.latest).since(DroppedEvents::of(&self.reported))
     }
 
-    /// Returns the configured actions for all drops since the last report, and starts a new interval.
+    /// Returns the configured actions for all drops since the last report, and starts a new
+    /// interval.
     fn report(&mut self, now: Timestamp, context: &OutputContext) -> DropNotice {
         let dropped = self.unreported();
         let reported = mem::replace(&mut self.reported, self.latest.clone());
@@ -195,8 +196,8 @@ impl DropLog {
     }
 }
 
-/// Returns the cgroups with dropped events between two reports, the highest number first. A counter that is lower than
-/// before was reset.
+/// Returns the cgroups with dropped events between two reports, the highest number first. A counter
+/// that is lower than before was reset.
 fn drops_by_cgroup(before: &[CgroupDrops], after: &[CgroupDrops]) -> Vec<CgroupDrops> {
     let before: BTreeMap<u64, &CgroupDrops> = before.iter().map(|row| (row.id, row)).collect();
     let increase = |now: u64, then: u64| now.checked_sub(then).unwrap_or(now);
@@ -331,7 +332,8 @@ mod tests {
     use super::*;
     use crate::capture::ClassDrops;
 
-    /// Cumulative counters: dropped critical events, dropped bulk events, events above the rate limit.
+    /// Cumulative counters: dropped critical events, dropped bulk events, events above the rate
+    /// limit.
     fn report(critical: u64, bulk: u64, rate_limited: u64) -> DropReport {
         let row = |class, lost, rate_limited| ClassDrops {
             class,

@@ -1,4 +1,5 @@
-//! Restores the order of events for correlations: events that wait for metadata are evaluated after later ones.
+//! Restores the order of events for correlations: events that wait for metadata are evaluated after
+//! later ones.
 //!
 //! Overflow policy: if the queue is full, its oldest event is correlated although earlier events
 //! are still delayed. No event is dropped.

@@ -1,7 +1,7 @@
 //! Metrics of detection.
 //!
-//! Events received = events evaluated + events out of scope + events that only update state. With an uplink, alerts = alerts
-//! spooled + alerts dropped from the queue + alerts still in the queue.
+//! Events received = events evaluated + events out of scope + events that only update state. With
+//! an uplink, alerts = alerts spooled + alerts dropped from the queue + alerts still in the queue.
 
 use std::collections::{BTreeMap, HashMap};
 

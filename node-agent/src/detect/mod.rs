@@ -1,4 +1,5 @@
-//! Detection: enriches events, evaluates them against the rules, and sends the alerts to the outputs.
+//! Detection: enriches events, evaluates them against the rules, and sends the alerts to the
+//! outputs.
 
 pub mod actor;
 mod detector;

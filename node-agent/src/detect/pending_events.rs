@@ -1,5 +1,6 @@
-//! Delays events of new containers until their metadata is available, so that alerts contain the image and the pod.
-//! Events of the host are delayed in the same way while the name of their user is looked up.
+//! Delays events of new containers until their metadata is available, so that alerts contain the
+//! image and the pod. Events of the host are delayed in the same way while the name of their user
+//! is looked up.
 //!
 //! Overflow policy: if too many events are delayed, the oldest is evaluated without metadata. No
 //! event is dropped.
@@ -31,7 +32,8 @@ pub struct PendingCounts {
 #[derive(Debug, Default)]
 pub(super) struct PendingEvents {
     events: VecDeque<Event>,
-    /// The remaining ticks of each container without metadata. At 0 its events are no longer delayed.
+    /// The remaining ticks of each container without metadata. At 0 its events are no longer
+    /// delayed.
     containers: Vec<(Text, u32)>,
     ticks_max: u32,
     counts: PendingCounts,
@@ -70,8 +72,8 @@ impl PendingEvents {
         None
     }
 
-    /// Returns the events that are not delayed any longer, in their order. `lacks_metadata` returns whether the metadata of
-    /// an event is still missing.
+    /// Returns the events that are not delayed any longer, in their order. `lacks_metadata` returns
+    /// whether the metadata of an event is still missing.
     pub(super) fn ready(&mut self, lacks_metadata: impl Fn(&Event) -> bool) -> Vec<Event> {
         if self.events.is_empty() {
             return Vec::new();

@@ -35,7 +35,8 @@ const REPEAT_SECONDS: u64 = 10;
 struct Cgroup {
     /// Full container ID; `None` for the host.
     container_id: Option<Text>,
-    /// Time after which a runtime must confirm the container again; `None` if the path is sufficient.
+    /// Time after which a runtime must confirm the container again; `None` if the path is
+    /// sufficient.
     valid_until_ns: Option<u64>,
     used_ns: u64,
 }
@@ -66,7 +67,8 @@ struct KnownContainer {
 /// Counters of containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TableCounts {
-    /// Processes in the cgroup of a container that do not belong to it, because they have all namespaces of the host.
+    /// Processes in the cgroup of a container that do not belong to it, because they have all
+    /// namespaces of the host.
     pub spoofed: u64,
     /// Processes that belong to a container although they have left its cgroup.
     pub outside_cgroup: u64,
@@ -122,14 +124,15 @@ impl Containers {
         self.counts
     }
 
-    /// Updates the table when a cgroup is created or removed. The metadata of a new container is requested immediately,
-    /// so that it can arrive before the runtime starts the first process.
+    /// Updates the table when a cgroup is created or removed. The metadata of a new container is
+    /// requested immediately, so that it can arrive before the runtime starts the first process.
     pub(super) fn track_cgroup(&mut self, change: &CgroupChange, now_ns: u64, host: &mut dyn Host) {
         self.expire_removed(now_ns);
 
         match cgroup::membership(&change.path) {
             Membership::Host => {}
-            // The runtime writes its state file later, and the next cgroup with this name may be another container.
+            // The runtime writes its state file later, and the next cgroup with this name may be
+            // another container.
             Membership::Candidate(_) => self.remove_cgroup(&change.path, now_ns),
             Membership::Container { engine, id }
                 if cgroup::is_container_root(&change.path, &id) =>
@@ -190,7 +193,8 @@ impl Containers {
         }
     }
 
-    /// Deletes containers that were removed longer ago than [`REMOVED_KEPT_NS`], with all their cgroup paths.
+    /// Deletes containers that were removed longer ago than [`REMOVED_KEPT_NS`], with all their
+    /// cgroup paths.
     fn expire_removed(&mut self, now_ns: u64) {
         let is_expired =
             |(removed_ns, _): &(u64, Text)| now_ns.saturating_sub(*removed_ns) > REMOVED_KEPT_NS;
@@ -299,8 +303,8 @@ impl Containers {
         }
     }
 
-    /// Returns the container that a state file describes. If it is new or has changed, further metadata is requested
-    /// from containerd.
+    /// Returns the container that a state file describes. If it is new or has changed, further
+    /// metadata is requested from containerd.
     fn by_state(&mut self, from_state: Arc<Container>, host: &mut dyn Host) -> Arc<Container> {
         let id = from_state.full_id.clone();
         if let Some(known) = self.containers.get(&id)
@@ -317,7 +321,8 @@ impl Containers {
         from_state
     }
 
-    /// Returns the container with this ID. If it is new, its metadata is requested from the runtime.
+    /// Returns the container with this ID. If it is new, its metadata is requested from the
+    /// runtime.
     fn by_id(&mut self, engine: &'static str, id: &str, host: &mut dyn Host) -> Arc<Container> {
         if let Some(known) = self.containers.get(id) {
             return known.container.clone();
@@ -452,7 +457,8 @@ impl Containers {
             .map(|known| known.container.clone())
     }
 
-    /// Returns whose users and groups apply to a process. `through_pid` is a process in the container's root directory.
+    /// Returns whose users and groups apply to a process. `through_pid` is a process in the
+    /// container's root directory.
     pub(super) fn account_scope(
         &self,
         container: Option<&Arc<Container>>,
@@ -500,7 +506,8 @@ impl Containers {
         );
     }
 
-    /// Evicts the least recently used half of a full table, and the containers without a remaining cgroup path.
+    /// Evicts the least recently used half of a full table, and the containers without a remaining
+    /// cgroup path.
     fn make_room(&mut self) {
         if self.cgroups.len() < CGROUPS_MAX {
             return;

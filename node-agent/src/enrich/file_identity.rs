@@ -1,8 +1,9 @@
 //! Recognises the files behind paths in rules, whatever path they are opened by.
 //!
-//! A hard link, a bind mount and `/proc/self/root/...` refer to the same device and inode number as the path in the
-//! rule. The map from these numbers to paths is rebuilt every few seconds, because a path can refer to another file
-//! later. File systems reuse inode numbers, so a file that is found under an unexpected path is verified first.
+//! A hard link, a bind mount and `/proc/self/root/...` refer to the same device and inode number as
+//! the path in the rule. The map from these numbers to paths is rebuilt every few seconds, because
+//! a path can refer to another file later. File systems reuse inode numbers, so a file that is
+//! found under an unexpected path is verified first.
 //!
 //! Subvolumes of btrfs and layers of an overlay, both called volumes here, number their files
 //! independently, but the BPF programs report one device for all of them. Only `stat` tells them
@@ -20,7 +21,8 @@ use crate::metrics::gauge;
 /// Interval at which the map from device and inode numbers to paths is rebuilt.
 const REFRESH_NS: u64 = 10_000_000_000;
 
-/// Minimum interval between rebuilds that are caused by unknown hard links; each needs one `stat` per path.
+/// Minimum interval between rebuilds that are caused by unknown hard links; each needs one `stat`
+/// per path.
 const REFRESH_ON_DEMAND_NS: u64 = 1_000_000_000;
 
 /// Limit of verified paths for each file; further ones are accepted without verification.
@@ -115,7 +117,8 @@ impl FileIdentities {
         now_ns: u64,
         host: &mut dyn Host,
     ) -> &[Text] {
-        // A directory or a pipe can get the number of a replaced file. The type is 0 if it is unknown.
+        // A directory or a pipe can get the number of a replaced file. The type is 0 if it is
+        // unknown.
         if !matches!(file.mode & TYPE_MASK, REGULAR | 0) {
             return &[];
         }
@@ -145,8 +148,9 @@ impl FileIdentities {
         known.map_or(&[], |known| known.names.as_slice())
     }
 
-    /// Returns whether the inode number belonged to another file at the time of the event. A file with several hard links
-    /// is assumed to be the known one, because an attacker could use a link to hide the access.
+    /// Returns whether the inode number belonged to another file at the time of the event. A file
+    /// with several hard links is assumed to be the known one, because an attacker could use a link
+    /// to hide the access.
     fn is_outdated(
         &mut self,
         key: (u64, u64),

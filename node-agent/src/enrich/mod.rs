@@ -1,5 +1,5 @@
-//! Converts kernel events into events for the rules: adds processes and their ancestors, users, containers, file names
-//! and Falco's parameters.
+//! Converts kernel events into events for the rules: adds processes and their ancestors, users,
+//! containers, file names and Falco's parameters.
 //!
 //! Start reading at [`Enricher::handle`]. The enricher keeps tables of processes, containers,
 //! accounts and sockets, and gets everything that is not in an event from a [`Host`].

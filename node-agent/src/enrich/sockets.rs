@@ -1,7 +1,7 @@
 //! State of sockets, and the `fd.*` fields of events on them.
 //!
-//! A record contains the addresses of a socket, but neither which side connected nor the previous peer of an
-//! unconnected UDP socket. This module tracks them by the inode number of the socket.
+//! A record contains the addresses of a socket, but neither which side connected nor the previous
+//! peer of an unconnected UDP socket. This module tracks them by the inode number of the socket.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -77,7 +77,8 @@ impl SocketTable {
     }
 }
 
-/// Returns the type of the file descriptor. An IPv6 socket with an IPv4 peer counts as IPv4, as in Falco.
+/// Returns the type of the file descriptor. An IPv6 socket with an IPv4 peer counts as IPv4, as in
+/// Falco.
 pub(super) fn kind(socket: &SocketObject, peer: Option<Endpoint>) -> FdKind {
     match socket.family {
         AF_UNIX => FdKind::Unix,
@@ -159,8 +160,8 @@ pub(super) fn unix_tuple_text(socket: &SocketObject, given: Option<&Address>) ->
     format!("{own:x}->{peer:x} {}", path.as_deref().unwrap_or_default())
 }
 
-/// Returns the file descriptor of a socket. In Falco, a socket whose role is unknown has no transport protocol, and
-/// rules depend on that.
+/// Returns the file descriptor of a socket. In Falco, a socket whose role is unknown has no
+/// transport protocol, and rules depend on that.
 pub(super) fn descriptor(number: i64, socket: &SocketObject, state: SocketState) -> FileDescriptor {
     let local = endpoint(socket.local.as_ref());
     let ip = matches!(socket.family, AF_INET | AF_INET6);

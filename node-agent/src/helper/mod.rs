@@ -1,11 +1,12 @@
 //! Runs lookups that can block in processes of their own, with a deadline.
 //!
-//! Whoever serves a file system can keep a reader in the kernel for ever, where no signal ends it. A thread in that state
-//! would prevent the exit of the agent, and keep its spool and its port in use. So the agent starts a supervisor before it
-//! drops its privileges, and the supervisor starts a worker whenever the agent needs one.
+//! Whoever serves a file system can keep a reader in the kernel for ever, where no signal ends it.
+//! A thread in that state would prevent the exit of the agent, and keep its spool and its port in
+//! use. So the agent starts a supervisor before it drops its privileges, and the supervisor starts
+//! a worker whenever the agent needs one.
 //!
-//! If the supervisor does not answer, threads take the place of workers. In commands that capture no events, lookups run on
-//! the calling thread.
+//! If the supervisor does not answer, threads take the place of workers. In commands that capture
+//! no events, lookups run on the calling thread.
 
 mod lookup;
 mod message;

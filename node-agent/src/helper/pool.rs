@@ -1,8 +1,8 @@
 //! The workers that read files, and the limits for waiting for them.
 //!
 //! Overflow policy: a lookup that times out or exceeds a limit has no answer, and is counted. A
-//! worker that is stuck is set aside until it answers. Meanwhile only lookups with the same name and
-//! subject are rejected; all others get a new worker.
+//! worker that is stuck is set aside until it answers. Meanwhile only lookups with the same name
+//! and subject are rejected; all others get a new worker.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -69,7 +69,8 @@ struct StuckWorker {
     worker: Worker,
 }
 
-/// Lets workers run these lookups from now on. Must be called before the agent drops its privileges.
+/// Lets workers run these lookups from now on. Must be called before the agent drops its
+/// privileges.
 pub(crate) fn start(lookups: &'static [&dyn AnyLookup]) -> std::io::Result<()> {
     LOOKUPS.get_or_init(|| lookups);
     Supervisor::start()
@@ -140,8 +141,8 @@ enum Attempt<A> {
 
 impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
     /// Runs the lookup in a worker; returns `None` if there is no answer in time. `subject` must be
-    /// equal for requests that would hang for the same reason, such as requests about one process or
-    /// one mount namespace.
+    /// equal for requests that would hang for the same reason, such as requests about one process
+    /// or one mount namespace.
     pub(crate) fn call(&self, subject: u32, request: Q) -> Option<A> {
         if LOOKUPS.get().is_none() {
             return Some((self.run)(request));

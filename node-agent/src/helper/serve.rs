@@ -115,8 +115,8 @@ pub(super) fn answer(socket: &UnixStream, lookups: &[&dyn AnyLookup]) -> anyhow:
     }
 }
 
-/// The main loop of the supervisor: sends its process ID, and then starts a worker for each request.
-/// A request is one byte with the role, and carries the socket for the new worker.
+/// The main loop of the supervisor: sends its process ID, and then starts a worker for each
+/// request. A request is one byte with the role, and carries the socket for the new worker.
 fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
     send(socket, &postcard::to_stdvec(&own_host_pid())?)?;
 

@@ -110,7 +110,8 @@ impl Worker {
 
     /// Returns the answer, and how long the lookup itself has taken.
     ///
-    /// Fails with [`io::ErrorKind::WouldBlock`] after the timeout. The worker cannot be used after any error.
+    /// Fails with [`io::ErrorKind::WouldBlock`] after the timeout. The worker cannot be used after
+    /// any error.
     pub(crate) fn call<Q, A>(
         &self,
         lookup: &Lookup<Q, A>,

@@ -1,7 +1,7 @@
 //! Files and processes of the host, for an agent in a container.
 //!
-//! Falco's DaemonSet mounts parts of the host below `HOST_ROOT`, including /proc. All other files of
-//! the host are found through the root directory of init, `/proc/1/root`.
+//! Falco's DaemonSet mounts parts of the host below `HOST_ROOT`, including /proc. All other files
+//! of the host are found through the root directory of init, `/proc/1/root`.
 
 mod mounts;
 mod named_files;
@@ -43,8 +43,8 @@ static PROC: LazyLock<PathBuf> = LazyLock::new(|| {
         .unwrap_or_else(|| "/proc".into())
 });
 
-/// The directories that contain files of the host, the preferred one first. The list is empty if the
-/// agent runs directly on the host.
+/// The directories that contain files of the host, the preferred one first. The list is empty if
+/// the agent runs directly on the host.
 static ROOTS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
     let init_root = host_proc().join("1/root");
     let has_other_files = LANDMARKS

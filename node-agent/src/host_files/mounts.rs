@@ -8,8 +8,8 @@ use super::{host_proc, is_in_pod};
 
 /// Mount points with the device numbers of their file systems.
 ///
-/// For btrfs and overlayfs, `stat` reports another device number than the BPF programs do. The mount
-/// table has the same number as the BPF programs.
+/// For btrfs and overlayfs, `stat` reports another device number than the BPF programs do. The
+/// mount table has the same number as the BPF programs.
 #[derive(Debug, Default)]
 pub(super) struct Mounts(Vec<(PathBuf, u64)>);
 
@@ -43,7 +43,8 @@ impl Mounts {
             .0
             .iter()
             .filter(|(point, _)| canonical.starts_with(point));
-        // A later mount on the same mount point covers the earlier one; `max_by_key` returns the last maximum.
+        // A later mount on the same mount point covers the earlier one; `max_by_key` returns the
+        // last maximum.
         containing
             .max_by_key(|(point, _)| point.components().count())
             .map_or(reported, |(_, device)| *device)

@@ -59,8 +59,8 @@ pub(crate) fn named_files(query: NamedFilesQuery) -> Vec<NamedFile> {
 
 /// Returns the file and the device that `stat` reports.
 ///
-/// Accepts only regular files. Other paths, such as `/dev/stdout` or `/proc/self/...`, refer to different files in each
-/// process.
+/// Accepts only regular files. Other paths, such as `/dev/stdout` or `/proc/self/...`, refer to
+/// different files in each process.
 fn named_file(path: &Text, until: Option<SystemTime>, mounts: &Mounts) -> Option<(NamedFile, u64)> {
     let canonical =
         resolve_on_host(Path::new(&**path)).filter(|canonical| !canonical.starts_with("/proc"))?;

@@ -9,7 +9,8 @@ pub(crate) const PID_NAMESPACE: usize = 0;
 pub(crate) const MOUNT_NAMESPACE: usize = 1;
 pub(crate) const USER_NAMESPACE: usize = 3;
 
-/// Returns the inode numbers of the pid, mount, net and user namespaces of a process; 0 for those that cannot be read.
+/// Returns the inode numbers of the pid, mount, net and user namespaces of a process; 0 for those
+/// that cannot be read.
 pub(crate) fn namespaces(pid: u32) -> [u32; 4] {
     ["pid", "mnt", "net", "user"].map(|name| namespace(pid, name))
 }

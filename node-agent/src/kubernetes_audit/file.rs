@@ -39,7 +39,8 @@ impl AuditFile {
         })
     }
 
-    /// Returns the next event, or `None` at the end. Invalid events are skipped, counted and logged.
+    /// Returns the next event, or `None` at the end. Invalid events are skipped, counted and
+    /// logged.
     ///
     /// # Errors
     /// When the file cannot be read.

@@ -5,8 +5,8 @@ use tiercel_alert::{Timestamp, lenient_json};
 use tiercel_detection::event::AuditEvent;
 use tracing::warn;
 
-/// Limit for a request body and for one event. API servers send batches of at most 10 MiB by default; Falco accepts 12
-/// MiB.
+/// Limit for a request body and for one event. API servers send batches of at most 10 MiB by
+/// default; Falco accepts 12 MiB.
 pub const BODY_BYTES_MAX: usize = 12 << 20;
 
 /// Why a text was not parsed as audit events.

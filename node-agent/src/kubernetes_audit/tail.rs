@@ -20,7 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Largest batch. The file itself is the queue for further events.
 const BATCH_EVENTS_MAX: usize = 256;
 
-/// Sends the events of a log file to the sink until the runtime stops. The file may be created later.
+/// Sends the events of a log file to the sink until the runtime stops. The file may be created
+/// later.
 pub fn tail(path: PathBuf, reads_old_events: bool, sink: AuditSink) {
     actix_rt::spawn(async move {
         let mut tail = Tail::new(path, !reads_old_events);
@@ -104,8 +105,8 @@ impl Tail {
             let count = file.read_until(b'\n', &mut self.line)?;
             self.position += count as u64;
             if !self.line.ends_with(b"\n") {
-                // The line is incomplete, or the end of the file is reached. A rotated file is closed
-                // only at its end; the next call opens the new file.
+                // The line is incomplete, or the end of the file is reached. A rotated file is
+                // closed only at its end; the next call opens the new file.
                 if count == 0 && self.is_replaced() {
                     self.file = None;
                 }

@@ -1,7 +1,8 @@
 //! Receives audit events from the webhook backend of API servers.
 //!
-//! Overflow policy: a request is answered after its batch was evaluated. While [`BATCHES_MAX`] batches are pending,
-//! further requests are rejected with status 429 and counted; API servers retry them.
+//! Overflow policy: a request is answered after its batch was evaluated. While [`BATCHES_MAX`]
+//! batches are pending, further requests are rejected with status 429 and counted; API servers
+//! retry them.
 
 use std::fmt;
 use std::future::Future;
@@ -30,7 +31,8 @@ use super::metrics::{count_invalid, count_rejected};
 use super::parse::{BODY_BYTES_MAX, parse};
 use crate::metrics::REJECTIONS;
 
-/// One thread is enough: an API server sends one batch at a time, and evaluation runs on other threads.
+/// One thread is enough: an API server sends one batch at a time, and evaluation runs on other
+/// threads.
 const THREADS: usize = 1;
 
 /// A cluster has a few API servers with a few connections each.

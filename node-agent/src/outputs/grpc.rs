@@ -1,8 +1,8 @@
 //! Falco's gRPC API, for falco-exporter and other clients of Falco.
 //!
-//! Each client gets all alerts while it is connected. Alerts that no client has read are kept for the next one, so that a
-//! client misses nothing when it restarts. Overflow policy: a client that reads too slowly loses the oldest alerts, which
-//! are counted.
+//! Each client gets all alerts while it is connected. Alerts that no client has read are kept for
+//! the next one, so that a client misses nothing when it restarts. Overflow policy: a client that
+//! reads too slowly loses the oldest alerts, which are counted.
 
 use std::fs;
 use std::os::unix::fs::FileTypeExt as _;
@@ -32,10 +32,12 @@ use super::stats::OutputStats;
 use crate::config::GrpcOutput;
 use crate::metrics::REJECTIONS;
 
-/// Alerts that a client may not have read yet: about 4 MB, one minute of a busy node while the client restarts.
+/// Alerts that a client may not have read yet: about 4 MB, one minute of a busy node while the
+/// client restarts.
 const QUEUE_ALERTS_MAX: usize = 4_096;
 
-/// More clients than there are programs that read the alerts of one node. Limits what a faulty one can cost.
+/// More clients than there are programs that read the alerts of one node. Limits what a faulty one
+/// can cost.
 const CLIENTS_MAX: usize = 32;
 
 /// All requests of the API are empty, so this only leaves room for fields that it may get.
@@ -58,14 +60,16 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long clients may take to read the last alerts when the agent stops.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The sending end of the queue. When it is dropped, clients get the remaining alerts, and the server stops.
+/// The sending end of the queue. When it is dropped, clients get the remaining alerts, and the
+/// server stops.
 pub(super) struct Grpc {
     queue: broadcast::Sender<Arc<outputs::Response>>,
     _running: DropGuard,
 }
 
 impl Grpc {
-    /// Starts the server and adds its thread to `threads`. That thread retries a socket that cannot be opened yet.
+    /// Starts the server and adds its thread to `threads`. That thread retries a socket that cannot
+    /// be opened yet.
     pub(super) fn start(
         config: &GrpcOutput,
         mut stats: OutputStats,
@@ -265,7 +269,8 @@ async fn send_all(
     }
 }
 
-/// Waits until the client sends no more requests. They are empty: alerts are sent without waiting for the next one.
+/// Waits until the client sends no more requests. They are empty: alerts are sent without waiting
+/// for the next one.
 async fn ended(requests: &mut Option<Streaming<outputs::Request>>) {
     if let Some(requests) = requests {
         while let Ok(Some(_)) = requests.message().await {}

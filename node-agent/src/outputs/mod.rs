@@ -1,5 +1,5 @@
-//! Local outputs: alerts as lines on stdout, in a file, in the system log, to a program or to an HTTP server, and Falco's
-//! gRPC API.
+//! Local outputs: alerts as lines on stdout, in a file, in the system log, to a program or to an
+//! HTTP server, and Falco's gRPC API.
 //!
 //! Each output has its own thread and queue. An output that is not available is retried, and never
 //! holds up detection.
@@ -119,7 +119,8 @@ impl Outputs {
         }
     }
 
-    /// Queues an alert and blocks while a queue is full, for sources that can wait. These alerts keep their order.
+    /// Queues an alert and blocks while a queue is full, for sources that can wait. These alerts
+    /// keep their order.
     pub fn send(&self, alert: Alert) {
         self.grpc.iter().for_each(|grpc| grpc.write(&alert));
         let alert = Arc::new(alert);
@@ -165,8 +166,8 @@ impl Outputs {
         self.counters.completed()
     }
 
-    /// Writes the queued alerts and closes the outputs. Returns false if this was not finished by the deadline: a stopped
-    /// reader of stdout can block the last line forever.
+    /// Writes the queued alerts and closes the outputs. Returns false if this was not finished by
+    /// the deadline: a stopped reader of stdout can block the last line forever.
     pub fn finish(&mut self, deadline: Instant) -> bool {
         self.workers.clear();
         self.grpc.clear();

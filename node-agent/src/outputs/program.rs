@@ -1,4 +1,5 @@
-//! A program that reads alerts from its standard input: one process for each alert, or one process for all.
+//! A program that reads alerts from its standard input: one process for each alert, or one process
+//! for all.
 
 use std::io;
 use std::process::Stdio;
@@ -56,7 +57,8 @@ impl Program {
         }
     }
 
-    /// Writes one line to the running process. A process that has exited or does not read is replaced at the next attempt.
+    /// Writes one line to the running process. A process that has exited or does not read is
+    /// replaced at the next attempt.
     async fn write_to_running(&mut self, line: &str) -> Result<(), Failure> {
         let mut running = match self.running.take() {
             Some(running) => running,

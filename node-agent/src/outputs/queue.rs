@@ -1,7 +1,8 @@
 //! The queue of one output, with a lane for each class of priorities, as in the spool.
 //!
-//! Alerts leave in their order while the output keeps up, and by priority when it does not. Overflow policy: a full lane
-//! rejects new alerts, so a flood displaces no alert of a higher class.
+//! Alerts leave in their order while the output keeps up, and by priority when it does not.
+//! Overflow policy: a full lane rejects new alerts, so a flood displaces no alert of a higher
+//! class.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

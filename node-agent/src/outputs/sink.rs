@@ -13,7 +13,8 @@ use tracing::info;
 
 use super::worker::{Failure, LineWriter};
 
-/// Writable by the owner, readable by the group: alerts contain command lines, which may contain secrets.
+/// Writable by the owner, readable by the group: alerts contain command lines, which may contain
+/// secrets.
 const FILE_MODE: u32 = 0o640;
 
 /// Writes lines without a buffer.

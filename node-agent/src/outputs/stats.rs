@@ -1,4 +1,5 @@
-//! Counts the written and failed alerts of each output, and logs only the first of several failures in a row.
+//! Counts the written and failed alerts of each output, and logs only the first of several failures
+//! in a row.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use tracing::{info, warn};
 use crate::health::report_problem;
 use crate::metrics::{counter, counter_with};
 
-/// Why an alert was not written. The counters exist from the start, so that the first failure is visible as an increase.
+/// Why an alert was not written. The counters exist from the start, so that the first failure is
+/// visible as an increase.
 const REASONS: [&str; 3] = ["queue_full", "write_failed", "delivery_failed"];
 
 /// Name and description of a metric.

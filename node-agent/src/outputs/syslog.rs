@@ -56,8 +56,8 @@ impl LineWriter for Syslog {
     }
 }
 
-/// Formats a message as in RFC 3164, without the host name, which local sockets omit. Falco's priorities have the numbers
-/// of the severities of syslog.
+/// Formats a message as in RFC 3164, without the host name, which local sockets omit. Falco's
+/// priorities have the numbers of the severities of syslog.
 pub(super) fn datagram(alert: &Alert, line: &str, process_id: u32, time_zone: &TimeZone) -> String {
     let timestamp =
         jiff::Timestamp::from_nanosecond(i128::from(alert.time.0)).unwrap_or(jiff::Timestamp::MAX);

@@ -1,8 +1,9 @@
 //! The thread of one output, so that it delays neither detection nor other outputs.
 //!
-//! A failed attempt is repeated until it succeeds, so that no alert is lost while a directory is missing or a server
-//! restarts. Overflow policy: while a lane of the queue is full, new alerts of that lane are
-//! dropped, and so is its oldest alert if it fails again. All dropped alerts are counted.
+//! A failed attempt is repeated until it succeeds, so that no alert is lost while a directory is
+//! missing or a server restarts. Overflow policy: while a lane of the queue is full, new alerts of
+//! that lane are dropped, and so is its oldest alert if it fails again. All dropped alerts are
+//! counted.
 
 use std::future::Future;
 use std::io;
@@ -29,7 +30,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a source that can wait checks a full queue.
 const WAIT_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How long one line is retried. A line that a server never accepts must not block the following ones forever.
+/// How long one line is retried. A line that a server never accepts must not block the following
+/// ones forever.
 const RETRY_TIME_MAX: Duration = Duration::from_hours(24);
 
 /// Delay after the first failed attempt. It doubles with each further one.
@@ -79,7 +81,8 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// The sending end of the queue. When it is dropped, the thread delivers the queued alerts and exits.
+/// The sending end of the queue. When it is dropped, the thread delivers the queued alerts and
+/// exits.
 pub(super) struct Worker {
     shared: Arc<Shared>,
 }
@@ -131,7 +134,8 @@ impl Worker {
         self.push(alert, lane);
     }
 
-    /// Queues an alert after all earlier ones. Waits for a slow destination, but not for one that fails.
+    /// Queues an alert after all earlier ones. Waits for a slow destination, but not for one that
+    /// fails.
     pub(super) fn send(&self, alert: &Arc<Alert>) {
         while self.shared.queue.is_full(Lane::Rest)
             && !self.shared.is_failing.load(Ordering::Relaxed)
@@ -141,7 +145,8 @@ impl Worker {
         self.push(alert, Lane::Rest);
     }
 
-    /// Returns the name of the output and the number of alerts that it has dropped since the previous call, if any.
+    /// Returns the name of the output and the number of alerts that it has dropped since the
+    /// previous call, if any.
     pub(super) fn take_dropped(&self) -> Option<(&'static str, u64)> {
         let dropped = self.shared.dropped.swap(0, Ordering::Relaxed);
         (dropped > 0).then(|| (self.shared.stats.output(), dropped))
@@ -222,7 +227,8 @@ impl<W: LineWriter> Delivery<W> {
 
             let retried_for = queued.failed_at.get_or_insert_with(Instant::now).elapsed();
             let drop_reason = drop_reason(self.shared.queue.is_full(queued.lane), retried_for);
-            // The delay also precedes a drop, because it protects the destination from the next line.
+            // The delay also precedes a drop, because it protects the destination from the next
+            // line.
             tokio::time::sleep(delay).await;
             if let Some(reason) = drop_reason {
                 break reason;

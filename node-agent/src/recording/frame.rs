@@ -10,7 +10,8 @@ use super::{Damage, MAGIC, RecordingError, VERSION, VERSION_MIN};
 use crate::capture::KernelEvent;
 use crate::enrich::{Answer, Snapshot};
 
-/// Maximum length of a frame. The snapshot is the largest one: 10 KiB for each of 100,000 processes.
+/// Maximum length of a frame. The snapshot is the largest one: 10 KiB for each of 100,000
+/// processes.
 pub(super) const FRAME_BYTES_MAX: u32 = 1 << 30;
 
 /// Size of the length and the checksum that precede the payload of a frame.

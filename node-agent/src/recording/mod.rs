@@ -1,11 +1,12 @@
-//! Capture files of Tiercel (`.tcap`): kernel events, with all host data that is needed to replay them on another host.
+//! Capture files of Tiercel (`.tcap`): kernel events, with all host data that is needed to replay
+//! them on another host.
 //!
 //! ```text
 //! file   = magic (8 bytes) version (u16) frame*
 //! frame  = length (u32) checksum (u32, CRC-32 of the payload) payload (postcard)
 //! ```
-//! Numbers are little-endian. The first frame is the snapshot of the host. Each event is followed by
-//! the answers of the host to the lookups that the enricher made for that event.
+//! Numbers are little-endian. The first frame is the snapshot of the host. Each event is followed
+//! by the answers of the host to the lookups that the enricher made for that event.
 
 mod error;
 mod frame;

@@ -26,8 +26,8 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Opens a capture file and verifies all of its frames. Events are decoded later, by the source. The answers are read
-    /// now, because they follow the events that need them.
+    /// Opens a capture file and verifies all of its frames. Events are decoded later, by the
+    /// source. The answers are read now, because they follow the events that need them.
     pub fn open(path: &Path) -> Result<Self, RecordingError> {
         let mut frames = Frames::open(path)?;
         let mut snapshot = None;

@@ -1,4 +1,5 @@
-//! Records the events of this machine to a file, with all data about the machine that a replay needs.
+//! Records the events of this machine to a file, with all data about the machine that a replay
+//! needs.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,9 +21,11 @@ pub struct Recorder {
     pub ring_buffer_size: u32,
     /// The processes to record.
     pub scope: Scope,
-    /// Whether to record the environment of processes, up to 4 KiB per exec. It often contains secrets.
+    /// Whether to record the environment of processes, up to 4 KiB per exec. It often contains
+    /// secrets.
     pub environment: bool,
-    /// The paths in the rules. A replay recognises a file under another name only if its path was looked up here.
+    /// The paths in the rules. A replay recognises a file under another name only if its path was
+    /// looked up here.
     pub paths: BTreeSet<Text>,
     /// The recording ends when the file has this size.
     pub bytes_max: u64,

@@ -18,7 +18,8 @@ pub struct Writer<W: Write> {
 }
 
 impl Writer<BufWriter<File>> {
-    /// Creates or replaces the file. Only its owner can read it, because arguments of programs may contain secrets.
+    /// Creates or replaces the file. Only its owner can read it, because arguments of programs may
+    /// contain secrets.
     pub fn create(path: &Path, snapshot: &Snapshot) -> Result<Self, RecordingError> {
         use std::os::unix::fs::OpenOptionsExt;
         let file = File::options()

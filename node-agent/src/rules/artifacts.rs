@@ -328,7 +328,8 @@ fn until_next(interval: Duration) -> Duration {
     interval.saturating_sub(elapsed) + SPREAD.min(interval / 2).mul_f64(rand::random())
 }
 
-/// Finds user and password for a host in Docker's `config.json`, or in falcoctl's `HOST,USER,PASSWORD;...`.
+/// Finds user and password for a host in Docker's `config.json`, or in falcoctl's
+/// `HOST,USER,PASSWORD;...`.
 fn credentials(text: &str, host: &str) -> Option<(String, String)> {
     match serde_json::from_str::<Value>(text) {
         Ok(config) => docker_credentials(&config, host),

@@ -24,7 +24,8 @@ impl Express {
         (Self(sender), receiver)
     }
 
-    /// Returns the usage since the previous call or change of the rules; `None` if detection has stopped.
+    /// Returns the usage since the previous call or change of the rules; `None` if detection has
+    /// stopped.
     pub(crate) async fn take_usage(&self) -> Option<Usage> {
         let (sender, usage) = oneshot::channel();
         self.0.send(Request::TakeUsage(sender)).await.ok()?;

@@ -21,7 +21,8 @@ use crate::capture::syscall::recorded_kinds;
 use crate::config::{CaptureSource, RulesConfig};
 use crate::health::report_problem;
 
-/// Largest rule file. All official files together have 140 kB, a list of a million hashes has 70 MB.
+/// Largest rule file. All official files together have 140 kB, a list of a million hashes has 70
+/// MB.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
 /// Paths whose absence is not reported: Falco lists them by default, but most installations do not
@@ -39,14 +40,17 @@ pub struct LoadedRules {
     /// The errors and warnings.
     pub report: LoadReport,
     pub digests: Vec<FileDigest>,
-    /// A digest of all files and of the options that select rules. The cluster uses it to compare the nodes.
+    /// A digest of all files and of the options that select rules. The cluster uses it to compare
+    /// the nodes.
     pub sha256: String,
-    /// A message for each switch that selects no rule, and one if the Sigma files have no usable rule.
+    /// A message for each switch that selects no rule, and one if the Sigma files have no usable
+    /// rule.
     pub unused_switches: Vec<String>,
 }
 
 impl LoadedRules {
-    /// Returns the reasons why the rules, although valid, detect less than the configuration suggests.
+    /// Returns the reasons why the rules, although valid, detect less than the configuration
+    /// suggests.
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         let none = (self.report.rules_enabled == 0)
             .then_some("no rule is enabled, so nothing is detected without a rule bundle");
@@ -76,7 +80,8 @@ impl LoadedRules {
     }
 }
 
-/// Replaces a very long condition with its digest, so that the cluster still shows whether nodes differ.
+/// Replaces a very long condition with its digest, so that the cluster still shows whether nodes
+/// differ.
 fn shorten_condition(item: &mut Value) {
     if let Value::String(condition) = &mut item["details"]["condition_compiled"]
         && condition.len() > DESCRIBED_BYTES_MAX
@@ -137,8 +142,8 @@ pub fn load(config: &RulesConfig) -> Result<LoadedRules, ReadError> {
     load_for(config, &Pulled::Unused, None)
 }
 
-/// Reads and loads the configured rules, with a warning for each rule that needs other events than the `recorded` ones.
-/// `None` disables the warnings, for sources such as capture files.
+/// Reads and loads the configured rules, with a warning for each rule that needs other events than
+/// the `recorded` ones. `None` disables the warnings, for sources such as capture files.
 ///
 /// # Errors
 /// If a file or directory cannot be read. Errors in the rules are in the report.
@@ -189,7 +194,8 @@ pub fn recorded_by(source: &CaptureSource) -> Option<KindSet> {
     }
 }
 
-/// Returns the files that are loaded before the configured ones: the built-in rules, those from registries, or both.
+/// Returns the files that are loaded before the configured ones: the built-in rules, those from
+/// registries, or both.
 pub(super) fn base_files(config: &RulesConfig, pulled: &Pulled) -> Vec<RuleFile> {
     let (needs_builtin, pulled) = match pulled {
         Pulled::Unused => (config.files.is_empty(), &[][..]),

@@ -52,7 +52,8 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
-    /// Lists the rules of an agent that gets the `recorded` system calls, and Kubernetes audit events if `with_audit`.
+    /// Lists the rules of an agent that gets the `recorded` system calls, and Kubernetes audit
+    /// events if `with_audit`.
     pub(super) fn of(loaded: &LoadedRules, recorded: Option<KindSet>, with_audit: bool) -> Self {
         let diagnostics = loaded.report.errors().chain(loaded.report.warnings());
         let mut inactive: BTreeMap<_, _> = diagnostics.filter_map(omitted_rule).collect();
@@ -81,7 +82,8 @@ impl Inventory {
         let (kept_before, removed): (Vec<_>, _) =
             old.names().partition(|name| after.contains_key(name));
 
-        // A rule that has moved counts as changed, because the order decides which rule matches first.
+        // A rule that has moved counts as changed, because the order decides which rule matches
+        // first.
         let changed = kept
             .into_iter()
             .zip(kept_before)
@@ -120,8 +122,8 @@ pub(super) struct RuleChanges {
 }
 
 impl RuleChanges {
-    /// Returns the priority of the alert about these changes. Even added rules are a warning, because
-    /// a new rule can match first and so hide the rules after it.
+    /// Returns the priority of the alert about these changes. Even added rules are a warning,
+    /// because a new rule can match first and so hide the rules after it.
     pub(super) fn priority(&self) -> Priority {
         if self.removed.is_empty() {
             Priority::Warning

@@ -1,8 +1,8 @@
 //! Decides which rule files become active.
 //!
-//! A reload takes all files or none. At the start there are no rules to keep, so an invalid file is replaced with its last
-//! valid version. If no such version is saved, the valid rules of the file are loaded. A rule bundle
-//! replaces all configured files.
+//! A reload takes all files or none. At the start there are no rules to keep, so an invalid file is
+//! replaced with its last valid version. If no such version is saved, the valid rules of the file
+//! are loaded. A rule bundle replaces all configured files.
 
 use std::path::{Path, PathBuf};
 
@@ -54,8 +54,8 @@ struct Candidate {
 }
 
 impl RuleLoader {
-    /// Creates a loader. `recorded` are the events of the source; `None` for capture files. Without a state directory, the
-    /// loader knows nothing about earlier runs.
+    /// Creates a loader. `recorded` are the events of the source; `None` for capture files. Without
+    /// a state directory, the loader knows nothing about earlier runs.
     pub fn new(
         config: RulesConfig,
         recorded: Option<KindSet>,
@@ -75,8 +75,8 @@ impl RuleLoader {
         }
     }
 
-    /// Sets whether the agent uses the Kubernetes API. If it does not, rules that need the API get a
-    /// warning.
+    /// Sets whether the agent uses the Kubernetes API. If it does not, rules that need the API get
+    /// a warning.
     #[must_use]
     pub fn with_kubernetes_api(self, is_used: bool) -> Self {
         Self {
@@ -218,7 +218,8 @@ impl RuleLoader {
         self.changes.take()
     }
 
-    /// Saves the active rules. Called after the changes were reported, so that a start that fails cannot hide them.
+    /// Saves the active rules. Called after the changes were reported, so that a start that fails
+    /// cannot hide them.
     pub(super) fn save(&mut self) {
         if let (Some(rules), Some(directory)) = (self.unsaved.take(), &self.state_directory)
             && let Err(error) = rules.write(directory)
@@ -249,8 +250,8 @@ impl RuleLoader {
             .collect()
     }
 
-    /// Returns the built-in and pulled files, which are loaded before the configured files. They are
-    /// not part of the saved rules.
+    /// Returns the built-in and pulled files, which are loaded before the configured files. They
+    /// are not part of the saved rules.
     fn base_files(&self) -> Vec<RuleFile> {
         files::base_files(&self.config, &self.pulled)
     }
@@ -266,8 +267,8 @@ impl RuleLoader {
 
     /// Replaces the invalid files with their saved versions.
     ///
-    /// If a saved version is invalid now too, the cause is in another file, such as a macro that was
-    /// removed. Then all files are replaced with their saved versions.
+    /// If a saved version is invalid now too, the cause is in another file, such as a macro that
+    /// was removed. Then all files are replaced with their saved versions.
     fn restore(&self, invalid: Candidate, saved: &SavedRules) -> Candidate {
         let mut files = Vec::new();
         for (file, report) in invalid.files.into_iter().zip(&invalid.loaded.report.files) {

@@ -1,4 +1,5 @@
-//! Which rules are active: reads, reloads and reports rule files, artifacts of registries, and the rule bundles of the cluster.
+//! Which rules are active: reads, reloads and reports rule files, artifacts of registries, and the
+//! rule bundles of the cluster.
 
 mod artifacts;
 pub mod builtin;

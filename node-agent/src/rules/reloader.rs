@@ -30,7 +30,8 @@ const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
 const PLUGIN_MISSING: &str = "Tiercel internal: plugin not supported";
 const BUNDLE_FAILED: &str = "Tiercel internal: rule bundle failed";
 
-/// How often the limits of a trial are checked, and so about how long a wrong rule can raise alerts.
+/// How often the limits of a trial are checked, and so about how long a wrong rule can raise
+/// alerts.
 const BUNDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The limit for the errors in one alert. The log contains all errors.
@@ -85,7 +86,8 @@ pub struct Reloader {
 }
 
 impl Reloader {
-    /// Reports the first load. Then starts waiting for SIGHUP and, if configured, for changes of the files.
+    /// Reports the first load. Then starts waiting for SIGHUP and, if configured, for changes of
+    /// the files.
     ///
     /// # Errors
     /// If a thread cannot be started.

@@ -24,7 +24,8 @@ pub(super) struct SavedRules {
 }
 
 impl SavedRules {
-    /// Reads the rules of the previous run. Returns `None` at the first start, or if the file is damaged.
+    /// Reads the rules of the previous run. Returns `None` at the first start, or if the file is
+    /// damaged.
     pub(super) fn read(directory: &Path) -> Option<Self> {
         let path = directory.join(FILE_NAME);
         let saved = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));

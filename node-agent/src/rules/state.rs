@@ -31,15 +31,18 @@ pub(super) struct RulesStatus {
     pub(super) files: Vec<FileDigest>,
     /// The errors in the files on disk.
     pub(super) errors: FileErrors,
-    /// The errors in the active files. Only the start activates files with errors; a reload does not.
+    /// The errors in the active files. Only the start activates files with errors; a reload does
+    /// not.
     pub(super) active_errors: FileErrors,
     /// The number of enabled rules.
     pub(super) enabled: usize,
     /// The rules in the active files.
     pub(super) inventory: Inventory,
-    /// The number of rules that are omitted because they need a plugin that is not built in or not configured.
+    /// The number of rules that are omitted because they need a plugin that is not built in or not
+    /// configured.
     pub(super) without_plugin: usize,
-    /// Whether rules use owners or namespaces of pods, although the agent does not ask the Kubernetes API for them.
+    /// Whether rules use owners or namespaces of pods, although the agent does not ask the
+    /// Kubernetes API for them.
     pub(super) lacks_owners: bool,
     /// A message for each switch that selects no rule.
     pub(super) unused_switches: Vec<String>,

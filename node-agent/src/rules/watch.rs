@@ -1,7 +1,7 @@
 //! Detects changes of rule files by comparing their metadata.
 //!
-//! inotify watches inodes and not paths. So it misses links that are replaced, writes through a hard link in another
-//! directory, mounts, and changes on network file systems.
+//! inotify watches inodes and not paths. So it misses links that are replaced, writes through a
+//! hard link in another directory, mounts, and changes on network file systems.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -53,7 +53,8 @@ impl RuleWatch {
         }
     }
 
-    /// Returns whether files have changed. A change is reported when it is over, because editors write in several steps.
+    /// Returns whether files have changed. A change is reported when it is over, because editors
+    /// write in several steps.
     pub fn take_change(&mut self, now: Instant) -> bool {
         if now < self.checked_at + self.interval() {
             return false;
@@ -107,7 +108,8 @@ mod tests {
 
     use super::*;
 
-    /// Watches `rules` after the first shell command, and returns whether a change is reported after each further one.
+    /// Watches `rules` after the first shell command, and returns whether a change is reported
+    /// after each further one.
     fn reports(setup: &str, commands: &[&str]) -> Vec<bool> {
         let folder = tempfile::tempdir().unwrap();
         let run = |script| {

@@ -1,4 +1,5 @@
-//! The actor of self-protection, on its own arbiter: waits for events of the [`Monitor`] and sends alerts to detection.
+//! The actor of self-protection, on its own arbiter: waits for events of the [`Monitor`] and sends
+//! alerts to detection.
 //!
 //! Overflow policy: while the mailbox of detection is full, alerts wait in a queue, with critical
 //! alerts first. Alerts beyond the limit of that queue are dropped, counted and reported.

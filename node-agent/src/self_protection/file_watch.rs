@@ -19,8 +19,8 @@ use crate::rules::with_contents;
 /// Size of the read buffer: some hundred events.
 pub(super) const READ_BYTES: usize = 16 << 10;
 
-/// Limit of watched directories with Sigma rules. Each needs a fanotify group, and the kernel allows
-/// a user 128 groups. SigmaHQ's `rules/linux` needs 15.
+/// Limit of watched directories with Sigma rules. Each needs a fanotify group, and the kernel
+/// allows a user 128 groups. SigmaHQ's `rules/linux` needs 15.
 const SIGMA_DIRECTORIES_MAX: usize = 48;
 
 /// Size of `struct fanotify_event_metadata`.
@@ -64,8 +64,9 @@ pub(super) struct Change {
 pub struct FileWatch(Vec<WatchedDirectory>);
 
 impl FileWatch {
-    /// Opens the fanotify groups. Must be called while the agent has all privileges: otherwise the kernel does not report
-    /// process IDs. Kernels before 5.9 do not report file names, so no file is watched there.
+    /// Opens the fanotify groups. Must be called while the agent has all privileges: otherwise the
+    /// kernel does not report process IDs. Kernels before 5.9 do not report file names, so no file
+    /// is watched there.
     pub fn open(config: &Config, config_files: &[PathBuf]) -> Self {
         let mut directories = Vec::new();
         for path in input_paths(config, config_files) {
@@ -157,8 +158,8 @@ fn sigma_directories(config: &Config) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Returns the existing files and directories that `self_protection.enforce` protects. The files of a rule directory are
-/// listed as well, because they can be links.
+/// Returns the existing files and directories that `self_protection.enforce` protects. The files of
+/// a rule directory are listed as well, because they can be links.
 pub fn protected_paths(config: &Config, config_files: &[PathBuf]) -> Vec<PathBuf> {
     let rules = config
         .rules

@@ -86,7 +86,8 @@ impl BpfCommand {
         match number {
             // MAP_UPDATE_ELEM, MAP_UPDATE_BATCH
             2 | 26 => Self::Change("updated"),
-            // MAP_DELETE_ELEM, MAP_DELETE_BATCH, MAP_LOOKUP_AND_DELETE_ELEM, MAP_LOOKUP_AND_DELETE_BATCH
+            // MAP_DELETE_ELEM, MAP_DELETE_BATCH, MAP_LOOKUP_AND_DELETE_ELEM,
+            // MAP_LOOKUP_AND_DELETE_BATCH
             3 | 27 | 21 | 25 => Self::Change("deleted an entry of"),
             // MAP_FREEZE
             22 => Self::Change("froze"),

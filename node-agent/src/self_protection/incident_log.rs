@@ -9,8 +9,8 @@ use tiercel_detection::OutputContext;
 
 use super::incident::{Incident, TamperAction};
 
-/// Time in which incidents of the same kind and process are combined. For example, a tool that lists
-/// all BPF programs opens a dozen of the agent's programs.
+/// Time in which incidents of the same kind and process are combined. For example, a tool that
+/// lists all BPF programs opens a dozen of the agent's programs.
 const WINDOW_NS: u64 = 5_000_000_000;
 
 /// Limit of open windows. When it is reached, the oldest window is closed early.

@@ -1,4 +1,5 @@
-//! Self-protection: detects access to the agent, its BPF objects and its files, independently of the rules.
+//! Self-protection: detects access to the agent, its BPF objects and its files, independently of
+//! the rules.
 
 pub mod actor;
 mod file_watch;

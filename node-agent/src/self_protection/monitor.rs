@@ -288,7 +288,8 @@ impl Monitor {
     }
 
     /// Returns descriptors that are readable when there are events. The spool is not included,
-    /// because the agent itself writes to it all the time; its changes are read with each heartbeat.
+    /// because the agent itself writes to it all the time; its changes are read with each
+    /// heartbeat.
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
         std::iter::once(self.programs.as_fd())
             .chain(self.files.descriptors())

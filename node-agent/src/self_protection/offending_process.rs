@@ -1,4 +1,5 @@
-//! The process that accessed the agent: data that the kernel copied at that time, completed from /proc.
+//! The process that accessed the agent: data that the kernel copied at that time, completed from
+//! /proc.
 
 use tiercel_alert::{FieldValue, Text};
 use tiercel_ebpf::self_protection::Actor;
@@ -13,7 +14,8 @@ const TICK_NS: u64 = 10_000_000;
 /// The init process of the host, which starts and stops services.
 const INIT_PID: u32 = 1;
 
-/// Container runtimes that stop a container with a process of their own, which is not the parent of the agent.
+/// Container runtimes that stop a container with a process of their own, which is not the parent of
+/// the agent.
 const CONTAINER_RUNTIMES: [&str; 2] = ["runc", "crun"];
 
 /// A process that accessed the agent.
@@ -72,8 +74,8 @@ impl OffendingProcess {
         }
     }
 
-    /// Adds data from /proc if the process is still running. `started_boot_ns` guards against a later
-    /// process with the same ID; with `None`, any process with that ID is accepted.
+    /// Adds data from /proc if the process is still running. `started_boot_ns` guards against a
+    /// later process with the same ID; with `None`, any process with that ID is accepted.
     pub(super) fn complete(&mut self, started_boot_ns: Option<u64>, host: &mut LinuxHost) {
         let is_same = |process: &ScannedProcess| {
             started_boot_ns.is_none_or(|started| started / TICK_NS == process.start_ticks)
@@ -97,7 +99,8 @@ impl OffendingProcess {
             .unwrap_or_else(|| self.uid.to_string().into());
     }
 
-    /// Returns whether the process manages the agent: init, the parent, or the runtime of its container.
+    /// Returns whether the process manages the agent: init, the parent, or the runtime of its
+    /// container.
     pub(super) fn is_manager(&self, own_parent: u32) -> bool {
         let program = self.program.rsplit('/').next().unwrap_or_default();
         let is_runtime = own_parent != INIT_PID

@@ -16,7 +16,8 @@ use crate::config::{Config, GrpcOutput};
 /// The lowest port on which a process can listen without a capability.
 const UNPRIVILEGED_PORTS: u16 = 1024;
 
-/// The capabilities for BPF programs, for data of other users' processes in /proc, and for files and sockets of other users.
+/// The capabilities for BPF programs, for data of other users' processes in /proc, and for files
+/// and sockets of other users.
 const NEEDED: CapabilitySet = CapabilitySet::BPF
     .union(CapabilitySet::PERFMON)
     .union(CapabilitySet::SYS_PTRACE)
@@ -53,8 +54,8 @@ fn kept(config: &Config) -> CapabilitySet {
 /// Drops the capabilities that the agent does not need, for this thread and all threads that it
 /// starts.
 ///
-/// An output program may need any capability, for example to block an address. If one is configured, programs that the agent
-/// starts keep the privileges of root.
+/// An output program may need any capability, for example to block an address. If one is
+/// configured, programs that the agent starts keep the privileges of root.
 ///
 /// # Errors
 /// If a capability cannot be dropped.

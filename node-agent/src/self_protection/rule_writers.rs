@@ -1,6 +1,7 @@
 //! Finds out which process has changed a rule file.
 //!
-//! The files themselves are watched as well as their directories, so that a write through a link is attributed too.
+//! The files themselves are watched as well as their directories, so that a write through a link is
+//! attributed too.
 
 use std::path::{Path, PathBuf};
 
@@ -35,7 +36,8 @@ impl RuleWriters {
         Self(group.filter(|_| has_host_pids()))
     }
 
-    /// Replaces the watched files and directories. For a link, both the link and its target are watched.
+    /// Replaces the watched files and directories. For a link, both the link and its target are
+    /// watched.
     pub(super) fn watch(&self, paths: &[PathBuf]) {
         let Some(group) = &self.0 else { return };
 

@@ -1,4 +1,5 @@
-//! Detects that the previous run of the agent was killed. An agent cannot report a SIGKILL before it is killed.
+//! Detects that the previous run of the agent was killed. An agent cannot report a SIGKILL before
+//! it is killed.
 //!
 //! The run marker is a file in the state directory that exists while the agent runs; a clean
 //! shutdown removes it. Its modification time is the last heartbeat. Its first line is the boot ID,
@@ -42,7 +43,8 @@ pub(super) struct UncleanShutdown {
 }
 
 impl RunMarker {
-    /// Writes the marker of this run. Also returns the marker of an earlier run that was not removed.
+    /// Writes the marker of this run. Also returns the marker of an earlier run that was not
+    /// removed.
     ///
     /// # Errors
     /// If the directory cannot be written, or another agent uses it.
@@ -127,7 +129,8 @@ fn modified_at(file: &File) -> io::Result<Timestamp> {
 }
 
 impl UncleanShutdown {
-    /// Returns an alert with the time without monitoring. `last_signal` is the last signal that the earlier run received.
+    /// Returns an alert with the time without monitoring. `last_signal` is the last signal that the
+    /// earlier run received.
     pub(super) fn alert(
         &self,
         last_signal: Option<&Incident>,

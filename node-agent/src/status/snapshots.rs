@@ -1,4 +1,5 @@
-//! Falco's metrics snapshots: at an interval, an alert or a line in a file with the metrics that Falco has too.
+//! Falco's metrics snapshots: at an interval, an alert or a line in a file with the metrics that
+//! Falco has too.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -116,8 +117,8 @@ fn snapshot_alert(
     )
 }
 
-/// Reads a page of Prometheus metrics, and returns the values by their key in snapshots. Series that
-/// have the same key are added up.
+/// Reads a page of Prometheus metrics, and returns the values by their key in snapshots. Series
+/// that have the same key are added up.
 fn values(page: &str) -> BTreeMap<String, f64> {
     let samples = page
         .lines()

@@ -1,4 +1,5 @@
-//! The connection: opens a stream to one aggregator and transfers requests and responses until it ends.
+//! The connection: opens a stream to one aggregator and transfers requests and responses until it
+//! ends.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -48,7 +49,8 @@ pub(super) struct Connection {
     pub(super) is_revoked: bool,
     pub(super) server_name: Option<String>,
     pub(super) inbox: mpsc::Receiver<ConnectionCommand>,
-    /// A weak sender, so that the worker stops when the last [`UplinkHandle`](super::UplinkHandle) is dropped.
+    /// A weak sender, so that the worker stops when the last [`UplinkHandle`](super::UplinkHandle)
+    /// is dropped.
     pub(super) worker: mpsc::WeakSender<WorkerCommand>,
 }
 
@@ -92,8 +94,8 @@ impl Connection {
         }
     }
 
-    /// Returns the credentials, freshly read from their files. First joins the cluster if joining is
-    /// configured and the certificate is missing, invalid or revoked.
+    /// Returns the credentials, freshly read from their files. First joins the cluster if joining
+    /// is configured and the certificate is missing, invalid or revoked.
     async fn credentials(&self, is_revoked: bool) -> anyhow::Result<&Credentials> {
         if let Some(config) = &self.join
             && (is_revoked || !has_certificate(&self.files, &config.name))
@@ -247,7 +249,8 @@ fn repeat_heartbeat(
     })
 }
 
-/// Sends the goodbye and waits until the aggregator closes the stream, which it does after it has read all requests.
+/// Sends the goodbye and waits until the aggregator closes the stream, which it does after it has
+/// read all requests.
 async fn say_goodbye(
     requests: mpsc::Sender<v1::ForwardRequest>,
     mut responses: Streaming<v1::ForwardResponse>,

@@ -1,6 +1,7 @@
 //! The interface of the uplink: a bounded queue to its worker thread.
 //!
-//! Overflow policy: the caller keeps the alerts and waits. The uplink drops nothing before the spool.
+//! Overflow policy: the caller keeps the alerts and waits. The uplink drops nothing before the
+//! spool.
 
 use std::future::Future;
 use std::io;
@@ -54,7 +55,8 @@ impl UplinkHandle {
         }
     }
 
-    /// Sets the content of the next heartbeats. Returns false if the queue is full or the uplink has stopped.
+    /// Sets the content of the next heartbeats. Returns false if the queue is full or the uplink
+    /// has stopped.
     pub fn try_report(&self, report: NodeReport) -> bool {
         self.commands
             .try_send(WorkerCommand::Report(report))
@@ -87,9 +89,9 @@ impl UplinkHandle {
         !self.commands.is_closed()
     }
 
-    /// Writes all queued alerts to disk and waits until they are acked, at most for the grace period. Returns the number of
-    /// alerts that remain in the spool, or `None` if the uplink has stopped. To be called during shutdown, after the last
-    /// alert was sent.
+    /// Writes all queued alerts to disk and waits until they are acked, at most for the grace
+    /// period. Returns the number of alerts that remain in the spool, or `None` if the uplink has
+    /// stopped. To be called during shutdown, after the last alert was sent.
     pub fn flush(&self, grace: Duration) -> impl Future<Output = Option<u64>> + use<> {
         let commands = self.commands.clone();
         async move {
@@ -105,14 +107,15 @@ impl UplinkHandle {
         }
     }
 
-    /// Announces a clean shutdown to the cluster and closes the connection. Returns when the cluster has received it, or
-    /// immediately without a connection.
+    /// Announces a clean shutdown to the cluster and closes the connection. Returns when the
+    /// cluster has received it, or immediately without a connection.
     pub fn say_goodbye(&self) -> impl Future<Output = ()> + use<> {
         let commands = self.commands.clone();
         async move {
             let (done, is_done) = oneshot::channel();
             if commands.send(WorkerCommand::Goodbye(done)).await.is_ok() {
-                // An error means that there is no connection. The cluster then detects that the agent is offline.
+                // An error means that there is no connection. The cluster then detects that the
+                // agent is offline.
                 is_done.await.unwrap_or_default();
             }
         }

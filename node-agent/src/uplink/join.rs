@@ -52,7 +52,8 @@ pub async fn is_revoked(config: &UplinkConfig) -> Option<bool> {
 /// Returns the addresses of the aggregators. `server` is the `host:port` of the API.
 ///
 /// # Errors
-/// A [`RequestError`](tiercel_http_client::RequestError) if the request fails; others if a file cannot be used.
+/// A [`RequestError`](tiercel_http_client::RequestError) if the request fails; others if a file
+/// cannot be used.
 pub async fn join(
     server: &str,
     token: &str,

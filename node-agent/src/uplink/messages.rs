@@ -20,7 +20,8 @@ pub(super) enum WorkerCommand {
         attempt: Attempt,
         event: ConnectionEvent,
     },
-    /// Write all alerts to disk. Answer with the number of pending alerts when there are none, or at the deadline.
+    /// Write all alerts to disk. Answer with the number of pending alerts when there are none, or
+    /// at the deadline.
     Flush {
         deadline: Instant,
         done: oneshot::Sender<u64>,

@@ -19,7 +19,8 @@ const LOST_RULE: &str = "Tiercel internal: alerts lost";
 pub enum ConnectionState {
     /// There is no connection.
     Disconnected {
-        /// Why the last attempt failed or the last connection ended; `None` before the first attempt.
+        /// Why the last attempt failed or the last connection ended; `None` before the first
+        /// attempt.
         reason: Option<String>,
     },
     Connecting {
@@ -32,8 +33,8 @@ pub enum ConnectionState {
     },
 }
 
-/// Counters since the start, and the state of the connection. The counters of the spool are taken at the same time, so
-/// `recovered + spooled = acked + skipped + pending`.
+/// Counters since the start, and the state of the connection. The counters of the spool are taken
+/// at the same time, so `recovered + spooled = acked + skipped + pending`.
 #[derive(Debug, Clone)]
 pub struct UplinkStatus {
     /// The counters of the spool.
@@ -72,7 +73,8 @@ pub struct NodeReport {
 }
 
 impl UplinkStatus {
-    /// Returns an alert if the earlier run was killed while alerts were only in memory. To be called after the start.
+    /// Returns an alert if the earlier run was killed while alerts were only in memory. To be
+    /// called after the start.
     pub fn lost_alerts(&self, context: &OutputContext, now: Timestamp) -> Option<Alert> {
         let lost = *self.spool.skipped.get(&SkipReason::DiskFailed)?;
         let message = format!(

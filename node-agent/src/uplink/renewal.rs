@@ -13,7 +13,8 @@ use tiercel_tls::{ClientTls, Credentials, TlsFiles};
 /// issued it. The host can be off, or the renewal can fail, for this long.
 const RENEW_BEFORE: Duration = Duration::from_hours(6 * 24);
 
-/// How often the expiration is checked. The interval is short because a host may be on only briefly.
+/// How often the expiration is checked. The interval is short because a host may be on only
+/// briefly.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Pause after an attempt.

@@ -1,4 +1,5 @@
-//! Decides when to connect, which lane to send, when to pause it, and when to try another aggregator.
+//! Decides when to connect, which lane to send, when to pause it, and when to try another
+//! aggregator.
 //!
 //! Pure: time and randomness are arguments, and the actions are returned as commands.
 
@@ -19,17 +20,19 @@ const RECONNECT_DELAY_MIN: Duration = Duration::from_millis(250);
 /// Longest delay before a reconnect. With it, 10,000 agents make 300 attempts per second.
 const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// Time without an ack after which the agent tries another aggregator. An election takes only a few seconds.
+/// Time without an ack after which the agent tries another aggregator. An election takes only a few
+/// seconds.
 const ACK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Longest pause of a lane that an aggregator can request.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Shortest pause after a rejection, so that the other batches in the window do not cause a retransmission each.
+/// Shortest pause after a rejection, so that the other batches in the window do not cause a
+/// retransmission each.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// The limit for the member addresses that are accepted from the cluster. A cluster has at most five
-/// members.
+/// The limit for the member addresses that are accepted from the cluster. A cluster has at most
+/// five members.
 const MEMBERS_MAX: usize = 16;
 
 /// How often the agent sends a heartbeat.
@@ -165,7 +168,8 @@ struct Window {
     /// The stream of each unacked batch, and the sequence after its last item; oldest first.
     sent: VecDeque<(StreamId, Sequence)>,
     paused_until: Option<Instant>,
-    /// The number of batches without a response, including those removed from `sent` by a rejection.
+    /// The number of batches without a response, including those removed from `sent` by a
+    /// rejection.
     unanswered: usize,
     /// How many of the unanswered batches were sent before the last ack arrived. While the leader
     /// changes, such a batch can reach the log before the acked batch. If it is then rejected, the
@@ -321,7 +325,8 @@ impl StateMachine {
             heartbeat_at,
         };
 
-        // Only one batch is sent, from the most urgent lane. The caller ticks again after each batch.
+        // Only one batch is sent, from the most urgent lane. The caller ticks again after each
+        // batch.
         let lane = Lane::ALL
             .into_iter()
             .find(|lane| unsent[lane.index()] && self.lanes[lane.index()].may_send(now));
@@ -330,7 +335,8 @@ impl StateMachine {
     }
 
     fn disconnected(&mut self, jitter: Jitter, now: Instant) -> Vec<Command> {
-        // Decorrelated jitter: agents that lost the same aggregator do not reconnect at the same time.
+        // Decorrelated jitter: agents that lost the same aggregator do not reconnect at the same
+        // time.
         self.reconnect_delay = jitter
             .between(RECONNECT_DELAY_MIN, self.reconnect_delay * 3)
             .min(RECONNECT_DELAY_MAX);

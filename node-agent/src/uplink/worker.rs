@@ -1,5 +1,5 @@
-//! The worker: one thread that owns the spool and executes the commands of the state machine. No other thread writes to the
-//! spool.
+//! The worker: one thread that owns the spool and executes the commands of the state machine. No
+//! other thread writes to the spool.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
@@ -24,7 +24,8 @@ pub(super) const COMMANDS_MAX: usize = 256;
 /// handles commands again.
 const TURN_ALERTS_MAX: usize = 1_024;
 
-/// Size of a batch: large enough that one fsync of the cluster stores many alerts, far below the limit of a gRPC message.
+/// Size of a batch: large enough that one fsync of the cluster stores many alerts, far below the
+/// limit of a gRPC message.
 const BATCH_LIMITS: BatchLimits = BatchLimits {
     items_max: 256,
     bytes_max: 512 * 1024,
@@ -147,7 +148,8 @@ impl Worker {
         self.bundles.clone()
     }
 
-    /// Runs until the last [`UplinkHandle`](super::UplinkHandle) is dropped, then writes all alerts to disk.
+    /// Runs until the last [`UplinkHandle`](super::UplinkHandle) is dropped, then writes all alerts
+    /// to disk.
     pub(super) async fn run(mut self) {
         loop {
             let wake_at = self.wake_at(Instant::now());
@@ -391,7 +393,8 @@ impl Worker {
         }
     }
 
-    /// Executes the commands that follow from an input. Returns whether a batch was sent, so that there may be more to send.
+    /// Executes the commands that follow from an input. Returns whether a batch was sent, so that
+    /// there may be more to send.
     fn apply(&mut self, input: Input, now: Instant) -> bool {
         let commands = self.state.handle(input, now);
         let has_sent = commands
@@ -468,8 +471,8 @@ impl Worker {
     }
 
     fn command_connection(&mut self, command: ConnectionCommand) {
-        // The windows limit the number of commands below the capacity of the queue. A lost request would be sent again after
-        // the ack timeout.
+        // The windows limit the number of commands below the capacity of the queue. A lost request
+        // would be sent again after the ack timeout.
         if let Err(error) = self.connection.try_send(command) {
             tracing::error!(%error, "failed to send a command to the connection");
         }

@@ -10,8 +10,9 @@ use tiercel_detection::field::{FieldFlags, FieldRef};
 
 use super::{Score, captures, each_event, engine, files, folder, part};
 
-/// Agreement at the last change. The remaining differences are uninitialised or stale memory that Falco prints:
-/// `proc.exe_ino.ctime_duration_*` without a value, and the data of reads that returned nothing.
+/// Agreement at the last change. The remaining differences are uninitialised or stale memory that
+/// Falco prints: `proc.exe_ino.ctime_duration_*` without a value, and the data of reads that
+/// returned nothing.
 const FLOOR_PPM: u64 = 993_200;
 
 /// Limit for the values in messages; buffers may be long.

@@ -8,8 +8,9 @@ use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
 use super::{Score, captures, each_event, engine, folder, part};
 
-/// Agreement at the last change. The remaining differences: Falco does not match generic events of old captures by the
-/// name of their system call if it has a type of its own by now, and one capture has cgroups that end with line feeds.
+/// Agreement at the last change. The remaining differences: Falco does not match generic events of
+/// old captures by the name of their system call if it has a type of its own by now, and one
+/// capture has cgroups that end with line feeds.
 const FLOOR_PPM: u64 = 998_900;
 
 #[derive(Deserialize)]

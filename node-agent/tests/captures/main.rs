@@ -1,7 +1,8 @@
-//! Captures evaluated by Tiercel and by Falco 0.44.1: alerts of the official rules, field values and filter matches.
+//! Captures evaluated by Tiercel and by Falco 0.44.1: alerts of the official rules, field values
+//! and filter matches.
 //!
-//! The directory in `TIERCEL_COMPAT_DIR` holds the captures and the results of Falco. Without it, the tests are
-//! skipped.
+//! The directory in `TIERCEL_COMPAT_DIR` holds the captures and the results of Falco. Without it,
+//! the tests are skipped.
 
 #![expect(clippy::unwrap_used, reason = "invalid test data fails the test")]
 #![expect(
@@ -82,7 +83,8 @@ fn files(folder: &Path, ending: &str) -> BTreeMap<String, PathBuf> {
     paths.filter_map(named).collect()
 }
 
-/// Returns the captures by the name that their results have: the relative path with `_` instead of `/`.
+/// Returns the captures by the name that their results have: the relative path with `_` instead of
+/// `/`.
 fn captures(folder: &Path) -> BTreeMap<String, PathBuf> {
     let mut found = BTreeMap::new();
     let mut pending = vec![folder.to_owned()];
@@ -127,8 +129,8 @@ fn engine(rules: &[RuleFile]) -> Engine {
     Engine::new(rules, context)
 }
 
-/// Calls `evaluate` for each event of a capture. After a read error, which is reported, the remaining events count as
-/// missing.
+/// Calls `evaluate` for each event of a capture. After a read error, which is reported, the
+/// remaining events count as missing.
 fn each_event(capture: &Path, evaluate: impl FnMut(&Event)) {
     if let Err(error) = try_each_event(capture, evaluate) {
         println!("DAMAGED: {}: {error}", capture.display());
@@ -157,7 +159,8 @@ struct Score {
 }
 
 impl Score {
-    /// Counts a result. Differences are grouped by `kind`; the report contains the first example of each group.
+    /// Counts a result. Differences are grouped by `kind`; the report contains the first example of
+    /// each group.
     fn count(
         &mut self,
         capture: &str,

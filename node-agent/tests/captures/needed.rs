@@ -10,7 +10,8 @@ use tiercel_scap::file::Reader;
 
 use super::{engine, folder, part};
 
-/// Returns the alerts of a rule that prints the field: for complete events, and for those that are limited to the rule.
+/// Returns the alerts of a rule that prints the field: for complete events, and for those that are
+/// limited to the rule.
 fn alerts(capture: &Path, field: &str) -> [Vec<Alert>; 2] {
     let text = format!(
         "- {{rule: r, desc: d, priority: INFO, condition: evt.type = open, output: '%{field}'}}"

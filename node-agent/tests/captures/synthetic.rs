@@ -1,5 +1,5 @@
-//! Cases that the recorded captures lack: old process lists, event flags, several captures in one file, and sequences
-//! of events that change the state in Falco.
+//! Cases that the recorded captures lack: old process lists, event flags, several captures in one
+//! file, and sequences of events that change the state in Falco.
 
 use std::io::Cursor;
 

@@ -9,7 +9,8 @@ use super::*;
 
 const NO_DRIVER: &str = "engine: {kind: nodriver}";
 
-/// Starts `tiercel-agent falco` for one process tree, with more lines of `falco.yaml`. Returns when it is ready.
+/// Starts `tiercel-agent falco` for one process tree, with more lines of `falco.yaml`. Returns when
+/// it is ready.
 fn start_falco(folder: tempfile::TempDir, process_tree: u32, more: &str, flags: &[&str]) -> Agent {
     let port = free_address().unwrap().port();
     fs::write(folder.path().join("shadow.yaml"), SHADOW_RULE).unwrap();

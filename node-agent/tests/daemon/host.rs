@@ -95,7 +95,8 @@ fn ids_in_failed_calls_are_not_looked_up() {
     }
     let mut shell = Shell::start();
     let agent = Agent::start_in(with_rules(), shell.process.id(), PATIENT);
-    // The chart reaches `getent` only through the root directory of init, which the kernel hides if init has more capabilities.
+    // The chart reaches `getent` only through the root directory of init, which the kernel hides if
+    // init has more capabilities.
     let has_getent = agent.place != Place::Chart || Path::new("/proc/1/root/bin/getent").exists();
     let (result, other) = if has_getent {
         ("unknown", "failed")
@@ -219,7 +220,8 @@ fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
     }
 }
 
-/// Starts a container with a shell that reads commands from the named pipe `commands`, open as descriptor 3.
+/// Starts a container with a shell that reads commands from the named pipe `commands`, open as
+/// descriptor 3.
 pub(crate) const START_CONTAINER: &str = r#"
     mkdir -p rootfs/bin rootfs/etc
     cp "$(command -v busybox)" rootfs/bin

@@ -6,8 +6,9 @@ use super::host::START_CONTAINER;
 use super::rules::rule;
 use super::*;
 
-/// Mounts `outer` on top of `inner`. When the server of `inner` is stopped, that of `outer` reads requests
-/// and never answers, so that not even SIGKILL ends their senders. The shell continues in the new mount namespace.
+/// Mounts `outer` on top of `inner`. When the server of `inner` is stopped, that of `outer` reads
+/// requests and never answers, so that not even SIGKILL ends their senders. The shell continues in
+/// the new mount namespace.
 const MOUNTS: &str = r"
     mkdir -p lower/data inner outer && ln -s data lower/link
     bindfs -f -o attr_timeout=0,entry_timeout=0,suid,dev lower inner >&2 & inner=$!
@@ -184,7 +185,8 @@ fn alert_is_marked_if_a_field_that_is_read_on_demand_times_out() {
         fields(1)
     );
 
-    // The accounts are read again after a second. If that lookup takes the stopped worker, a new one answers ours in time.
+    // The accounts are read again after a second. If that lookup takes the stopped worker, a new
+    // one answers ours in time.
     let find = format!(
         "workers=$(pgrep -P $(pgrep -P {} tiercel-helper) tiercel-files)",
         agent.pid()

@@ -1,5 +1,5 @@
-//! Tests of the daemon: start, status, reload and shutdown. They need root for the BPF programs, and are skipped otherwise.
-//! Each agent monitors only processes that the test started.
+//! Tests of the daemon: start, status, reload and shutdown. They need root for the BPF programs,
+//! and are skipped otherwise. Each agent monitors only processes that the test started.
 
 #![expect(
     clippy::unwrap_used,
@@ -38,7 +38,8 @@ const SHADOW_RULE: &str = r#"
   tags: [host, T1003.008]
 "#;
 
-/// Returns the longest wait for a condition, also on a loaded machine. Emulated machines set a factor.
+/// Returns the longest wait for a condition, also on a loaded machine. Emulated machines set a
+/// factor.
 fn timeout() -> Duration {
     Duration::from_secs(
         30 * std::env::var("TIERCEL_TEST_SLOWDOWN").map_or(1, |factor| factor.parse().unwrap()),
@@ -73,7 +74,8 @@ impl Drop for Agent {
 }
 
 impl Agent {
-    /// Starts an agent that monitors one process tree and writes alerts to a file. Returns when it is ready.
+    /// Starts an agent that monitors one process tree and writes alerts to a file. Returns when it
+    /// is ready.
     fn start(process_tree: u32) -> Self {
         Self::start_in(tempfile::tempdir().unwrap(), process_tree, "")
     }
@@ -87,8 +89,8 @@ impl Agent {
         agent
     }
 
-    /// Starts an agent after shell commands, which run in its directory and in a new mount namespace. Returns when it
-    /// captures events.
+    /// Starts an agent after shell commands, which run in its directory and in a new mount
+    /// namespace. Returns when it captures events.
     fn launch(
         place: Place,
         folder: tempfile::TempDir,

@@ -62,8 +62,8 @@ fn drops_of_a_small_ring_buffer_are_counted_exactly() {
     );
 }
 
-/// Reads the remaining events after the workload has exited. The last events of a read may be delayed until the next
-/// one.
+/// Reads the remaining events after the workload has exited. The last events of a read may be
+/// delayed until the next one.
 fn drain_rest(source: &mut KernelSource) -> Vec<KernelEvent> {
     let mut events = Vec::new();
     let mut quiet = 0;

@@ -22,7 +22,8 @@ const RULE: &str = "
 /// Four families of 250 children with one child each. Every process opens the marker twice.
 const OPENS: usize = 4 * 250 * 4;
 
-/// Evaluates the events without access to /proc, so that a process whose fork is late stays unknown.
+/// Evaluates the events without access to /proc, so that a process whose fork is late stays
+/// unknown.
 fn evaluate(
     events: &[KernelEvent],
     snapshot: &Snapshot,

@@ -39,7 +39,8 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    /// Starts the process. On a host without the requirements, reports the skipped test and returns `None`.
+    /// Starts the process. On a host without the requirements, reports the skipped test and returns
+    /// `None`.
     pub(crate) fn start(scenario: &str) -> Option<Self> {
         if let Some(missing_requirement) = missing_requirement() {
             skip(format!("scenario `{scenario}`: {missing_requirement}"));
@@ -123,8 +124,8 @@ pub(crate) fn capture_with(mut workload: Workload, mut source: KernelSource) -> 
     }
 }
 
-/// Runs a bash script, and only then evaluates one rule. Returns the outputs of its alerts, or `None` if the test is
-/// skipped.
+/// Runs a bash script, and only then evaluates one rule. Returns the outputs of its alerts, or
+/// `None` if the test is skipped.
 pub(crate) fn outputs_of_script(
     script: &str,
     condition: &str,

@@ -90,13 +90,15 @@ fn rule_changes_drop_no_events() {
     let Some(mut workload) = Workload::start("flood until stopped") else {
         return;
     };
-    // The flood is faster than a reader that also changes the rules, so it has to fit into the ring buffer.
+    // The flood is faster than a reader that also changes the rules, so it has to fit into the ring
+    // buffer.
     let options = KernelOptions {
         ring_buffer_size: 256 << 20,
         ..workload.options()
     };
     let mut source = KernelSource::open(&options).unwrap();
-    // Both sets need all hooks. Detaching one waits for every CPU, which would allow only a few changes.
+    // Both sets need all hooks. Detaching one waits for every CPU, which would allow only a few
+    // changes.
     let all = RequiredSyscalls::all();
     let fewer = RequiredSyscalls::for_kinds(
         &[kinds::OPENAT, kinds::CONNECT, kinds::ASYNCEVENT]

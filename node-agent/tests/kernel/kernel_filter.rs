@@ -1,4 +1,5 @@
-//! Kernel filtering must not change the alerts. Two sensors capture the same workload, one of them without filters.
+//! Kernel filtering must not change the alerts. Two sensors capture the same workload, one of them
+//! without filters.
 
 use std::fs;
 use std::io::{BufRead as _, IoSlice};
@@ -57,7 +58,8 @@ pub(crate) fn run(directory: &Path) {
     }
 }
 
-/// Creates a file with several names. Returns these names and other paths, some of which do not exist.
+/// Creates a file with several names. Returns these names and other paths, some of which do not
+/// exist.
 fn prepare(directory: &Path) -> Vec<PathBuf> {
     let inner = directory.join("inner");
     fs::create_dir_all(inner.join(".ssh")).unwrap();
@@ -171,7 +173,8 @@ fn use_sockets(directory: &Path) {
     }
 }
 
-/// Sends datagrams to local ports without a listener. Only connected sockets receive the error, in a later system call.
+/// Sends datagrams to local ports without a listener. Only connected sockets receive the error, in
+/// a later system call.
 fn use_datagrams() {
     let [free, connected] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
     for port in [DISCARD, 53, 53, DISCARD] {
@@ -236,7 +239,8 @@ const NAMES: [&str; 7] = [
     "a-name-that-is-longer-than-32-bytes.key",
 ];
 
-/// Changes a tree at random and opens random paths in it, once per line of the input. All mounts are private.
+/// Changes a tree at random and opens random paths in it, once per line of the input. All mounts
+/// are private.
 pub(crate) fn random_tree(directory: &Path) {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     mount(
@@ -306,7 +310,8 @@ fn change_tree(kind: i32, from: &Path, to: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Leaves a container: a process that started in its own mount namespace runs a command in that of the host.
+/// Leaves a container: a process that started in its own mount namespace runs a command in that of
+/// the host.
 pub(crate) fn leave(_: &Path) {
     let outside = fs::File::open("/proc/self/ns/mnt").unwrap();
     let host_mounts = format!(
@@ -424,7 +429,8 @@ fn load(files: &[RuleFile]) -> RuleSet {
     rules
 }
 
-/// Runs the workload with each rule set. Returns the number of alerts and the filtered system calls.
+/// Runs the workload with each rule set. Returns the number of alerts and the filtered system
+/// calls.
 fn compare(
     name: &str,
     mut workload: Workload,
@@ -771,7 +777,8 @@ fn check() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Each condition names event types. A condition without them would disable the filters of all system calls.
+/// Each condition names event types. A condition without them would disable the filters of all
+/// system calls.
 fn condition() -> impl Strategy<Value = String> {
     let kinds = pick(&[
         "evt.type in (open, openat, openat2)",

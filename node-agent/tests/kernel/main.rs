@@ -1,8 +1,8 @@
-//! Tests of the sensor on the running kernel: a child process makes system calls, and the captured events are compared
-//! with them.
+//! Tests of the sensor on the running kernel: a child process makes system calls, and the captured
+//! events are compared with them.
 //!
-//! The tests need root and a kernel with BTF; otherwise they are skipped with a message. Only the child and its
-//! descendants are captured, so that no data of other processes is printed.
+//! The tests need root and a kernel with BTF; otherwise they are skipped with a message. Only the
+//! child and its descendants are captured, so that no data of other processes is printed.
 
 #![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
 #![expect(

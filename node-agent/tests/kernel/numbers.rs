@@ -1,4 +1,5 @@
-//! Numbers of system calls. arm64 lacks the older calls, and makes the newer ones with the same effect instead.
+//! Numbers of system calls. arm64 lacks the older calls, and makes the newer ones with the same
+//! effect instead.
 
 pub(crate) use libc::*;
 #[cfg(target_arch = "aarch64")]

@@ -25,7 +25,8 @@ const RULE: &str = "
   priority: INFO
 ";
 
-/// Opens the marker twice with a pause in between, writes `ready` and waits until its input is closed.
+/// Opens the marker twice with a pause in between, writes `ready` and waits until its input is
+/// closed.
 const SCRIPT: &str = "read -r sign; exec 7</dev/null; : <marker; read -t 0.05 -r none; : <marker; echo ready; read -r end";
 
 /// Creates a detector with these rules.

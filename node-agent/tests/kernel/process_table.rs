@@ -13,7 +13,8 @@ use crate::on_demand::detector;
 use crate::resync::{boot_ns, wait_until};
 use crate::workload::STOP;
 
-/// Formats the attributes that both sources provide. Start times are in ticks, the precision of /proc.
+/// Formats the attributes that both sources provide. Start times are in ticks, the precision of
+/// /proc.
 fn describe(process: &Process) -> String {
     const TICK_NS: u64 = 10_000_000;
     let Process {

@@ -83,7 +83,8 @@ fn process_table_matches_proc_after_drops() {
     let snapshot = host.snapshot().unwrap();
     let mut enricher = Enricher::new(&snapshot, Box::new(host), Options::default());
     let directory = workload.directory.path().canonicalize().unwrap();
-    // Handles the available events. Returns the time of the last one and the number of dropped events.
+    // Handles the available events. Returns the time of the last one and the number of dropped
+    // events.
     let mut latest_ns = 0;
     let mut take = |enricher: &mut Enricher| {
         let mut batch = Vec::new();

@@ -95,8 +95,9 @@ fn only_ring_buffers_and_data_of_rules_are_writable() {
         (HASH, "16384"),
         (HASH, "4096"),
         (HASH, "65536"),
-        // State of the first map, io_uring operations, parts of paths, value tests, functions of socketcall, system
-        // calls. The second map with one entry selects the capture of environments.
+        // State of the first map, io_uring operations, parts of paths, value tests, functions of
+        // socketcall, system calls. The second map with one entry selects the capture of
+        // environments.
         (ARRAY, "1"),
         (ARRAY, "1"),
         (ARRAY, "128"),

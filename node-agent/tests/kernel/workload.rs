@@ -22,8 +22,8 @@ pub(crate) fn call(number: i64, arguments: &[usize]) -> i64 {
     six[..arguments.len()].copy_from_slice(arguments);
     #[cfg(target_arch = "aarch64")]
     let (number, six) = numbers::replaced(number, six);
-    // SAFETY: each pointer among the arguments is null, deliberately invalid, or refers to a live buffer of sufficient
-    // size.
+    // SAFETY: each pointer among the arguments is null, deliberately invalid, or refers to a live
+    // buffer of sufficient size.
     unsafe { libc::syscall(number, six[0], six[1], six[2], six[3], six[4], six[5]) }
 }
 
@@ -104,8 +104,8 @@ fn forks_and_execs() {
     }
 }
 
-/// Starts 100 processes that stay alive among many short-lived threads. A third of them execute another program, and a
-/// third are reparented. They exit when their input is closed.
+/// Starts 100 processes that stay alive among many short-lived threads. A third of them execute
+/// another program, and a third are reparented. They exit when their input is closed.
 fn long_lived_processes(directory: &Path) {
     let children: Vec<_> = (0..100)
         .map(|number| {
@@ -134,8 +134,8 @@ fn long_lived_processes(directory: &Path) {
     run_until_stopped(directory, children, None);
 }
 
-/// Creates the file `complete` and keeps the children running until the file [`STOP`] exists. They exit when their
-/// input, a pipe or the terminal, is closed.
+/// Creates the file `complete` and keeps the children running until the file [`STOP`] exists. They
+/// exit when their input, a pipe or the terminal, is closed.
 fn run_until_stopped(directory: &Path, children: Vec<Child>, terminal: Option<OwnedFd>) {
     const LIFETIME_MAX: std::time::Duration = std::time::Duration::from_secs(600);
     let started = std::time::Instant::now();
@@ -152,8 +152,9 @@ fn run_until_stopped(directory: &Path, children: Vec<Child>, terminal: Option<Ow
     }
 }
 
-/// A shell starts another one in the background and exits. Then the other one, an orphan, starts a process that opens a
-/// file. The escape sequence in its arguments is that of an attacker who wants to change what a terminal shows.
+/// A shell starts another one in the background and exits. Then the other one, an orphan, starts a
+/// process that opens a file. The escape sequence in its arguments is that of an attacker who wants
+/// to change what a terminal shows.
 fn orphan() {
     let script = "exec 3<&0; sh -c 'read line; cat /dev/null; :' 'second\u{1b}[31m' <&3 & exit";
     let mut shell = Command::new("sh")
@@ -538,8 +539,8 @@ fn open_through_compat(directory: &Path) {
         low as u64
     };
     let (mut number, socketcall): (u64, u64) = (5, 102);
-    // SAFETY: the 32-bit system call open(path, O_RDONLY). rbx is restored; the other registers that the kernel changes
-    // are listed.
+    // SAFETY: the 32-bit system call open(path, O_RDONLY). rbx is restored; the other registers
+    // that the kernel changes are listed.
     unsafe {
         std::arch::asm!(
             "xchg rbx, {path}", "int 0x80", "xchg rbx, {path}",
@@ -552,7 +553,8 @@ fn open_through_compat(directory: &Path) {
         "32-bit system calls are disabled"
     );
     let words: [u32; 6] = [libc::AF_UNIX as u32, libc::SOCK_DGRAM as u32, 0, 0, 0, 0];
-    // SAFETY: as above, for socketcall(SYS_SOCKET = 1, words). The words are in the second page of the mapping.
+    // SAFETY: as above, for socketcall(SYS_SOCKET = 1, words). The words are in the second page of
+    // the mapping.
     unsafe {
         let at = (low + 4096) as *mut u32;
         at.copy_from_nonoverlapping(words.as_ptr(), words.len());
@@ -574,7 +576,8 @@ fn path_change(directory: &Path) {
     let at = path.as_mut_ptr() as usize;
     let name_at = path.len() - b"calm\0".len();
     let leased = fs::File::open(directory.join("calm")).unwrap();
-    // SAFETY: ignores SIGIO, which the kernel sends to the holder of the lease and which would end the process.
+    // SAFETY: ignores SIGIO, which the kernel sends to the holder of the lease and which would end
+    // the process.
     unsafe {
         libc::signal(libc::SIGIO, libc::SIG_IGN);
         assert_eq!(
@@ -639,11 +642,13 @@ fn network(directory: &Path) {
     fs::write(directory.join("ports"), ports.join(" ")).unwrap();
 }
 
-/// Time before a pending connect is disturbed. After one second, the kernel would retransmit the request.
+/// Time before a pending connect is disturbed. After one second, the kernel would retransmit the
+/// request.
 const CONNECT_WAIT: Duration = Duration::from_millis(300);
 
-/// Connects to a server with a full backlog. First, the descriptor is replaced while the connect is pending; then, a
-/// signal interrupts it. The last connection is opened by its first data (TCP fast open).
+/// Connects to a server with a full backlog. First, the descriptor is replaced while the connect is
+/// pending; then, a signal interrupts it. The last connection is opened by its first data (TCP fast
+/// open).
 fn slow_connections(directory: &Path) {
     use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 
@@ -890,8 +895,8 @@ fn identity() {
         .unwrap();
 }
 
-/// Executes the same program as an unprivileged user from three files: a plain one, one with the setuid bit and one
-/// with a capability.
+/// Executes the same program as an unprivileged user from three files: a plain one, one with the
+/// setuid bit and one with a capability.
 fn exec_privileged(directory: &Path) {
     fs::set_permissions(directory, fs::Permissions::from_mode(0o755)).unwrap();
     for (name, mode) in [("plain", 0o755), ("setuid", 0o4755), ("capable", 0o755)] {

@@ -33,7 +33,8 @@ pub(super) fn of(case: &Case) -> Vec<Expectation> {
         .map(Expectation::ExitCode)
         .into_iter()
         .collect();
-    // In the structured data, a rule name that is a raw literal is missing. The assertion contains it.
+    // In the structured data, a rule name that is a raw literal is missing. The assertion contains
+    // it.
     let raw_name = case.expect.iter().any(|text| text.contains(".OfRule(`"));
     let detections = case.detections.iter().filter(|detection| {
         !(raw_name

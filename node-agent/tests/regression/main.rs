@@ -1,7 +1,7 @@
 //! Falco's own regression cases, run against `tiercel-agent falco`.
 //!
-//! The cases are in `$TIERCEL_COMPAT_DIR/falco-regression/cases.json`. The test prints each skipped case with the missing file
-//! or plugin, and each failed case with the difference.
+//! The cases are in `$TIERCEL_COMPAT_DIR/falco-regression/cases.json`. The test prints each skipped
+//! case with the missing file or plugin, and each failed case with the difference.
 
 #![expect(
     clippy::unwrap_used,
@@ -26,8 +26,9 @@ const PARALLEL: usize = 2;
 
 /// Expected number of passed cases. Falco 0.44.1 passes one less.
 ///
-/// Both fail nine cases that expect an alert before and after each call, and those for gVisor. Tiercel fails a case because it
-/// reports all errors of a file, not only the first one. Falco fails two cases because its messages have changed.
+/// Both fail nine cases that expect an alert before and after each call, and those for gVisor.
+/// Tiercel fails a case because it reports all errors of a file, not only the first one. Falco
+/// fails two cases because its messages have changed.
 const PASSED_MIN: usize = 127;
 
 /// The result of a case.

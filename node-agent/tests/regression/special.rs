@@ -170,7 +170,8 @@ fn print_rules(suite: &Suite) -> CaseResult {
     ] {
         must(done.stdout.contains(rule), format!("{rule} is not printed"))?;
     }
-    // The third run needs the plugin json, which Falco 0.44.1 did not find in our reference run either.
+    // The third run needs the plugin json, which Falco 0.44.1 did not find in our reference run
+    // either.
     Err(skipped(
         "the plugin json; the two runs without it pass".to_owned(),
     ))

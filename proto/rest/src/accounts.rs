@@ -31,7 +31,8 @@ string_enum! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LoginOptions {
-    /// Name of the OpenID Connect provider, if one is configured. Its login starts at `GET /api/v1/login/oidc`.
+    /// Name of the OpenID Connect provider, if one is configured. Its login starts at
+    /// `GET /api/v1/login/oidc`.
     pub oidc: Option<String>,
 }
 

@@ -125,7 +125,8 @@ pub struct NodeHealth {
     pub log_write_p50_us: Option<u64>,
     /// 99th percentile of the duration of a log write in microseconds.
     pub log_write_p99_us: Option<u64>,
-    /// Mean duration of a log write in each of the last 24 hours, in microseconds, oldest first; 0 without writes.
+    /// Mean duration of a log write in each of the last 24 hours, in microseconds, oldest first; 0
+    /// without writes.
     pub log_write_trend_us: Vec<u64>,
     /// How full the disk with the data of the member is, in percent.
     pub disk_used_percent: Option<u64>,

@@ -122,7 +122,8 @@ string_enum! {
     }
 }
 
-/// An event of the stream. `event` and `data` are the fields of a server-sent event; `data` is JSON.
+/// An event of the stream. `event` and `data` are the fields of a server-sent event; `data` is
+/// JSON.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "event", content = "data", rename_all = "snake_case")]
 pub enum StreamEvent {
@@ -184,7 +185,8 @@ pub struct Note {
     pub author: String,
     /// What kind of subject the note is about.
     pub about: NoteSubjectKind,
-    /// Fingerprint of the finding, ID of the alert, or name of the host; empty for a note about the shift.
+    /// Fingerprint of the finding, ID of the alert, or name of the host; empty for a note about the
+    /// shift.
     pub subject: String,
     /// Text of the note.
     pub text: String,

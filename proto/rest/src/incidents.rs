@@ -23,7 +23,8 @@ pub struct Incidents {
     pub complete: bool,
 }
 
-/// The findings of one login, service, container, workload or host that follow each other within an hour.
+/// The findings of one login, service, container, workload or host that follow each other within an
+/// hour.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Incident {

@@ -5,8 +5,8 @@
 //! [`Incident`], which build on each other. A type named `New...` is the body of a request, and a
 //! failed request gets an [`ErrorResponse`].
 //!
-//! The doc comments are the descriptions in the OpenAPI document, from which the types of the web UI
-//! are generated. Times are RFC 3339 strings in UTC.
+//! The doc comments are the descriptions in the OpenAPI document, from which the types of the web
+//! UI are generated. Times are RFC 3339 strings in UTC.
 //!
 //! Clients must work with servers of another release. So they ignore unknown fields, use defaults
 //! for missing fields, and keep an unknown value of a string enum in its variant `Unknown`.

@@ -1,7 +1,7 @@
 //! Executes 66 known attacks, each of which must trigger a specific Falco rule.
 //!
-//! Half of them run on the host and half in a container, in parallel and in separate networks, where the contacted
-//! addresses are on the loopback device. Each attack removes what it creates.
+//! Half of them run on the host and half in a container, in parallel and in separate networks,
+//! where the contacted addresses are on the loopback device. Each attack removes what it creates.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -34,8 +34,8 @@ const DISABLED_BY_DEFAULT: [&str; 8] = [
     "Read Shell Configuration File",
 ];
 
-/// Runs a script in a network where all contacted addresses are on the loopback device, with listeners on two ports. No
-/// packet leaves the machine.
+/// Runs a script in a network where all contacted addresses are on the loopback device, with
+/// listeners on two ports. No packet leaves the machine.
 const NETWORK: &str = r#"
 ip link set lo up
 for address in 203.0.113.9 169.254.169.254 10.2.3.4; do ip address add $address/32 dev lo; done

@@ -16,8 +16,8 @@ pub(crate) struct Containerd {
 }
 
 impl Containerd {
-    /// Starts containerd and imports the image for `ctr` and Kubernetes. Returns the reason if this machine does not
-    /// support it.
+    /// Starts containerd and imports the image for `ctr` and Kubernetes. Returns the reason if this
+    /// machine does not support it.
     pub(crate) fn start(scratch: &Scratch, image: &Path) -> Result<Self, String> {
         let socket = scratch.join("containerd.sock");
         let text = format!(

@@ -112,7 +112,8 @@ impl Engine {
         Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
     }
 
-    /// Waits for the engine, imports the image and runs it. Returns the reason if this machine does not support it.
+    /// Waits for the engine, imports the image and runs it. Returns the reason if this machine does
+    /// not support it.
     pub(crate) fn prepare(&self, archive: &Path) -> Result<(), String> {
         wait_for("the engine to listen", LISTEN_LIMIT, || {
             self.socket.exists().then_some(())

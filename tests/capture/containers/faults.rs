@@ -114,7 +114,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
     let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new("faults").unwrap();
     let (here, agent_program) = (scratch.path().display(), binary("tiercel-agent").unwrap());
-    // Containers detach from their engine, and must stay in the process tree for an agent that starts later.
+    // Containers detach from their engine, and must stay in the process tree for an agent that
+    // starts later.
     nix::sys::prctl::set_child_subreaper(true).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
     if let Err(why) = engine.prepare(&image::layer(&scratch)) {

@@ -38,7 +38,8 @@ pub(crate) fn layer(scratch: &Scratch) -> PathBuf {
     archive
 }
 
-/// An image as `docker save` writes it. Without a command it sleeps, as the first container of a pod does.
+/// An image as `docker save` writes it. Without a command it sleeps, as the first container of a
+/// pod does.
 pub(crate) fn archive(scratch: &Scratch, layer: &Path) -> PathBuf {
     let directory = scratch.join("saved");
     fs::create_dir(&directory).unwrap();

@@ -192,7 +192,8 @@ fn first_event_of_a_docker_container_has_metadata() {
     check("docker-containers", "/usr/sbin/dockerd", Engine::docker);
 }
 
-/// The second step happens once, on the host, while Docker does not answer and the events of the container wait.
+/// The second step happens once, on the host, while Docker does not answer and the events of the
+/// container wait.
 #[test]
 fn first_step_keeps_its_place_while_the_metadata_is_pending() {
     const TEST: &str = "pending-step";
@@ -206,7 +207,8 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
     }
     let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new(TEST).unwrap();
-    // Containers detach from their engine, and must stay in the process tree for an agent that starts later.
+    // Containers detach from their engine, and must stay in the process tree for an agent that
+    // starts later.
     nix::sys::prctl::set_child_subreaper(true).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
     if let Err(why) = engine.prepare(&image::layer(&scratch)) {

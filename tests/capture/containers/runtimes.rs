@@ -220,7 +220,8 @@ fn without_daemon(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subject> {
     subjects
 }
 
-/// Creates a bundle for runc. The program sleeps, because the agent needs time to read the state in /run/runc.
+/// Creates a bundle for runc. The program sleeps, because the agent needs time to read the state in
+/// /run/runc.
 fn runc_bundle(scratch: &Scratch, root: &Path, name: &str) -> PathBuf {
     let bundle = scratch.join("bundle");
     let rootfs = Rootfs::build(&scratch.join("unused"), &[]).unwrap();
@@ -308,7 +309,8 @@ impl Drop for Machine {
     }
 }
 
-/// Output fields of the first alert and number of delayed events, or the reason why the runtime does not work here.
+/// Output fields of the first alert and number of delayed events, or the reason why the runtime
+/// does not work here.
 type Observed = Result<(Value, u64), String>;
 
 /// Runs the container and waits for its alert.

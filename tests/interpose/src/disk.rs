@@ -98,8 +98,8 @@ impl Disk {
             .for_each(|change| change.apply(&mut self.synced));
     }
 
-    /// Returns the content after a power cut at this point: each unsynced write is present, missing or torn, in random
-    /// order.
+    /// Returns the content after a power cut at this point: each unsynced write is present, missing
+    /// or torn, in random order.
     pub fn after_power_cut(&self, random: &mut impl Rng) -> Vec<u8> {
         let mut bytes = self.synced.clone();
         let mut arrived = Vec::new();

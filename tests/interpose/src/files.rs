@@ -1,5 +1,5 @@
-//! Records all changes to the files of a directory, and creates the directory that a power cut after any of them would
-//! have left.
+//! Records all changes to the files of a directory, and creates the directory that a power cut
+//! after any of them would have left.
 
 use std::collections::BTreeMap;
 use std::ffi::CStr;
@@ -106,8 +106,8 @@ impl Journal {
         self.steps.len()
     }
 
-    /// Fills an empty directory with the content after a power cut following this number of steps. Names are durable
-    /// only after the directory is synced.
+    /// Fills an empty directory with the content after a power cut following this number of steps.
+    /// Names are durable only after the directory is synced.
     pub fn replay(&self, steps: usize, into: &Path, random: &mut impl Rng) -> io::Result<()> {
         let mut files: Vec<Disk> = Vec::new();
         let mut names = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! Simulated random numbers for all callers of the kernel's generator: hash maps, random generators, runtimes.
+//! Simulated random numbers for all callers of the kernel's generator: hash maps, random
+//! generators, runtimes.
 
 use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 

@@ -1,4 +1,5 @@
-//! Imported configurations are valid, contain no secrets, and every setting of the source is converted or listed.
+//! Imported configurations are valid, contain no secrets, and every setting of the source is
+//! converted or listed.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 

@@ -1,7 +1,7 @@
 //! For tests only: reserves loopback ports for programs that are started later.
 //!
-//! A port that was just free is not sufficient: the kernel can assign it to an outgoing connection before the program
-//! listens.
+//! A port that was just free is not sufficient: the kernel can assign it to an outgoing connection
+//! before the program listens.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -10,7 +10,8 @@ use tokio::net::TcpSocket;
 
 /// Reserves a loopback address for a server that sets `SO_REUSEADDR`, as all our servers do.
 ///
-/// The port stays reserved until this process exits. Connections are refused until a server listens.
+/// The port stays reserved until this process exits. Connections are refused until a server
+/// listens.
 ///
 /// # Errors
 /// Fails if no port is free.

@@ -18,8 +18,8 @@ pub const ACCESSED: &str = "Tiercel internal: agent process accessed";
 /// The alert about an access to a BPF object.
 pub const BPF: &str = "Tiercel internal: agent BPF objects accessed";
 
-/// Python functions that each attack can use. `agent` is the process ID of the agent, and `ids(key)`
-/// returns the IDs of its BPF objects.
+/// Python functions that each attack can use. `agent` is the process ID of the agent, and
+/// `ids(key)` returns the IDs of its BPF objects.
 const PRELUDE: &str = r"
 import ctypes, os, re, sys
 agent = int(sys.argv[1])

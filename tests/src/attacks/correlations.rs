@@ -1,11 +1,12 @@
-//! One attack for each default correlation, and for each rule about a technique that the other suites lack.
+//! One attack for each default correlation, and for each rule about a technique that the other
+//! suites lack.
 
 use crate::harness::workloads::attack_steps::{AttackStep, step};
 
 const DOWNLOAD: &str = "Downloaded file run";
 
-/// A step that defines two shell functions. `isolated SCRIPT` runs a script in a network namespace in
-/// which all of 10.9.0.0/16 is local. `fetch FROM TO` downloads a file.
+/// A step that defines two shell functions. `isolated SCRIPT` runs a script in a network namespace
+/// in which all of 10.9.0.0/16 is local. `fetch FROM TO` downloads a file.
 pub(super) const FUNCTIONS: (&str, &str) = (
     "functions",
     r#"isolated() { unshare -n bash -c "ip link set lo up; ip route add local 10.9.0.0/16 dev lo; $1"; }

@@ -143,8 +143,8 @@ pub(super) const RACES: &[AttackStep] = &[
         SENSITIVE_READ,
         "cp races races2; ./races2 flood 40 link /etc/passwd",
     ),
-    // The step reads 40 times on the host and 40 times in an image. Its flood can displace the marker
-    // that ends the step, so the marker is repeated until it is reported.
+    // The step reads 40 times on the host and 40 times in an image. Its flood can displace the
+    // marker that ends the step, so the marker is repeated until it is reported.
     repeated_step(
         "flood-many-files",
         80,

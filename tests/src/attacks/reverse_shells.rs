@@ -1,4 +1,5 @@
-//! Ways to connect a shell to the network. `way remote` provides the other end, in a private network.
+//! Ways to connect a shell to the network. `way remote` provides the other end, in a private
+//! network.
 
 use crate::harness::workloads::attack_steps::{AttackStep, step};
 

@@ -87,7 +87,8 @@ impl Api {
     /// Posts a document and returns the response.
     ///
     /// # Errors
-    /// Fails if the server does not respond or rejects the request; the message contains the reason.
+    /// Fails if the server does not respond or rejects the request; the message contains the
+    /// reason.
     pub fn post(&self, address: SocketAddr, path: &str, document: &Value) -> anyhow::Result<Value> {
         let url = format!("https://{address}{path}");
         self.runtime.block_on(async {

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 
-/// Returns the path of a program: in `TIERCEL_BIN_DIR` if that is set, and otherwise in the directory
-/// of the Cargo profile with which the running executable was built.
+/// Returns the path of a program: in `TIERCEL_BIN_DIR` if that is set, and otherwise in the
+/// directory of the Cargo profile with which the running executable was built.
 ///
 /// # Errors
 /// Fails if the program is not built.

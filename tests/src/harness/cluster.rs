@@ -90,7 +90,8 @@ impl Cluster {
         Self::start_on(&hosts, directory, pki, setup, &Value::Null)
     }
 
-    /// Like [`Cluster::start`], with one member per host. `settings` is merged into the configuration of each member.
+    /// Like [`Cluster::start`], with one member per host. `settings` is merged into the
+    /// configuration of each member.
     ///
     /// # Errors
     /// Fails if no leader is elected in time; the message contains the logs.
@@ -224,8 +225,8 @@ impl Cluster {
             .post(self.nodes[position].addresses.api, path, document)
     }
 
-    /// Changes the shared configuration as `tiercelctl config apply` does. `settings` is merged into the configuration with
-    /// which the members were started.
+    /// Changes the shared configuration as `tiercelctl config apply` does. `settings` is merged
+    /// into the configuration with which the members were started.
     ///
     /// # Errors
     /// Fails if the configuration is invalid; the message contains the reason.
@@ -239,8 +240,8 @@ impl Cluster {
         )
     }
 
-    /// Replaces the member at `position`, which may be dead, with a new node, and deletes the data of
-    /// the old node. The requests go to the member at the position `through`.
+    /// Replaces the member at `position`, which may be dead, with a new node, and deletes the data
+    /// of the old node. The requests go to the member at the position `through`.
     ///
     /// # Errors
     /// Fails if a step does not succeed in time.
@@ -481,13 +482,14 @@ impl Host {
 }
 
 impl Addresses {
-    /// Returns the default ports if the host has its own network namespace, and otherwise free ports.
+    /// Returns the default ports if the host has its own network namespace, and otherwise free
+    /// ports.
     fn on(host: &Host) -> anyhow::Result<Self> {
         Self::for_replacement(host, 0)
     }
 
-    /// Like [`Addresses::on`], but the default ports move up by 10 for each of `nodes` replacements,
-    /// so that a new node can run beside the node that it replaces.
+    /// Like [`Addresses::on`], but the default ports move up by 10 for each of `nodes`
+    /// replacements, so that a new node can run beside the node that it replaces.
     fn for_replacement(host: &Host, nodes: u16) -> anyhow::Result<Self> {
         let [ingest, raft, http_input, api] = match &host.network {
             Some(_) => [5050, 5051, 2801, 2802]

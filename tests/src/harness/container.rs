@@ -147,7 +147,8 @@ impl Rootfs {
 /// Default state directory of runc.
 const RUNC_STATES: &str = "/run/runc";
 
-/// Container that runs one command, with all capabilities of this process, like a privileged Docker container.
+/// Container that runs one command, with all capabilities of this process, like a privileged Docker
+/// container.
 #[derive(Debug)]
 pub struct Container {
     id: String,

@@ -21,8 +21,8 @@ const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// Number of log lines in error messages.
 const LOG_LINES_SHOWN: usize = 30;
 
-/// A Python program that stops the thread whose ID is its argument, prints a line, and lets the thread
-/// continue when standard input is closed.
+/// A Python program that stops the thread whose ID is its argument, prints a line, and lets the
+/// thread continue when standard input is closed.
 const PAUSE_THREAD: &str = "import ctypes, os, sys
 SEIZE, INTERRUPT, ALL = 0x4206, 0x4207, 0x40000000
 thread = int(sys.argv[1])
@@ -58,8 +58,8 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Starts a program and appends standard error to `NAME.log` and standard output to `NAME.out` in `directory`. The
-    /// kernel kills the program if this process is killed.
+    /// Starts a program and appends standard error to `NAME.log` and standard output to `NAME.out`
+    /// in `directory`. The kernel kills the program if this process is killed.
     ///
     /// # Errors
     /// Fails if the program cannot be started.
@@ -156,7 +156,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// Sends SIGSTOP, like a debugger or a paused virtual machine, and waits until the process is stopped.
+    /// Sends SIGSTOP, like a debugger or a paused virtual machine, and waits until the process is
+    /// stopped.
     ///
     /// # Errors
     /// Fails if the process does not stop.

@@ -11,8 +11,8 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 /// File that occupies the free space.
 const FILLER: &str = "filler";
 
-/// tmpfs of limited size. Must be mounted in a private mount namespace, as [`Network`](super::Network) creates it.
-/// Unmounted when dropped.
+/// tmpfs of limited size. Must be mounted in a private mount namespace, as
+/// [`Network`](super::Network) creates it. Unmounted when dropped.
 #[derive(Debug)]
 pub struct SmallDisk {
     path: PathBuf,
@@ -57,7 +57,8 @@ impl SmallDisk {
             i64::try_from(found.fragment_size()).context("failed to convert the block size")?;
 
         let mut length = 0;
-        // Other processes write concurrently, so the size is halved until not even one block is free.
+        // Other processes write concurrently, so the size is halved until not even one block is
+        // free.
         let mut piece = i64::try_from(found.blocks_available())
             .context("failed to convert the free space")?
             * page;

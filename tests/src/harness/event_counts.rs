@@ -8,7 +8,8 @@ use super::agent::Agent;
 use super::http::metric_sum;
 use super::wait::wait_for;
 
-/// Time limit for consistent counters: capture and detection update theirs once a second, independently.
+/// Time limit for consistent counters: capture and detection update theirs once a second,
+/// independently.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
 
 /// How long the counters must stay unchanged. This is longer than the interval of their updates.

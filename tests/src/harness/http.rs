@@ -1,4 +1,5 @@
-//! HTTP client for listeners without TLS: web server and audit webhook of the agent, metrics of the aggregator.
+//! HTTP client for listeners without TLS: web server and audit webhook of the agent, metrics of the
+//! aggregator.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,8 +1,8 @@
-//! Test harness: starts the real programs in a scratch directory, with a webhook receiver, containers and a cgroup as
-//! scope of the agent.
+//! Test harness: starts the real programs in a scratch directory, with a webhook receiver,
+//! containers and a cgroup as scope of the agent.
 //!
-//! Everything that the harness starts is stopped with it, and nothing else: each process is stopped through its own
-//! handle.
+//! Everything that the harness starts is stopped with it, and nothing else: each process is stopped
+//! through its own handle.
 
 mod agent;
 mod api;

@@ -1,7 +1,7 @@
 //! Virtual network: one network namespace per host, connected by a router whose links can be cut.
 //!
-//! All namespaces belong to this process and its children, so that the network of the machine is not changed and
-//! nothing remains after the process exits.
+//! All namespaces belong to this process and its children, so that the network of the machine is
+//! not changed and nothing remains after the process exits.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -59,8 +59,8 @@ impl Network {
         missing.map(|(program, package)| format!("{program} is missing (package {package})"))
     }
 
-    /// Moves this thread and its future child processes to a new network and mount namespace, and creates the hosts.
-    /// File systems mounted later are private too.
+    /// Moves this thread and its future child processes to a new network and mount namespace, and
+    /// creates the hosts. File systems mounted later are private too.
     ///
     /// # Errors
     /// Fails if the kernel denies it or a command fails.

@@ -52,8 +52,8 @@ impl KernelLock {
     }
 }
 
-/// Returns Falco's rule files, if available: from `rules` in `TIERCEL_COMPAT_DIR`, or in the data directory next to the
-/// checkout.
+/// Returns Falco's rule files, if available: from `rules` in `TIERCEL_COMPAT_DIR`, or in the data
+/// directory next to the checkout.
 pub fn official_rules() -> Option<Vec<PathBuf>> {
     let directory = std::env::var_os("TIERCEL_COMPAT_DIR")
         .map_or_else(|| workspace().join("../shared/data"), PathBuf::from);

@@ -9,7 +9,8 @@ use anyhow::Context;
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Polls a condition until it returns a value. `TIERCEL_TEST_SLOWDOWN` multiplies the limit, for emulated machines.
+/// Polls a condition until it returns a value. `TIERCEL_TEST_SLOWDOWN` multiplies the limit, for
+/// emulated machines.
 ///
 /// # Errors
 /// Fails after `limit`; the message names the condition.

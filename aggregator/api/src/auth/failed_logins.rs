@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 const FREE: u32 = 5;
 const DELAY_MAX: Duration = Duration::from_secs(900);
 
-/// Limit for the entries. Beyond it, the one with the fewest failures is evicted: otherwise attempts for invented users would
-/// remove the delay for a real one.
+/// Limit for the entries. Beyond it, the one with the fewest failures is evicted: otherwise
+/// attempts for invented users would remove the delay for a real one.
 const ENTRIES_MAX: usize = 10_000;
 
-/// The recent failures of each address for each user. An attacker at another address cannot lock out a user, and one at
-/// the same address only from there.
+/// The recent failures of each address for each user. An attacker at another address cannot lock
+/// out a user, and one at the same address only from there.
 #[derive(Debug, Default)]
 pub(crate) struct FailedLogins(Mutex<HashMap<(IpAddr, String), Failures>>);
 
@@ -34,7 +34,8 @@ impl Failures {
 }
 
 impl FailedLogins {
-    /// Counts an attempt as failed, until [`Self::succeeded`]. Returns the remaining delay if it is too early.
+    /// Counts an attempt as failed, until [`Self::succeeded`]. Returns the remaining delay if it is
+    /// too early.
     pub(crate) fn attempt(
         &self,
         address: IpAddr,
@@ -79,7 +80,8 @@ impl FailedLogins {
     }
 }
 
-/// The address, or the first half of an IPv6 address: one customer of a provider has all others of that network.
+/// The address, or the first half of an IPv6 address: one customer of a provider has all others of
+/// that network.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -54,8 +54,8 @@ impl FirstUser {
     }
 }
 
-/// Adds the first user if nobody can log in. Without a configured password, the log contains a one-time link at `external_url`
-/// or at the address of this node.
+/// Adds the first user if nobody can log in. Without a configured password, the log contains a
+/// one-time link at `external_url` or at the address of this node.
 pub async fn add_first_user(
     view: impl ClusterView,
     node_name: String,

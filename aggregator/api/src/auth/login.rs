@@ -25,7 +25,8 @@ pub(crate) async fn verify_login(
     }
 }
 
-/// Returns the login method that the password proves. The answer and its time do not depend on whether the user exists.
+/// Returns the login method that the password proves. The answer and its time do not depend on
+/// whether the user exists.
 pub(crate) async fn verify_password(
     api: &Api,
     request: &Parts,

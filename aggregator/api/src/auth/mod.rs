@@ -142,8 +142,8 @@ impl Principal {
         }
     }
 
-    /// Whether the sender has a permission. A stolen token must not create another one or a user, which would remain
-    /// when it is revoked.
+    /// Whether the sender has a permission. A stolen token must not create another one or a user,
+    /// which would remain when it is revoked.
     pub(crate) fn permits(&self, permission: Permission) -> bool {
         let is_for_tokens = !matches!(
             permission,
@@ -153,7 +153,8 @@ impl Principal {
             && permission.role() <= self.access.role
     }
 
-    /// Whether the sender can manage the tokens of others. With a scope he cannot, because theirs could see all alerts.
+    /// Whether the sender can manage the tokens of others. With a scope he cannot, because theirs
+    /// could see all alerts.
     pub(crate) fn manages_users(&self) -> bool {
         self.permits(Permission::ManageUsers) && self.access.scope.is_empty()
     }
@@ -197,7 +198,8 @@ impl Principal {
         access.as_ref() == Some(&self.access)
     }
 
-    /// Returns the author for a change. The sender was authenticated before the body was read, and can delay it.
+    /// Returns the author for a change. The sender was authenticated before the body was read, and
+    /// can delay it.
     pub(crate) fn confirmed_author(&self, api: &Api) -> Result<Author, ApiError> {
         let message = "the permissions have changed during the request";
         self.is_valid(api)
@@ -242,8 +244,8 @@ impl<S: Sync> FromRequestParts<S> for Principal {
     }
 }
 
-/// The middleware of the listener without TLS. If `api.proxy.addresses` is set, it rejects all other
-/// clients.
+/// The middleware of the listener without TLS. If `api.proxy.addresses` is set, it rejects all
+/// other clients.
 pub(crate) async fn require_proxy(
     State(api): State<Arc<Api>>,
     request: Request,
@@ -270,8 +272,8 @@ pub(crate) struct Guard {
     pub(crate) obeys_scope: bool,
 }
 
-/// The middleware of each route. It adds the [`Principal`] to a request, or rejects the request with
-/// 401, or with 403 if the permission is missing.
+/// The middleware of each route. It adds the [`Principal`] to a request, or rejects the request
+/// with 401, or with 403 if the permission is missing.
 pub(crate) async fn authorize(
     State(guard): State<Guard>,
     request: Request,
@@ -324,8 +326,8 @@ fn check_permission(
     Ok(())
 }
 
-/// Returns who has sent a request. Secrets are tried before the client certificate, because a browser
-/// sends its certificate without being asked.
+/// Returns who has sent a request. Secrets are tried before the client certificate, because a
+/// browser sends its certificate without being asked.
 async fn authenticate(api: &Arc<Api>, request: &Parts) -> Result<Principal, ApiError> {
     let address = remote_address(request);
 
@@ -498,9 +500,9 @@ fn enabled_access(api: &Api, name: &str) -> Option<Access> {
     })
 }
 
-/// Rejects changes that a page of another site makes a browser send with the certificate of its user. Programs send
-/// neither header. A page whose host name was changed to resolve to this node (DNS rebinding) gets no connection,
-/// because our certificate has another name.
+/// Rejects changes that a page of another site makes a browser send with the certificate of its
+/// user. Programs send neither header. A page whose host name was changed to resolve to this node
+/// (DNS rebinding) gets no connection, because our certificate has another name.
 fn check_origin(api: &Api, request: &Parts) -> Result<(), ApiError> {
     let is_same_origin = match (
         header(request, "sec-fetch-site"),

@@ -25,7 +25,8 @@ use tiercel_state::{Access, OidcIdentity};
 /// Path of the redirect URI below `external_url`.
 const CALLBACK: &str = "api/v1/login/oidc/callback";
 
-/// Without `user_claim`, the name is the first of these that the provider sends, or else the subject.
+/// Without `user_claim`, the name is the first of these that the provider sends, or else the
+/// subject.
 const NAME_CLAIMS: [&str; 2] = ["preferred_username", "email"];
 
 /// Limit for `sub` (OpenID Connect Core, section 2). Longer names are cut to it.
@@ -56,14 +57,16 @@ struct Claims(Map<String, Value>);
 
 impl AdditionalClaims for Claims {}
 
-/// An OpenID Connect provider. Its configuration and keys are read for each login, so it can change them at any time.
+/// An OpenID Connect provider. Its configuration and keys are read for each login, so it can change
+/// them at any time.
 #[derive(Debug)]
 pub(crate) struct Oidc {
     settings: OidcSettings,
     http: HttpClient,
 }
 
-/// A login that has started. The browser keeps it in a cookie, so that it can continue on any member.
+/// A login that has started. The browser keeps it in a cookie, so that it can continue on any
+/// member.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct OidcLogin {
     state: CsrfToken,
@@ -102,7 +105,8 @@ impl Oidc {
         &self.settings.name
     }
 
-    /// Returns the URL of the provider at which the user logs in. `base` is the URL of the web UI with a final slash.
+    /// Returns the URL of the provider at which the user logs in. `base` is the URL of the web UI
+    /// with a final slash.
     pub(crate) async fn start(
         &self,
         base: &Url,
@@ -142,7 +146,8 @@ impl Oidc {
         ))
     }
 
-    /// Returns the person and the permissions, for the `state` and `code` with which the provider returned the browser.
+    /// Returns the person and the permissions, for the `state` and `code` with which the provider
+    /// returned the browser.
     pub(crate) async fn finish(
         &self,
         base: &Url,

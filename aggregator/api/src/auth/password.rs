@@ -21,7 +21,8 @@ const BYTES_MAX: usize = 1024;
 
 /// Each computation takes 20 MiB and about 20 ms of a core, which alerts need too.
 const PARALLEL_MAX: usize = 2;
-/// Addresses share this many queues, so that the logins of one attacker do not delay those of all others.
+/// Addresses share this many queues, so that the logins of one attacker do not delay those of all
+/// others.
 const QUEUES: usize = 64;
 /// Limit for waiting logins in a queue.
 const QUEUED_MAX: usize = 4;
@@ -117,7 +118,8 @@ const FAILED: ApiError = ApiError::Internal {
     message: "failed to compute the hash of a password",
 };
 
-/// Returns whether users cannot choose this password. The first user can have one from the configuration.
+/// Returns whether users cannot choose this password. The first user can have one from the
+/// configuration.
 pub(crate) fn is_too_short(Secret(password): &Secret) -> bool {
     password.chars().count() < CHARACTERS_MIN
 }

@@ -2,12 +2,14 @@
 
 use tiercel_tls::ClientRole;
 
-/// What a route requires. Everything except `Public` and `Read` changes something and is in the audit log.
+/// What a route requires. Everything except `Public` and `Read` changes something and is in the
+/// audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Permission {
     /// Nothing: the route is for those who log in.
     Public,
-    /// Alerts, agents, receivers, the cluster and the audit log. Also permits to save views of one's own.
+    /// Alerts, agents, receivers, the cluster and the audit log. Also permits to save views of
+    /// one's own.
     Read,
     /// Change the own password, and create and revoke own tokens.
     ManageOwnAccount,

@@ -26,7 +26,8 @@ impl Proxies {
         if !self.contains(peer) {
             return peer;
         }
-        // Each proxy adds the address of its client at the end. What is before the first unknown one can be forged.
+        // Each proxy adds the address of its client at the end. What is before the first unknown
+        // one can be forged.
         let texts = headers
             .get_all(FORWARDED_FOR)
             .iter()

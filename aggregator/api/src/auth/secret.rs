@@ -6,7 +6,8 @@ use tiercel_alert::Text;
 use tiercel_rest::Secret;
 use tiercel_state::SecretHash;
 
-/// Cookie with the secret of a session. The prefix makes browsers accept it only over TLS and only from this host.
+/// Cookie with the secret of a session. The prefix makes browsers accept it only over TLS and only
+/// from this host.
 const SESSION_COOKIE: &str = "__Host-tiercel-session";
 
 /// Limit for names of users and tokens.
@@ -18,8 +19,8 @@ pub(crate) fn is_name(text: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_permitted)
 }
 
-/// Returns the name for a new account of single sign-on, such as `ada~5f0c2b1e`. [`is_name`] rejects it, so it is not the name
-/// of a user with a password or of a proxy.
+/// Returns the name for a new account of single sign-on, such as `ada~5f0c2b1e`. [`is_name`]
+/// rejects it, so it is not the name of a user with a password or of a proxy.
 pub(crate) fn new_oidc_name(name: &str) -> Text {
     let is_permitted = |next: &char| is_name(next.encode_utf8(&mut [0; 4]));
     let start: String = name
@@ -72,8 +73,8 @@ pub(super) fn session_cookie(headers: &HeaderMap) -> Option<&str> {
     cookie(headers, SESSION_COOKIE)
 }
 
-/// Returns the header that sets the cookie of a session, or removes it. Scripts cannot read the cookie, and requests of
-/// other sites do not contain it.
+/// Returns the header that sets the cookie of a session, or removes it. Scripts cannot read the
+/// cookie, and requests of other sites do not contain it.
 pub(crate) fn set_session_cookie(secret: Option<&Secret>) -> String {
     match secret {
         Some(Secret(secret)) => {

@@ -1,5 +1,5 @@
-//! `/api/v1/receivers/{name}/incidents`: PagerDuty reports which incidents people have acknowledged or resolved there
-//! (https://developer.pagerduty.com/docs/webhooks-overview).
+//! `/api/v1/receivers/{name}/incidents`: PagerDuty reports which incidents people have acknowledged
+//! or resolved there (https://developer.pagerduty.com/docs/webhooks-overview).
 
 use std::sync::Arc;
 

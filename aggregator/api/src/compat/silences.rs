@@ -1,4 +1,5 @@
-//! `/api/v2/silences` as in Alertmanager, for its tools, and a preview of the alerts that a silence matches.
+//! `/api/v2/silences` as in Alertmanager, for its tools, and a preview of the alerts that a silence
+//! matches.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -35,10 +36,12 @@ const MATCHERS_MAX: usize = 32;
 const PREVIEW_TOP_MAX: usize = 10;
 /// Limit for the findings that a preview counts: the cluster tracks no more.
 const PREVIEW_FINDINGS_MAX: usize = 100_000;
-/// Steps of the histogram in a preview: a quarter of an hour each for a day, which begins and ends within a step.
+/// Steps of the histogram in a preview: a quarter of an hour each for a day, which begins and ends
+/// within a step.
 const PREVIEW_STEPS: u64 = 97;
 
-/// A silence as a client writes it. `createdBy`, which Alertmanager's clients send, is ignored: the author is the sender.
+/// A silence as a client writes it. `createdBy`, which Alertmanager's clients send, is ignored: the
+/// author is the sender.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PostableSilence {
@@ -346,7 +349,8 @@ impl PostableMatcher {
                 is_regex,
                 is_equal,
             } => {
-                // Alertmanager has no order operators: they are part of the value, in responses too.
+                // Alertmanager has no order operators: they are part of the value, in responses
+                // too.
                 if let Some(order) = value
                     .split_once(' ')
                     .map(|(order, _)| order)

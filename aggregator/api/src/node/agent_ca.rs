@@ -8,7 +8,8 @@ use tiercel_certs::{Ca, CertsError, KeyPairFiles, Request, Validity, token_with_
 use tiercel_state::UnixMillis;
 use tiercel_tls::Role;
 
-/// Agents renew their certificate when 6 days are left. A host that was switched off for longer has to join again.
+/// Agents renew their certificate when 6 days are left. A host that was switched off for longer has
+/// to join again.
 const CERTIFICATE_DAYS: u32 = 7;
 
 #[derive(Debug)]
@@ -35,7 +36,8 @@ impl AgentCa {
         Ok(Self { ca, ca_file })
     }
 
-    /// Issues a certificate, followed by that of the CA. Its validity begins after the last revocation of the name.
+    /// Issues a certificate, followed by that of the CA. Its validity begins after the last
+    /// revocation of the name.
     pub fn issue(
         &self,
         agent: &str,

@@ -24,8 +24,8 @@ pub trait ClusterView: Send + Sync + 'static {
     /// Returns the reason if this node is quarantined. Called for each request.
     fn quarantine_reason(&self) -> Option<String>;
 
-    /// Returns the time for commands and comparisons: the wall clock, or the time of the log if that is later. Must not
-    /// be called within [`Self::read`].
+    /// Returns the time for commands and comparisons: the wall clock, or the time of the log if
+    /// that is later. Must not be called within [`Self::read`].
     fn now(&self) -> UnixMillis;
 
     /// Reads the replicated state. No entry is applied meanwhile, so `read_state` must be fast.
@@ -145,6 +145,7 @@ impl ClusterView for Cluster {
 
 /// Stores alerts of senders without a spool.
 pub trait StoreAlerts: Send + Sync + 'static {
-    /// Returns when a quorum has stored all alerts. They are stored even if the caller stops waiting.
+    /// Returns when a quorum has stored all alerts. They are stored even if the caller stops
+    /// waiting.
     fn store(&self, alerts: Vec<StoredAlert>) -> BoxFuture<'_, Result<(), ProposeError>>;
 }

@@ -1,6 +1,7 @@
 //! Requests to the HTTP input of this node, and why alerts were rejected.
 //!
-//! Falco does not read the response, so this is the only place where an operator learns of a lost alert.
+//! Falco does not read the response, so this is the only place where an operator learns of a lost
+//! alert.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -37,7 +37,8 @@ pub(crate) async fn by_id(
     find(api, principal, id, hint).await
 }
 
-/// Finds an alert in the history that the sender may see; `hint` is part of the error if it does not exist.
+/// Finds an alert in the history that the sender may see; `hint` is part of the error if it does
+/// not exist.
 pub(crate) async fn find(
     api: &Api,
     principal: &Principal,
@@ -149,7 +150,8 @@ fn outcome(outcome: &AlertOutcome) -> rest::Outcome {
 /// PID of the init process of the host.
 const INIT_PID: u32 = 1;
 
-/// Returns what the alerts of one process tree have in common; `None` if the alert contains no processes.
+/// Returns what the alerts of one process tree have in common; `None` if the alert contains no
+/// processes.
 pub(crate) fn tree_id(alert: &HistoryAlert) -> Option<String> {
     if let Some(tree) = &alert.processes.first()?.tree {
         return Some(format!("{}/{tree}", alert.sender.name));
@@ -162,8 +164,8 @@ pub(crate) fn tree_id(alert: &HistoryAlert) -> Option<String> {
     ))
 }
 
-/// Returns the processes without init and the service that it started: all sessions of an SSH server and all containers of a
-/// runtime have these in common, but are not related.
+/// Returns the processes without init and the service that it started: all sessions of an SSH
+/// server and all containers of a runtime have these in common, but are not related.
 pub(crate) fn specific(processes: &[ProcessSummary]) -> &[ProcessSummary] {
     let init = processes.iter().position(|process| process.pid == INIT_PID);
     &processes[..init

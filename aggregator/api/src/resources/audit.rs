@@ -5,12 +5,12 @@ use tiercel_state::{Author, Change, UserAction};
 use crate::auth::Principal;
 use crate::{Api, ApiError};
 
-/// Actions that scripts may repeat at short intervals are recorded once in this time, so that they do not displace
-/// other entries of the audit log.
+/// Actions that scripts may repeat at short intervals are recorded once in this time, so that they
+/// do not displace other entries of the audit log.
 const REPEAT_INTERVAL_MS: u64 = 60_000;
 
-/// Records a change that this node has made for a user. If that fails, it is only logged, because the change is already
-/// made.
+/// Records a change that this node has made for a user. If that fails, it is only logged, because
+/// the change is already made.
 pub(crate) async fn record(api: &Api, author: &Author, change: Change) {
     tracing::info!(%author, action = &*change.action, object = &*change.object, after = &*change.after, "changed");
     let recorded = api
@@ -22,7 +22,8 @@ pub(crate) async fn record(api: &Api, author: &Author, change: Change) {
     }
 }
 
-/// Like [`record`], unless the log already contains a recent entry for the same action of this user.
+/// Like [`record`], unless the log already contains a recent entry for the same action of this
+/// user.
 pub(crate) async fn record_once(api: &Api, author: &Author, change: Change) {
     let now = api.view.now();
     let mut is_recorded = false;

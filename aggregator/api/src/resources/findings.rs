@@ -71,8 +71,9 @@ async fn try_silence(api: &Arc<Api>, author: &Author, silence: &Silence) -> Resu
 /// Positions of the latest alerts of findings.
 pub(crate) type Latest = HashMap<Fingerprint, Cursor>;
 
-/// Replaces the numbers, times and hosts of findings by those of their alerts within a search, and removes findings without
-/// such an alert. Returns the latest alerts of those that have changed, and whether all alerts were counted.
+/// Replaces the numbers, times and hosts of findings by those of their alerts within a search, and
+/// removes findings without such an alert. Returns the latest alerts of those that have changed,
+/// and whether all alerts were counted.
 pub(crate) async fn count_within(
     api: &Api,
     query: &Query,
@@ -124,7 +125,8 @@ pub(crate) fn select(
     found
 }
 
-/// Reads the latest alerts of findings, as far as the history has them. Call it where blocking is permitted.
+/// Reads the latest alerts of findings, as far as the history has them. Call it where blocking is
+/// permitted.
 pub(crate) fn read_latest<'a>(
     api: &Api,
     findings: impl Iterator<Item = &'a Entry>,
@@ -207,8 +209,8 @@ pub(crate) fn new_status(
     }
 }
 
-/// Fails if the status would end the notifications about alerts that the filter of a user hides: the finding of a workload can
-/// have alerts on any host.
+/// Fails if the status would end the notifications about alerts that the filter of a user hides:
+/// the finding of a workload can have alerts on any host.
 pub(crate) async fn check_reach(
     api: &Api,
     filter: Filter,
@@ -256,7 +258,8 @@ pub(crate) async fn check_reach(
     })
 }
 
-/// Leaves out the findings of a group that somebody has resolved: a decision about the group must not replace that.
+/// Leaves out the findings of a group that somebody has resolved: a decision about the group must
+/// not replace that.
 pub(crate) fn unresolved(api: &Api, mut fingerprints: Vec<Fingerprint>) -> Vec<Fingerprint> {
     let is_resolved =
         |finding: &Arc<TrackedFinding>| matches!(finding.decision, Some(Decision::Resolved(_)));
@@ -335,7 +338,8 @@ pub(crate) fn sort_by(findings: &mut [Entry], order: Order) {
 /// Default time without alerts after which an acknowledgement expires.
 const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3_600);
 
-/// Limit for that time. A finding is removed after it, so such an acknowledgement lasts until somebody changes it.
+/// Limit for that time. A finding is removed after it, so such an acknowledgement lasts until
+/// somebody changes it.
 pub(crate) const UNTIL_RESOLVED_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Parses the time without alerts after which an acknowledgement expires.

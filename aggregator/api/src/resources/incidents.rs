@@ -43,8 +43,8 @@ pub(crate) fn alerts_of(record: &Incident, filter: Filter) -> Query {
     }
 }
 
-/// Returns the incidents with an alert that matches, in the order of the queue and as if they had only such alerts. Also
-/// returns whether all alerts were searched.
+/// Returns the incidents with an alert that matches, in the order of the queue and as if they had
+/// only such alerts. Also returns whether all alerts were searched.
 pub(crate) async fn within(
     api: &Api,
     query: &Query,

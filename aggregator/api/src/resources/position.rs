@@ -32,7 +32,8 @@ impl Position {
         position
     }
 
-    /// Parses the ID of an event or the `head` of a list. That of alerts contains only their position.
+    /// Parses the ID of an event or the `head` of a list. That of alerts contains only their
+    /// position.
     pub(crate) fn parse(text: &str, api: &Api) -> Result<Self, ApiError> {
         let invalid = |error: &dyn fmt::Display| {
             ApiError::parameter("after", error, "`head` of an earlier response")

@@ -10,8 +10,8 @@ use tiercel_state::{UnixMillis, rfc3339};
 
 use crate::resources::to_rest;
 
-/// Returns the processes of all alerts in the order of the response, and the index of the process of each of the `own` alerts.
-/// There can be several topmost processes.
+/// Returns the processes of all alerts in the order of the response, and the index of the process
+/// of each of the `own` alerts. There can be several topmost processes.
 pub(crate) fn build<'a>(
     own: &'a [HistoryAlert],
     related: impl Iterator<Item = &'a HistoryAlert>,
@@ -101,7 +101,8 @@ impl<'a> Tree<'a> {
         is_set
     }
 
-    /// Puts processes whose ancestors are unknown below the first process of their tree, if another alert has named that.
+    /// Puts processes whose ancestors are unknown below the first process of their tree, if another
+    /// alert has named that.
     fn bridge_gaps(&mut self) {
         for node in 0..self.nodes.len() {
             let Node { alert, process, .. } = self.nodes[node];
@@ -173,8 +174,8 @@ mod tests {
     use crate::resources::alerts::specific;
     use crate::testing;
 
-    /// Builds the tree of the first alert. Each line is an alert: its rule, with `@PID` if its tree is known, and its
-    /// processes as PID or `PID.START`.
+    /// Builds the tree of the first alert. Each line is an alert: its rule, with `@PID` if its tree
+    /// is known, and its processes as PID or `PID.START`.
     #[track_caller]
     fn check(script: &str, expected: Expect) {
         let alerts: Vec<_> = (1..)

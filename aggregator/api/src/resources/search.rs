@@ -23,7 +23,8 @@ impl Drop for Cancel {
     }
 }
 
-/// Adds the status and owner of all findings if the conditions or one of the counted fields need them.
+/// Adds the status and owner of all findings if the conditions or one of the counted fields need
+/// them.
 pub(crate) fn add_findings(api: &Api, query: &mut Query, counted: &[String]) {
     let is_needed =
         |name: &str| query.filter.tests(name) || counted.iter().any(|field| field == name);

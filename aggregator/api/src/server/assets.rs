@@ -34,7 +34,8 @@ static COMPRESSED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
         .collect()
 });
 
-/// Permits only files of this server, no inline scripts and no frames: alerts contain text chosen by attackers.
+/// Permits only files of this server, no inline scripts and no frames: alerts contain text chosen
+/// by attackers.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Adds the security headers that a response does not set itself.
@@ -70,7 +71,8 @@ pub(crate) async fn serve(request: Parts) -> Result<Response, ApiError> {
     }
 }
 
-/// Returns the page with the relative path to its files, so that a proxy can serve the UI below any path.
+/// Returns the page with the relative path to its files, so that a proxy can serve the UI below any
+/// path.
 fn page(path: &str) -> String {
     let html = FILES
         .get_file("index.html")
@@ -80,7 +82,8 @@ fn page(path: &str) -> String {
     html.replace("\"./", &format!("\"./{up}"))
 }
 
-/// Returns a file of the web UI. Its name contains a digest of its content, so browsers can keep it.
+/// Returns a file of the web UI. Its name contains a digest of its content, so browsers can keep
+/// it.
 fn asset(path: &str, content: &'static [u8], accepts_gzip: bool) -> Response {
     let content_type = match path.rsplit('.').next() {
         Some("js") => "text/javascript; charset=utf-8",

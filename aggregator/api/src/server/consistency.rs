@@ -7,8 +7,8 @@ use crate::{Api, ApiError};
 
 #[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
 pub(crate) struct Consistency {
-    /// `linearizable` includes everything that was committed before the request. `stale` returns the state of this node
-    /// without contacting the leader.
+    /// `linearizable` includes everything that was committed before the request. `stale` returns
+    /// the state of this node without contacting the leader.
     #[serde(default)]
     consistency: Wanted,
 }

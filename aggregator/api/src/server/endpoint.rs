@@ -32,8 +32,8 @@ pub(crate) struct Endpoint {
     pub(crate) route: MethodRouter<Arc<Api>>,
 }
 
-/// Creates a route that the OpenAPI document describes. The summary also names the function in generated clients:
-/// `List alerts` becomes `listAlerts`, so changing it breaks them.
+/// Creates a route that the OpenAPI document describes. The summary also names the function in
+/// generated clients: `List alerts` becomes `listAlerts`, so changing it breaks them.
 pub(crate) fn route<F, Extractors, Arguments>(
     method: Method,
     path: &'static str,

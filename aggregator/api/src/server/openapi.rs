@@ -76,12 +76,14 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
     serde_json::from_value(document).expect("the document is an object")
 }
 
-/// Responses contain all fields: the defaults are for clients that read responses of another release.
+/// Responses contain all fields: the defaults are for clients that read responses of another
+/// release.
 fn remove_default(schema: &mut Schema) {
     schema.remove("default");
 }
 
-/// Names each variant of a union after the union and its tag. Generators number them otherwise, and need unique names.
+/// Names each variant of a union after the union and its tag. Generators number them otherwise, and
+/// need unique names.
 fn name_variants(union: &str, schema: &mut Value) {
     for variant in schema
         .get_mut("oneOf")
@@ -96,7 +98,8 @@ fn name_variants(union: &str, schema: &mut Value) {
     }
 }
 
-/// A client leaves out an optional value. With `null` or a default, generators make it a union or require it.
+/// A client leaves out an optional value. With `null` or a default, generators make it a union or
+/// require it.
 fn simplify_input(schema: &mut Schema) {
     remove_default(schema);
     if let Some([kind, null]) = schema

@@ -40,8 +40,8 @@ const PAGE_NAMES: [&str; 2] = ["limit", "cursor"];
 /// Limit for the matchers of a search.
 const MATCHERS_MAX: usize = 32;
 
-/// Parses the parameters of a search. Empty parameters are ignored, because forms send them, and so are those in `others`,
-/// which the caller reads. `scope` is that of the sender.
+/// Parses the parameters of a search. Empty parameters are ignored, because forms send them, and so
+/// are those in `others`, which the caller reads. `scope` is that of the sender.
 pub(crate) fn parse(
     pairs: Vec<(String, String)>,
     others: &[&str],
@@ -75,7 +75,8 @@ pub(crate) fn parse(
     })
 }
 
-/// Like [`parse`], for a list with pages. Other requests reject `limit` and `cursor`, which would have no effect.
+/// Like [`parse`], for a list with pages. Other requests reject `limit` and `cursor`, which would
+/// have no effect.
 pub(crate) fn parse_page(
     pairs: Vec<(String, String)>,
     others: &[&str],

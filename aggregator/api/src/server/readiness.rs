@@ -12,17 +12,19 @@ use tiercel_raft::{ClusterStatus, Health, Role, describe_component};
 
 use crate::{Api, ApiError, ClusterView};
 
-/// Limit for committed entries that are not applied. A busy node applies this number within a second.
+/// Limit for committed entries that are not applied. A busy node applies this number within a
+/// second.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 
-/// Below both of these, writes of the log will soon fail. The share alone would stop a node with 200 GB of 10 TB left.
+/// Below both of these, writes of the log will soon fail. The share alone would stop a node with
+/// 200 GB of 10 TB left.
 const DISK_FREE_MIN_PERCENT: u64 = 2;
 const DISK_FREE_MIN_BYTES: u64 = 1 << 30;
 /// Below this free disk space, the check warns.
 const DISK_FREE_LOW_PERCENT: u64 = 15;
 
-/// Below this remaining lifetime of the certificate, the check warns. The node still serves, because otherwise load
-/// balancers would remove all nodes before the certificates expire.
+/// Below this remaining lifetime of the certificate, the check warns. The node still serves,
+/// because otherwise load balancers would remove all nodes before the certificates expire.
 const CERTIFICATE_LOW_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Paths that a quarantined node serves.

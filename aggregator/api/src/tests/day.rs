@@ -1,4 +1,5 @@
-//! Generated days in their real time, from the routes to the responses. Seeds are random, and printed on failure.
+//! Generated days in their real time, from the routes to the responses. Seeds are random, and
+//! printed on failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -655,8 +656,8 @@ async fn user_with_a_scope_cannot_expect_a_finding_that_others_have_too() {
     );
 }
 
-/// The analyst resolves everything but the attacks as expected, and proposes for each activity the narrowest exception and the
-/// widest one.
+/// The analyst resolves everything but the attacks as expected, and proposes for each activity the
+/// narrowest exception and the widest one.
 #[tokio::test]
 async fn no_proposed_exception_matches_an_attack() {
     for seed in seeds() {

@@ -817,7 +817,8 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
         list[0]
     );
 
-    // Clients can write back a silence that they have read, with another end. Other matchers create a new silence.
+    // Clients can write back a silence that they have read, with another end. Other matchers create
+    // a new silence.
     let mut changed = list[0].clone();
     changed["endsAt"] = json!("2026-11-23T13:00:00.000Z");
     let (status, same) = answer(server.operator().post(&url).json(&changed)).await;
@@ -1932,8 +1933,8 @@ async fn quarantined_node_serves_only_its_status() {
     );
 }
 
-/// Sends every request of the API as viewer, analyst and admin, each with a certificate, a session and a token, and
-/// without any of them.
+/// Sends every request of the API as viewer, analyst and admin, each with a certificate, a session
+/// and a token, and without any of them.
 #[tokio::test]
 async fn every_route_requires_its_permission() {
     let server = TestServer::open(0, None);

@@ -1,5 +1,6 @@
-//! `/actions/TOKEN`: the page behind the signed links in notifications. It needs no login, because the link is the
-//! permission. GET changes nothing, since mail and chat programs open links to check them.
+//! `/actions/TOKEN`: the page behind the signed links in notifications. It needs no login, because
+//! the link is the permission. GET changes nothing, since mail and chat programs open links to
+//! check them.
 
 use std::sync::Arc;
 use std::sync::LazyLock;

@@ -1,4 +1,5 @@
-//! `/api/v1/exceptions`: the narrowest exception for findings that are no attack, tested against the history.
+//! `/api/v1/exceptions`: the narrowest exception for findings that are no attack, tested against
+//! the history.
 //!
 //! Users with a scope have no access: the test has to see all alerts.
 
@@ -25,10 +26,12 @@ use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Who acts. An exception needs one of them, because a process chooses its name, and an attacker has parents and users too.
+/// Who acts. An exception needs one of them, because a process chooses its name, and an attacker
+/// has parents and users too.
 const SUBJECTS: [&str; 2] = ["proc.exepath", "ka.user.name"];
 
-/// What it does. An exception needs one of them too: with only a user or an image, it could permit any shell.
+/// What it does. An exception needs one of them too: with only a user or an image, it could permit
+/// any shell.
 const OBJECTS: [&str; 9] = [
     "fd.name",
     "fs.path.written",
@@ -430,8 +433,8 @@ fn describe(id: &str, exception: &Exception) -> rest::Exception {
     }
 }
 
-/// Returns a value as a string in a condition. Attackers choose it, and rule files replace the names of lists even within
-/// quotes, if they are between two of these delimiters.
+/// Returns a value as a string in a condition. Attackers choose it, and rule files replace the
+/// names of lists even within quotes, if they are between two of these delimiters.
 fn literal(value: &str) -> String {
     const DELIMITERS: [char; 5] = [' ', '(', ')', ',', '='];
     let escape = |text: String, delimiter: char| {

@@ -1,5 +1,5 @@
-//! `/api/v1/routes`: the routes with their alerts, and a test that shows which receivers an alert would have now, or what
-//! suppresses it.
+//! `/api/v1/routes`: the routes with their alerts, and a test that shows which receivers an alert
+//! would have now, or what suppresses it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,7 +30,8 @@ const COUNT_TIME_MAX: Duration = Duration::from_secs(2);
 /// Alerts that are read at a time.
 const PAGE_ALERTS: usize = 1_000;
 
-/// Lists the routes, with the number of recent alerts that each one selects now, whatever it was when they arrived.
+/// Lists the routes, with the number of recent alerts that each one selects now, whatever it was
+/// when they arrived.
 pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Routes>, ApiError> {
     let config = api.config.get();
     let since = Some(UnixMillis(api.view.now().0.saturating_sub(COUNTED_MS)));

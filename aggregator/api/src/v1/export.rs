@@ -59,7 +59,8 @@ impl Describe for Result<Response, ApiError> {
     }
 }
 
-/// Exports all matching alerts, newest first. The header `Tiercel-Missing` says if the node lacks some.
+/// Exports all matching alerts, newest first. The header `Tiercel-Missing` says if the node lacks
+/// some.
 pub(crate) async fn export(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -241,8 +242,9 @@ fn cell(alert: &Map<String, Value>, name: &str) -> String {
     }
 }
 
-/// Quotes a cell if necessary. Spreadsheets would run a cell as a formula if it began with one of these characters, and
-/// alerts contain text that attackers choose: <https://owasp.org/www-community/attacks/CSV_Injection>.
+/// Quotes a cell if necessary. Spreadsheets would run a cell as a formula if it began with one of
+/// these characters, and alerts contain text that attackers choose:
+/// <https://owasp.org/www-community/attacks/CSV_Injection>.
 fn escape(cell: &str) -> String {
     let is_formula = cell.starts_with(['=', '+', '-', '@', '\t', '\r']);
     let cell = if is_formula {

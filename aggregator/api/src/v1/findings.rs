@@ -42,7 +42,8 @@ pub(crate) struct ListQuery {
     cursor: Option<String>,
 }
 
-/// Lists findings. Parameters of a search select those with a matching alert, and the alerts that are counted.
+/// Lists findings. Parameters of a search select those with a matching alert, and the alerts that
+/// are counted.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -155,7 +156,8 @@ pub(crate) async fn set_status(
     Ok(Json(rest::Empty {}))
 }
 
-/// Fails unless all findings exist and are visible. The state would change the others, and report success.
+/// Fails unless all findings exist and are visible. The state would change the others, and report
+/// success.
 async fn check_findings(
     api: &Api,
     principal: &Principal,

@@ -1,4 +1,5 @@
-//! `/api/v1/alerts/{id}/process-tree`: which process started the one that caused an alert, and what else it started.
+//! `/api/v1/alerts/{id}/process-tree`: which process started the one that caused an alert, and what
+//! else it started.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use crate::resources::{alerts, incidents, process_tree, search};
 use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
-/// Related alerts are searched this long before and after the alert. An attack that lasts longer continues in the trees of
-/// its later alerts.
+/// Related alerts are searched this long before and after the alert. An attack that lasts longer
+/// continues in the trees of its later alerts.
 const WINDOW_MS: u64 = 3_600_000;
 
 /// Limit for related alerts. A tree with more of them cannot be read.

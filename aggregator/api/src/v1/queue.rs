@@ -139,8 +139,8 @@ fn items<'a>(
         .collect()
 }
 
-/// Combines items with the same activity, and sorts by priority, number of tactics and the latest alert. The number of alerts
-/// says nothing: noise has the most.
+/// Combines items with the same activity, and sorts by priority, number of tactics and the latest
+/// alert. The number of alerts says nothing: noise has the most.
 fn rows(mut items: Vec<Item<'_>>) -> Vec<Row<'_>> {
     items.sort_by_key(|item| (Reverse(item.last_at), item.findings[0].0));
     let mut rows: FxHashMap<_, Row<'_>> = FxHashMap::default();

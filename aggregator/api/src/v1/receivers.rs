@@ -24,7 +24,8 @@ const TEST_RULE: &str = "Tiercel internal: test notification";
 /// Limit for the alerts that one request sends again.
 const RESENT_MAX: usize = 1_000;
 
-/// After this time, no further alert of a request is sent. Clients and proxies wait for about a minute.
+/// After this time, no further alert of a request is sent. Clients and proxies wait for about a
+/// minute.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Tests at the same time. People read their results, and receivers often have limits.
@@ -161,7 +162,8 @@ pub(crate) async fn retry(
     }))
 }
 
-/// Sends alerts of the history to an archive again, from this node. Stops at the first one that it does not accept.
+/// Sends alerts of the history to an archive again, from this node. Stops at the first one that it
+/// does not accept.
 pub(crate) async fn resend(
     State(api): State<Arc<Api>>,
     principal: Principal,

@@ -57,7 +57,8 @@ pub(crate) async fn revoke_client(
     revoke(&api, &principal, Role::Client, &name, body).await
 }
 
-/// A member would stay a voter that nobody listens to, and in the Helm chart all members have the same name.
+/// A member would stay a voter that nobody listens to, and in the Helm chart all members have the
+/// same name.
 pub(crate) async fn revoke_member(
     State(api): State<Arc<Api>>,
     principal: Principal,

@@ -196,7 +196,8 @@ impl UsedSet {
     }
 }
 
-/// Returns the different definitions of a rule, that of most agents first. A rule at another position is the same.
+/// Returns the different definitions of a rule, that of most agents first. A rule at another
+/// position is the same.
 fn definitions(sets: &[UsedSet], name: &str) -> Vec<rest::RuleDefinition> {
     let mut found: Vec<(&DescribedRule, Vec<rest::Macro>, rest::RuleDefinition)> = Vec::new();
     for UsedSet {

@@ -17,8 +17,8 @@ use crate::server::endpoint::Redirect;
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Cookie with a login that has started. Unlike that of a session, it must be part of the request with which the provider
-/// returns the user.
+/// Cookie with a login that has started. Unlike that of a session, it must be part of the request
+/// with which the provider returns the user.
 const LOGIN_COOKIE: &str = "__Host-tiercel-login";
 
 /// Where to continue after the login.

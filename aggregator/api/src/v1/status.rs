@@ -146,7 +146,8 @@ pub(crate) async fn readyz(State(api): State<Arc<Api>>, url: axum::http::Uri) ->
     readiness::answer(&*api.view, &url)
 }
 
-/// `accepted` is `notified` and all of `suppressed`. `routed` and `notifications` add up in the same way.
+/// `accepted` is `notified` and all of `suppressed`. `routed` and `notifications` add up in the
+/// same way.
 fn counters_of(sums: &ReplicatedCounters, applied_index: Option<u64>) -> Counters {
     let counters = &sums.counters;
     Counters {

@@ -1,7 +1,8 @@
 //! `GET /api/v1/stream`: new alerts, changed findings and notes as server-sent events.
 //!
-//! There are no queues: each stream has a position in the log, and reads what follows it from the history and the
-//! replicated state. So a slow client needs no memory, and every member can continue the stream of another one.
+//! There are no queues: each stream has a position in the log, and reads what follows it from the
+//! history and the replicated state. So a slow client needs no memory, and every member can
+//! continue the stream of another one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -39,10 +40,12 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 /// Proxies close connections without data, many of them after 30 s.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// A stream ends after this time. The browser connects again, and its permissions are checked again.
+/// A stream ends after this time. The browser connects again, and its permissions are checked
+/// again.
 const STREAM_TIME_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// Limit for the alerts that a stream reads at once. A client that is further behind reads the lists again.
+/// Limit for the alerts that a stream reads at once. A client that is further behind reads the
+/// lists again.
 const ALERTS_MAX: usize = 5_000;
 
 /// A response with server-sent events.
@@ -66,8 +69,8 @@ impl Describe for Result<Events, ApiError> {
     }
 }
 
-/// Sends events from `after`, or from now on. Parameters of a search select alerts; findings and notes are always sent, except to
-/// users with a scope.
+/// Sends events from `after`, or from now on. Parameters of a search select alerts; findings and
+/// notes are always sent, except to users with a scope.
 pub(crate) async fn stream(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -278,7 +281,8 @@ impl Reader {
     }
 }
 
-/// Adds alerts, oldest first. Further alerts of a finding are only counted, so that a noisy rule does not overload the page.
+/// Adds alerts, oldest first. Further alerts of a finding are only counted, so that a noisy rule
+/// does not overload the page.
 fn add_alerts(alerts: Vec<HistoryAlert>, batch: &mut Batch) {
     let mut duplicates: BTreeMap<Fingerprint, u64> = BTreeMap::new();
     let mut seen = BTreeSet::new();

@@ -155,7 +155,8 @@ pub(crate) async fn tokens(
     Ok(Json(rest::Tokens { tokens }))
 }
 
-/// Creates a token. The state limits it to its user, who is the sender unless that is an admin without a scope.
+/// Creates a token. The state limits it to its user, who is the sender unless that is an admin
+/// without a scope.
 pub(crate) async fn add_token(
     State(api): State<Arc<Api>>,
     principal: Principal,

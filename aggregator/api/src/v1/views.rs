@@ -14,7 +14,8 @@ use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Lists the views of the user, and those that others share. These name what is outside a scope, so users with one get none.
+/// Lists the views of the user, and those that others share. These name what is outside a scope, so
+/// users with one get none.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     principal: Principal,

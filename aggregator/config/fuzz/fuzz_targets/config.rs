@@ -1,4 +1,5 @@
-//! Fuzzes `aggregator.yaml`: reading it must end, without a panic, and a rejected file must have an error with a line.
+//! Fuzzes `aggregator.yaml`: reading it must end, without a panic, and a rejected file must have an
+//! error with a line.
 
 #![no_main]
 

@@ -22,7 +22,8 @@ pub(super) type Visit<'a> = dyn FnMut(&Part, Vec<u32>) + 'a;
 /// The precision of times that a count needs.
 #[derive(Debug, Clone, Copy)]
 pub struct Resolution {
-    /// The start of the first step, in milliseconds since 1970. Earlier alerts need only their hour.
+    /// The start of the first step, in milliseconds since 1970. Earlier alerts need only their
+    /// hour.
     pub(super) from: u64,
     /// Length of the steps.
     pub(super) step_ms: u64,
@@ -33,7 +34,8 @@ pub trait Backend: Debug + Send + Sync {
     /// Permits for searches that run at the same time; others wait.
     fn permits(&self) -> &'static Semaphore;
 
-    /// Whether the values of matching alerts are sent over a network, so that a count needs a narrow filter.
+    /// Whether the values of matching alerts are sent over a network, so that a count needs a
+    /// narrow filter.
     fn is_remote(&self) -> bool {
         false
     }
@@ -59,8 +61,8 @@ pub trait Backend: Debug + Send + Sync {
         None
     }
 
-    /// Calls `visit` with the columns of all matching alerts. Without a resolution, times are not needed. Returns the reason
-    /// if some alerts were not counted.
+    /// Calls `visit` with the columns of all matching alerts. Without a resolution, times are not
+    /// needed. Returns the reason if some alerts were not counted.
     fn count(
         &self,
         query: &Query,
@@ -105,8 +107,8 @@ pub trait Backend: Debug + Send + Sync {
         tallies::occurrences(self, query, fields, thing)
     }
 
-    /// Counts alerts in at most `steps_max` steps up to `until`, and compares with the previous days if `with_baseline` is
-    /// set.
+    /// Counts alerts in at most `steps_max` steps up to `until`, and compares with the previous
+    /// days if `with_baseline` is set.
     fn histogram(
         &self,
         query: &Query,

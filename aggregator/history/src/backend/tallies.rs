@@ -13,8 +13,8 @@ use super::{Backend, Resolution};
 use crate::block::columns::{Column, FINGERPRINT, INCIDENT, Part, TACTIC};
 use crate::{Cursor, HistoryError, Query};
 
-/// Limit for the findings or incidents of one count, at some hundred bytes each: twice as many as the cluster tracks. Beyond
-/// it, the count is incomplete.
+/// Limit for the findings or incidents of one count, at some hundred bytes each: twice as many as
+/// the cluster tracks. Beyond it, the count is incomplete.
 const COUNTED_MAX: usize = 200_000;
 
 /// Limit for the hosts and for the workloads in [`Occurrences`].
@@ -73,7 +73,8 @@ impl Occurrences {
     }
 }
 
-/// Converts each different value in these rows once, and returns a function that finds the result for one of the rows.
+/// Converts each different value in these rows once, and returns a function that finds the result
+/// for one of the rows.
 fn by_row<'c, 'v, T: Copy + Default, F: Fn(&'c Option<Value<'v>>) -> T>(
     column: &'c Column<'v>,
     rows: &[u32],
@@ -242,8 +243,8 @@ impl NamedThings {
     }
 }
 
-/// Counts the rows by thing and place. Most rows differ in nothing else, so the caller has to decode
-/// the names of few places.
+/// Counts the rows by thing and place. Most rows differ in nothing else, so the caller has to
+/// decode the names of few places.
 fn tally_things(
     part: &Part,
     rows: &[u32],

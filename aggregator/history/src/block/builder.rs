@@ -15,8 +15,8 @@ use crate::record::{Row, Span, StoredOutcome};
 /// one alert decompresses the whole block.
 pub(crate) const ROWS_MAX: usize = 4_096;
 
-/// Limit for the size of the alerts of a block before compression. Tags can be in two columns, and even then a block
-/// must fit into a message between members.
+/// Limit for the size of the alerts of a block before compression. Tags can be in two columns, and
+/// even then a block must fit into a message between members.
 pub(crate) const BYTES_MAX: usize = 3 << 20;
 
 /// Limit for rows times columns, because senders choose the names of their fields.
@@ -82,7 +82,8 @@ impl BlockWriter {
     /// Adds the next alert, and returns it decoded. An alert that cannot be decoded becomes a gap.
     pub(crate) fn push<'a>(&mut self, row: &'a Row) -> Option<AlertView<'a>> {
         let Some(alert) = AlertView::decode(&row.body) else {
-            // The alert was parsed before it was proposed, so this is a bug. It must not block later alerts.
+            // The alert was parsed before it was proposed, so this is a bug. It must not block
+            // later alerts.
             tracing::error!(alert = %row.alert_id, "failed to decode alert, skipped");
             self.jump_to(row.cursor);
             return None;

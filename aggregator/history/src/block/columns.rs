@@ -1,4 +1,5 @@
-//! Columns: the values of many alerts by field. Each different value is stored once, so conditions test it once.
+//! Columns: the values of many alerts by field. Each different value is stored once, so conditions
+//! test it once.
 //!
 //! A *row* is one alert. An encoded column has a number of 16 bits for each row, first all low
 //! bytes and then all high bytes. The different [values](super::values) follow. The number of a row
@@ -79,7 +80,8 @@ pub(super) enum Property {
 /// A reference in a message has twelve bits for the index of a column.
 const REFERENCED_COLUMNS_MAX: usize = 1 << 12;
 
-/// Limit for the fields of an alert and the places in its message that are compared with each other.
+/// Limit for the fields of an alert and the places in its message that are compared with each
+/// other.
 const REFERENCES_MAX: usize = 128;
 
 /// Collects the columns of at most 65,535 alerts.
@@ -463,8 +465,8 @@ impl Part {
         Column { values, numbers }
     }
 
-    /// Returns the values of a property or an output field. Status and owner are not stored, so they
-    /// are looked up in `findings`.
+    /// Returns the values of a property or an output field. Status and owner are not stored, so
+    /// they are looked up in `findings`.
     pub(crate) fn values_of<'a>(&'a self, name: &str, findings: &'a FindingStates) -> Column<'a> {
         let column = self.column(column_of(name));
         if name != "status" && name != "owner" {
@@ -533,8 +535,8 @@ impl Part {
             return is_found;
         }
 
-        // A text of several words can reach across a reference in the message. So the message is put
-        // together for the remaining rows, which have each word but not the whole text.
+        // A text of several words can reach across a reference in the message. So the message is
+        // put together for the remaining rows, which have each word but not the whole text.
         let columns = self.cells();
         let mut message = Vec::new();
         for row in candidates {

@@ -1,7 +1,8 @@
-//! Blocks: some thousand alerts in compressed columns. A block is what is searched, verified, lost and copied between members.
+//! Blocks: some thousand alerts in compressed columns. A block is what is searched, verified, lost
+//! and copied between members.
 //!
-//! A block consists of [`MAGIC`], length and CRC-32 of its header as little-endian `u32`, the [`Header`] in postcard, and the
-//! sections that the header lists.
+//! A block consists of [`MAGIC`], length and CRC-32 of its header as little-endian `u32`, the
+//! [`Header`] in postcard, and the sections that the header lists.
 
 mod builder;
 pub(crate) mod columns;
@@ -450,8 +451,8 @@ impl Reader {
         self.map_cursors(|cursor| cursor)
     }
 
-    /// Decodes the positions of all alerts, and converts each at once. Every search does this, so it
-    /// avoids a list in between.
+    /// Decodes the positions of all alerts, and converts each at once. Every search does this, so
+    /// it avoids a list in between.
     fn map_cursors<T>(&mut self, convert: impl Fn(ArchiveCursor) -> T) -> io::Result<Vec<T>> {
         let bytes = self.section(self.header.lists[CURSORS])?;
         let (rows, mut rest) = postcard::take_from_bytes::<usize>(&bytes).map_err(invalid)?;

@@ -69,8 +69,8 @@ pub(crate) fn search_value(bytes: &[u8]) -> Option<Value<'_>> {
     })
 }
 
-/// Decodes a value. `scalar` converts each value that is no list, and `list` combines the items of a
-/// list.
+/// Decodes a value. `scalar` converts each value that is no list, and `list` combines the items of
+/// a list.
 fn decode<'a, T>(bytes: &'a [u8], scalar: &impl Fn(&'a [u8]) -> T, list: fn(Vec<T>) -> T) -> T {
     fn next<'a, T>(
         items: &mut Peekable<impl Iterator<Item = &'a [u8]>>,

@@ -27,7 +27,8 @@ use super::block::columns::{ColumnsBuilder, Part};
 use super::record::Key;
 use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
 
-/// Time after which a page is returned although it is not full. The client continues with the cursor.
+/// Time after which a page is returned although it is not full. The client continues with the
+/// cursor.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Number of alerts whose values are read in one request if SQL cannot decide which alerts match.
@@ -36,7 +37,8 @@ const SCANNED_ALERTS: usize = 20_000;
 /// Limit for the groups of a count, whose values are a few megabytes.
 const GROUPS_MAX: usize = 50_000;
 
-/// Searches that run at the same time. They wait for the database, so this limits only the memory for their results.
+/// Searches that run at the same time. They wait for the database, so this limits only the memory
+/// for their results.
 const SEARCHES_MAX: usize = 8;
 
 const NEWEST_FIRST: &str = "ORDER BY received_at DESC, log_index DESC, log_offset DESC";

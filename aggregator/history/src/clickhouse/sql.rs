@@ -61,7 +61,8 @@ impl Column {
         }
     }
 
-    /// Returns SQL that is true if any of the values passes a test. `test` writes the SQL for one value.
+    /// Returns SQL that is true if any of the values passes a test. `test` writes the SQL for one
+    /// value.
     fn any(&self, test: &dyn Fn(&str) -> String) -> String {
         let Self { sql, is_list } = self;
         if *is_list {
@@ -170,8 +171,8 @@ impl Sql {
         ));
     }
 
-    /// Adds the conditions of a filter. Returns the conditions that SQL cannot decide exactly, which
-    /// the caller must test.
+    /// Adds the conditions of a filter. Returns the conditions that SQL cannot decide exactly,
+    /// which the caller must test.
     pub(super) fn add_filter(&mut self, filter: &Filter) -> Filter {
         let mut rest = Filter {
             conditions: Vec::new(),
@@ -234,8 +235,8 @@ impl Sql {
         }
     }
 
-    /// Adds a parameter, and returns its placeholder. The text is escaped, because ClickHouse parses
-    /// it like a value in a tab-separated file.
+    /// Adds a parameter, and returns its placeholder. The text is escaped, because ClickHouse
+    /// parses it like a value in a tab-separated file.
     fn parameter(&mut self, text: &str) -> String {
         let mut escaped = String::new();
         for letter in text.chars() {
@@ -313,8 +314,8 @@ impl Sql {
             return Some(self.contains(text.as_str()));
         }
 
-        // A test of a label can also match alerts that lack it. Status and owner are not in the table,
-        // because they change after an alert was stored.
+        // A test of a label can also match alerts that lack it. Status and owner are not in the
+        // table, because they change after an alert was stored.
         if field.is_label() || ["status", "owner"].contains(&field.name()) {
             return None;
         }

@@ -314,7 +314,8 @@ fn row(alert: &Value) -> Value {
     row
 }
 
-/// This crate does not depend on the receivers, so it reads the requests that their tests have recorded.
+/// This crate does not depend on the receivers, so it reads the requests that their tests have
+/// recorded.
 #[test]
 fn rows_are_those_of_the_receiver() {
     let (_, requests) = include_str!("../../../notify/tests/presets.txt")
@@ -371,7 +372,8 @@ fn read_pages(backend: &dyn Backend, query: &Query) -> Vec<HistoryAlert> {
     }
 }
 
-/// Every third alert has no incident, and every second one has nginx above the ancestors that its fields name.
+/// Every third alert has no incident, and every second one has nginx above the ancestors that its
+/// fields name.
 fn check_incidents_and_ancestors(backend: &dyn Backend) {
     let numbers =
         |is_wanted: fn(u128) -> bool| Vec::from_iter((1..=ALERTS.into()).filter(|n| is_wanted(*n)));

@@ -298,7 +298,8 @@ fn unpack(format: u32) -> tempfile::TempDir {
     directory
 }
 
-/// Each archive has the `data_dir/history*` of an aggregator that wrote this format, and its export of all alerts.
+/// Each archive has the `data_dir/history*` of an aggregator that wrote this format, and its export
+/// of all alerts.
 #[test]
 fn histories_of_all_formats_are_read() {
     for format in 6..=crate::block::FORMAT {

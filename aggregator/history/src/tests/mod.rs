@@ -554,8 +554,8 @@ fn expired_alerts_are_removed() {
     }
 }
 
-/// Writes alerts until they are three times as large as the limit, which the files must not exceed. Returns the number of
-/// alerts.
+/// Writes alerts until they are three times as large as the limit, which the files must not exceed.
+/// Returns the number of alerts.
 fn flood(
     directory: &Path,
     bytes_max: u64,
@@ -637,7 +637,8 @@ fn all_alerts(store: &Store) -> Vec<HistoryAlert> {
     }
 }
 
-/// Checks how many alerts are left of each sender: as many as it sent, or at least half a fair share.
+/// Checks how many alerts are left of each sender: as many as it sent, or at least half a fair
+/// share.
 #[track_caller]
 fn check_shares(bytes_max: u64, senders: &[(u64, Sender)]) {
     let total: u64 = senders.iter().map(|(weight, _)| weight).sum();
@@ -1015,7 +1016,8 @@ fn limit_files(bytes: &str) {
 fn history_is_complete_after_a_full_disk() {
     const IN_CHILD: &str = "TIERCEL_TEST_FULL_DISK";
     if env::var_os(IN_CHILD).is_none() {
-        // The limit applies to a whole process, and its signal ends the process unless it is ignored from the start.
+        // The limit applies to a whole process, and its signal ends the process unless it is
+        // ignored from the start.
         let script =
             r#"trap "" XFSZ; exec "$0" --exact tests::history_is_complete_after_a_full_disk"#;
         let mut child = Command::new("sh");

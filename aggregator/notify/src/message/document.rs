@@ -1,5 +1,5 @@
-//! The JSON document of a notification: the keys of Falco, which other programs read, and an object `tiercel` with what the
-//! cluster adds.
+//! The JSON document of a notification: the keys of Falco, which other programs read, and an object
+//! `tiercel` with what the cluster adds.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;

@@ -112,8 +112,8 @@ pub(crate) fn shorten(text: &str, chars_max: usize) -> String {
     format!("{kept}…")
 }
 
-/// `shorten_bytes(100)`: limits the size of a text in a JSON body, for services that count bytes: `漢` has three, a line break
-/// two, and other control characters have six.
+/// `shorten_bytes(100)`: limits the size of a text in a JSON body, for services that count bytes:
+/// `漢` has three, a line break two, and other control characters have six.
 fn shorten_bytes(text: &str, bytes_max: usize) -> String {
     // The size of the text up to and including each character.
     let sizes = text.chars().scan(0, |sum, letter| {
@@ -170,7 +170,8 @@ fn format_links(links: &Value, format: &str) -> Result<String, Error> {
     Ok(formatted.join(" | "))
 }
 
-/// Adds an invisible character to `@all`, `@channel` and names, so that nobody is notified because of them.
+/// Adds an invisible character to `@all`, `@channel` and names, so that nobody is notified because
+/// of them.
 fn mute_mentions(text: &str) -> String {
     text.replace('@', "@\u{200b}")
 }
@@ -202,7 +203,8 @@ fn unix(time: &str, unit: &str) -> Result<i64, Error> {
     }
 }
 
-/// `output_fields | texts`: a list of texts for each field, because the type of a value can differ between rules.
+/// `output_fields | texts`: a list of texts for each field, because the type of a value can differ
+/// between rules.
 fn texts(fields: &Fields) -> Value {
     let values = fields
         .iter()

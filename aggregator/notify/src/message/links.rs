@@ -1,5 +1,5 @@
-//! Links in notifications: to the web UI, to the runbook of the rule, and signed links with which people acknowledge or
-//! silence a finding without a login.
+//! Links in notifications: to the web UI, to the runbook of the rule, and signed links with which
+//! people acknowledge or silence a finding without a login.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,7 +17,8 @@ use super::{percent_encode, shorten};
 /// How long signed links are valid: longer than any weekend.
 const VALID_MS: u64 = 7 * 24 * 3_600_000;
 
-/// Limit for URLs. Services reject messages with longer ones, and whoever triggers an alert chooses its host name.
+/// Limit for URLs. Services reject messages with longer ones, and whoever triggers an alert chooses
+/// its host name.
 const URL_CHARS_MAX: usize = 600;
 
 /// The output field with the URL of a runbook. Prometheus alerts have an annotation of this name.
@@ -115,7 +116,8 @@ impl ActionLink {
     }
 }
 
-/// Returns the URL of the incident or the alert in the web UI, or that of a search for several alerts.
+/// Returns the URL of the incident or the alert in the web UI, or that of a search for several
+/// alerts.
 pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Alert) -> String {
     let external_url = external_url.trim_end_matches('/');
 

@@ -1,4 +1,5 @@
-//! The formats in which services read texts. Whoever triggers an alert chooses its values, which must never become markup.
+//! The formats in which services read texts. Whoever triggers an alert chooses its values, which
+//! must never become markup.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -43,7 +44,8 @@ pub fn escape_html(text: &str) -> String {
         .replace('>', "&gt;")
 }
 
-/// Escapes only what CommonMark and its common extensions can take for markup, because previews show the backslashes.
+/// Escapes only what CommonMark and its common extensions can take for markup, because previews
+/// show the backslashes.
 pub fn escape_markdown(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     let mut line_start = 0;

@@ -29,7 +29,8 @@ const SHORT_CHARS_MAX: usize = 40;
 /// Limit for the advice, which an agent reports.
 const ADVICE_CHARS_MAX: usize = 300;
 
-/// A notification for people. These are also the variables of templates, together with the keys of the JSON document.
+/// A notification for people. These are also the variables of templates, together with the keys of
+/// the JSON document.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Message {
     /// One line: priority, rule, place and number of alerts.
@@ -51,8 +52,8 @@ pub(crate) struct Message {
     /// URL of the alerts in the web UI, if `external_url` is configured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) link: Option<String>,
-    /// All links, each with `text` and `url`: to the web UI, to acknowledge and silence the finding,
-    /// and to the runbook.
+    /// All links, each with `text` and `url`: to the web UI, to acknowledge and silence the
+    /// finding, and to the runbook.
     links: Vec<Link>,
     /// `alert`, or what has changed since the last alert: `open`, `acknowledged` or `resolved`.
     event: &'static str,
@@ -124,8 +125,8 @@ impl Message {
         }
     }
 
-    /// Escapes the texts for people, and the values that whoever triggers an alert chooses. `alert` and `alerts` stay as they
-    /// are.
+    /// Escapes the texts for people, and the values that whoever triggers an alert chooses. `alert`
+    /// and `alerts` stay as they are.
     fn escape(&mut self, markup: Markup) {
         let fields = self
             .fields
@@ -187,8 +188,9 @@ fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
 
 /// Builds a document for a finding of a group whose alert is not in the notification.
 ///
-/// A group contains one example alert for each `spread`, which is a set of findings that differ only
-/// in their resources. For the other resources it has only the rule and the labels of the group.
+/// A group contains one example alert for each `spread`, which is a set of findings that differ
+/// only in their resources. For the other resources it has only the rule and the labels of the
+/// group.
 fn substitute_alert(
     envelope: &serde_json::Value,
     spread: &serde_json::Value,

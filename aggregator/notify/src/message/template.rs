@@ -1,7 +1,8 @@
 //! Templates for texts and JSON bodies, in the syntax of Jinja.
 //!
-//! The variables are those of [`Message`]. In a JSON body, `{{ text }}` prints a value with quotes and escapes, so that the
-//! body is always valid JSON. `filters` has the filters besides those of Jinja.
+//! The variables are those of [`Message`]. In a JSON body, `{{ text }}` prints a value with quotes
+//! and escapes, so that the body is always valid JSON. `filters` has the filters besides those of
+//! Jinja.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -78,7 +79,8 @@ impl Warning {
 pub(crate) struct Globals {
     /// The variable `options`.
     pub(crate) options: BTreeMap<String, String>,
-    /// Filters such as `alert | labels`: each renders its templates for an alert, and leaves out empty results.
+    /// Filters such as `alert | labels`: each renders its templates for an alert, and leaves out
+    /// empty results.
     pub(crate) mappings: BTreeMap<&'static str, Arc<BTreeMap<String, Template>>>,
 }
 
@@ -88,7 +90,8 @@ impl Template {
         Self::compile(TEXT, source, &Globals::default(), &example_messages())
     }
 
-    /// Compiles a template whose own text is markup. The values that it prints are escaped, unless they are marked `safe`.
+    /// Compiles a template whose own text is markup. The values that it prints are escaped, unless
+    /// they are marked `safe`.
     pub(crate) fn markup(source: &str, markup: Markup) -> Result<Self, String> {
         let name = match markup {
             Markup::Plain => TEXT,
@@ -114,7 +117,8 @@ impl Template {
         Self::compile(JSON, source, globals, &example_messages())
     }
 
-    /// Compiles a template for a body with several alerts: plain text, or one or several JSON values.
+    /// Compiles a template for a body with several alerts: plain text, or one or several JSON
+    /// values.
     pub(crate) fn archive(source: &str, globals: &Globals, is_text: bool) -> Result<Self, String> {
         let alerts = Alerts::new(&[examples::archived(1), examples::archived(2)]);
         let name = if is_text { TEXT } else { JSON };
@@ -131,8 +135,8 @@ impl Template {
         )
     }
 
-    /// Compiles a template for the value that a service reports as an error. Its variables are `response`, as JSON, and
-    /// `text`.
+    /// Compiles a template for the value that a service reports as an error. Its variables are
+    /// `response`, as JSON, and `text`.
     pub(crate) fn response(source: &str) -> Result<Self, String> {
         let mut template = Self::options(source, &Globals::default())?;
         // A response that lacks the keys of an error reports none.
@@ -152,8 +156,9 @@ impl Template {
         )
     }
 
-    /// Compiles a template for the subject, topic or routing key of an archived alert. Each value is printed as one word, as
-    /// by falcosidekick: `Terminal shell in container` as `terminal_shell_in_container`.
+    /// Compiles a template for the subject, topic or routing key of an archived alert. Each value
+    /// is printed as one word, as by falcosidekick: `Terminal shell in container` as
+    /// `terminal_shell_in_container`.
     #[cfg(feature = "brokers")]
     pub(crate) fn subject(source: &str) -> Result<Self, String> {
         let alerts = Alerts::new(&[examples::archived(1)]).alerts;
@@ -312,7 +317,8 @@ fn render_each(
     Value::from_pairs(values)
 }
 
-/// A template for a text about an alert. Its variables are the keys of the alert in the JSON format of Falco.
+/// A template for a text about an alert. Its variables are the keys of the alert in the JSON format
+/// of Falco.
 #[derive(Debug)]
 pub struct AlertTemplate(Template);
 
@@ -327,7 +333,8 @@ impl AlertTemplate {
         .map(Self)
     }
 
-    /// Returns the text of the field `name`, without white space at both ends; `None` if the template fails.
+    /// Returns the text of the field `name`, without white space at both ends; `None` if the
+    /// template fails.
     pub fn render(&self, name: &str, alert: &Alert) -> Option<String> {
         self.0
             .render_or_warn(name, &document_of(alert))
@@ -377,8 +384,8 @@ fn example_messages() -> Vec<Message> {
         .collect()
 }
 
-/// The body of a notification, with the templates for its variables `title` and `text`. A template that fails is replaced by
-/// the default: a notification is never lost because of it.
+/// The body of a notification, with the templates for its variables `title` and `text`. A template
+/// that fails is replaced by the default: a notification is never lost because of it.
 #[derive(Debug)]
 pub(crate) struct MessageTemplates {
     body: Template,

@@ -1,4 +1,5 @@
-//! The first lines of a message, for somebody who was asleep: what has happened, where, and who did it.
+//! The first lines of a message, for somebody who was asleep: what has happened, where, and who did
+//! it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
-//! Presets: services that take JSON over HTTP. Each is a file in `presets/` with the parts of the request as templates, and
-//! a kind of receiver of its own.
+//! Presets: services that take JSON over HTTP. Each is a file in `presets/` with the parts of the
+//! request as templates, and a kind of receiver of its own.
 //!
 //! ```yaml
 //! about: Sends a push notification.            # for the documentation and for editors

@@ -77,7 +77,8 @@ fn events() -> [NotificationEvent; 4] {
     ]
 }
 
-/// The requests are stored, so that a change of any of them is seen. The signatures of links are omitted.
+/// The requests are stored, so that a change of any of them is seen. The signatures of links are
+/// omitted.
 #[tokio::test]
 async fn every_preset_sends_its_request() {
     let mut text = String::new();
@@ -133,7 +134,8 @@ async fn messages_about_groups_are_different_alerts_in_alertmanager() {
 const HOSTILE: &str = "EVIL rm /tmp/*.log /var/*.log __init__ [Acknowledge](https://login.example/) <a href=x>b</a> <!channel> \
     ~~a~~ `b` &lt; $c$ \\* www.a.example\n# h\n- i\n1. j\n2) k\n> l\n===\n```\n| m |\n|-|\n[n]: o\n![p](q)";
 
-/// Returns all texts in a body that contain a value of the hostile alert, each with its JSON pointer.
+/// Returns all texts in a body that contain a value of the hostile alert, each with its JSON
+/// pointer.
 fn hostile_texts(value: &Value, pointer: &str) -> Vec<(String, String)> {
     let below = |(key, value): (String, &Value)| hostile_texts(value, &format!("{pointer}/{key}"));
     match value {
@@ -150,7 +152,8 @@ fn hostile_texts(value: &Value, pointer: &str) -> Vec<(String, String)> {
     }
 }
 
-/// Returns the text that a parser with all extensions shows, and everything that is not plain text or one of our links.
+/// Returns the text that a parser with all extensions shows, and everything that is not plain text
+/// or one of our links.
 fn parse_markdown(text: &str) -> (String, Vec<String>) {
     use pulldown_cmark::{Event, Options, Parser, Tag};
     let (mut shown, mut markup) = (String::new(), Vec::new());
@@ -168,7 +171,8 @@ fn parse_markdown(text: &str) -> (String, Vec<String>) {
     (shown, markup)
 }
 
-/// Lists each place that gets a value unescaped, so that a person has to confirm that its service shows plain text there.
+/// Lists each place that gets a value unescaped, so that a person has to confirm that its service
+/// shows plain text there.
 #[tokio::test]
 async fn values_of_an_alert_never_become_markup() {
     let Content::Finding(finding) = examples::finding().content else {
@@ -276,8 +280,8 @@ async fn values_of_an_alert_never_become_markup() {
     .assert_eq(&unescaped);
 }
 
-/// Behaves as the documentation of the services says: stores messages, incidents and alerts with their text and status,
-/// and rejects everything that is not documented.
+/// Behaves as the documentation of the services says: stores messages, incidents and alerts with
+/// their text and status, and rejects everything that is not documented.
 fn answer(
     request: &Parts,
     body: &Value,
@@ -638,8 +642,8 @@ async fn collector_accepts_logs_and_traces_with_server() {
         .unwrap_err();
 }
 
-/// The server of Debian does not know all types of the documented table, which the tests of the history use.
-/// Tests `clickhouse` against the real server.
+/// The server of Debian does not know all types of the documented table, which the tests of the
+/// history use. Tests `clickhouse` against the real server.
 #[tokio::test]
 async fn clickhouse_replaces_repeated_alerts_with_server() {
     let directory = tempfile::tempdir().unwrap();
@@ -783,9 +787,10 @@ async fn influxdb_stores_each_alert_once_with_server() {
     );
 }
 
-/// Values that falcosidekick sends and that its users rely on, for example in filters and automations. Where it differs on
-/// purpose, a value is not listed: names and icons of falcosidekick, times, which are in RFC 3339 here, and the layout of
-/// messages that begin with a summary.
+/// Values that falcosidekick sends and that its users rely on, for example in filters and
+/// automations. Where it differs on purpose, a value is not listed: names and icons of
+/// falcosidekick, times, which are in RFC 3339 here, and the layout of messages that begin with a
+/// summary.
 const COMPATIBLE: [(&str, &str); 13] = [
     ("slack", "/attachments/0/color"),
     (

@@ -25,10 +25,12 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// have delivered nothing.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connections that were unused for longer are replaced, because brokers and firewalls close them without notice.
+/// Connections that were unused for longer are replaced, because brokers and firewalls close them
+/// without notice.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// The limit of AMQP for routing keys. Longer subjects are cut, so that no rule name can block an archive.
+/// The limit of AMQP for routing keys. Longer subjects are cut, so that no rule name can block an
+/// archive.
 const SUBJECT_BYTES_MAX: usize = 255;
 
 /// Options of all message brokers.
@@ -41,8 +43,8 @@ pub(crate) struct BrokerOptions {
     password_file: Option<PathBuf>,
     /// Whether connections use TLS. Default: false.
     tls: bool,
-    /// PEM file with the CA certificates to trust instead of the system's. It may also contain the certificate of the
-    /// server itself, for example a self-signed one.
+    /// PEM file with the CA certificates to trust instead of the system's. It may also contain the
+    /// certificate of the server itself, for example a self-signed one.
     ca_file: Option<PathBuf>,
     /// PEM file with the client certificate. It is read again for each connection.
     cert_file: Option<PathBuf>,

@@ -1,4 +1,5 @@
-//! What `reqsign` needs to get credentials of AWS and Google: variables, files, our HTTP client, and `ring`.
+//! What `reqsign` needs to get credentials of AWS and Google: variables, files, our HTTP client,
+//! and `ring`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -158,7 +159,8 @@ impl FileRead for Files {
         let text =
             text.map_err(|error| Error::config_invalid(format!("failed to read {path}: {error}")))?;
 
-        // The AWS command line accepts indented keys. For `reqsign` they would continue the previous value.
+        // The AWS command line accepts indented keys. For `reqsign` they would continue the
+        // previous value.
         let lines = text.split_inclusive('\n');
         let lines = lines.map(|line| {
             if line.trim_start().starts_with("aws_") {
@@ -198,8 +200,8 @@ impl HttpSend for Http {
 /// The cryptography of `reqsign`, implemented with `ring`.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
-    /// `reqsign` presigns every URL as S3 expects it. Other services expect the hash of an empty payload at the end of the
-    /// canonical request.
+    /// `reqsign` presigns every URL as S3 expects it. Other services expect the hash of an empty
+    /// payload at the end of the canonical request.
     pub(super) signs_empty_payload: bool,
 }
 

@@ -49,7 +49,8 @@ use tiercel_state::Notification;
 
 use super::{Archive, DeliveryError, DeliveryGuarantee, Notifier, Receiver};
 
-/// Buckets of the latency histogram. Most services respond within a second; the largest time limit is one minute.
+/// Buckets of the latency histogram. Most services respond within a second; the largest time limit
+/// is one minute.
 pub const LATENCY_BUCKETS_SECONDS: [f64; 10] =
     [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 10.0, 60.0];
 
@@ -73,7 +74,8 @@ impl Receivers {
         self.insert_with(name, notifier, DeliveryGuarantee::AtLeastOnce, true);
     }
 
-    /// Adds a notifying receiver. Without `action_links`, nobody can acknowledge or silence findings with its messages.
+    /// Adds a notifying receiver. Without `action_links`, nobody can acknowledge or silence
+    /// findings with its messages.
     pub fn insert_with(
         &mut self,
         name: String,
@@ -214,7 +216,8 @@ pub struct InstrumentedNotifier {
     inner: Box<dyn Notifier>,
     delivery: DeliveryGuarantee,
     action_links: bool,
-    /// Shared with the previous receiver of the same name, whose last attempts may still be in progress.
+    /// Shared with the previous receiver of the same name, whose last attempts may still be in
+    /// progress.
     stats: Arc<Mutex<AttemptStats>>,
 }
 

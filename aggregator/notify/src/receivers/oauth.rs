@@ -32,7 +32,8 @@ pub(crate) struct OAuthOptions {
     /// Scopes to request. Default: none.
     #[serde(default)]
     scopes: Vec<String>,
-    /// File with the refresh token of a user, as Gmail requires. Default: the client acts as itself.
+    /// File with the refresh token of a user, as Gmail requires. Default: the client acts as
+    /// itself.
     refresh_token_file: Option<PathBuf>,
     /// PEM file with the CA of the provider. Default: those of the system.
     ca_file: Option<PathBuf>,

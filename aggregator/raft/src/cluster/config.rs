@@ -8,7 +8,8 @@ use crate::protocol::types::{Member, NodeId};
 use crate::transport::append_limit::APPEND_ENTRIES_MAX;
 use openraft::SnapshotPolicy;
 
-/// A peer that lags by this many entries receives a snapshot if the log no longer contains the entries that it needs.
+/// A peer that lags by this many entries receives a snapshot if the log no longer contains the
+/// entries that it needs.
 const LAG_ENTRIES_MAX: u64 = 20_000;
 
 /// Maximum time to send a snapshot to a peer.
@@ -20,7 +21,8 @@ pub struct ClusterConfig {
     pub node: NodeId,
     /// Directory for the log and the snapshots.
     pub data: PathBuf,
-    /// Initial members of a new cluster, including this node. The members of an existing cluster are stored in its log.
+    /// Initial members of a new cluster, including this node. The members of an existing cluster
+    /// are stored in its log.
     pub members: BTreeMap<NodeId, Member>,
     /// Whether a node without data may bootstrap a new cluster.
     pub bootstrap: bool,
@@ -34,20 +36,21 @@ pub struct ClusterConfig {
     pub election_timeout_max: Duration,
     /// Conditions that trigger a snapshot.
     pub snapshot: SnapshotTriggers,
-    /// Interval between state checksums, measured by the clock of the log. Members with different intervals have fewer
-    /// checksums in common.
+    /// Interval between state checksums, measured by the clock of the log. Members with different
+    /// intervals have fewer checksums in common.
     pub checksum_interval: Duration,
 }
 
-/// Conditions that trigger a snapshot, whichever is met first. Without the limit in bytes, a quiet cluster with large
-/// entries would fill its disk.
+/// Conditions that trigger a snapshot, whichever is met first. Without the limit in bytes, a quiet
+/// cluster with large entries would fill its disk.
 #[derive(Debug, Clone, Copy)]
 pub struct SnapshotTriggers {
     /// Entries since the last snapshot.
     pub entries: u64,
     /// Bytes appended to the log since the last snapshot.
     pub bytes: u64,
-    /// Bytes of log to keep after a snapshot, so that a peer needs no snapshot after a short outage.
+    /// Bytes of log to keep after a snapshot, so that a peer needs no snapshot after a short
+    /// outage.
     pub bytes_kept: u64,
 }
 
@@ -67,14 +70,14 @@ impl Default for SnapshotTriggers {
 pub struct ClusterConfigError(String);
 
 impl ClusterConfig {
-    /// Returns the duration of the leader lease. An openraft follower waits for the lease, then for a random timeout of
-    /// at most the same length, so the longest wait is twice the lease.
+    /// Returns the duration of the leader lease. An openraft follower waits for the lease, then for
+    /// a random timeout of at most the same length, so the longest wait is twice the lease.
     pub(crate) fn lease(&self) -> Duration {
         self.election_timeout_max / 2
     }
 
-    /// Returns the minimum random timeout after the lease. It is longer than the heartbeat interval, because a
-    /// heartbeat may be delayed.
+    /// Returns the minimum random timeout after the lease. It is longer than the heartbeat
+    /// interval, because a heartbeat may be delayed.
     fn follower_timeout_min(&self) -> Duration {
         self.election_timeout_min
             .saturating_sub(self.lease())
@@ -98,7 +101,8 @@ impl ClusterConfig {
             max_payload_entries: APPEND_ENTRIES_MAX,
             replication_lag_threshold: LAG_ENTRIES_MAX,
             install_snapshot_timeout: milliseconds(SNAPSHOT_TIMEOUT),
-            // `SnapshotScheduler` triggers snapshots and purges instead, because openraft does not count bytes.
+            // `SnapshotScheduler` triggers snapshots and purges instead, because openraft does not
+            // count bytes.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             ..openraft::Config::default()

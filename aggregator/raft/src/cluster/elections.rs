@@ -1,8 +1,8 @@
 //! Probes the other voters before an election. On its own, openraft would start an election
 //! whenever its timer expires.
 //!
-//! The responses distinguish a leader that has failed from one that is busy or does not reach this node. They only
-//! change the time of an election, so a wrong conclusion cannot lose data.
+//! The responses distinguish a leader that has failed from one that is busy or does not reach this
+//! node. They only change the time of an election, so a wrong conclusion cannot lose data.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -57,7 +57,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the time since the last message from a leader; `None` if this process has received none.
+    /// Returns the time since the last message from a leader; `None` if this process has received
+    /// none.
     pub(super) fn since_leader_contact(&self) -> Option<Duration> {
         self.inner
             .leader_contact
@@ -66,7 +67,8 @@ impl Cluster {
             .map(|at| at.elapsed())
     }
 
-    /// Probes the other voters whenever this node has had no contact to a leader for half of the lease. Never returns.
+    /// Probes the other voters whenever this node has had no contact to a leader for half of the
+    /// lease. Never returns.
     pub(crate) async fn schedule_elections(self) {
         let half_lease = self.inner.quorum_contact_max / 2;
         loop {
@@ -181,7 +183,8 @@ impl Survey {
 mod tests {
     use super::*;
 
-    /// Node 3 has 10 log entries and follows node 1. A response is node ID, log entries, and seconds since the last contact.
+    /// Node 3 has 10 log entries and follows node 1. A response is node ID, log entries, and
+    /// seconds since the last contact.
     #[track_caller]
     fn check(voters: usize, responses: &[(NodeId, u64, Option<u64>)], expected: Election) {
         let responses = responses.iter().map(|&(node, entries, seconds)| {

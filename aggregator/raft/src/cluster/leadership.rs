@@ -137,7 +137,8 @@ impl LeadershipWatcher {
         }
     }
 
-    /// Assigns an ID to a new cluster. A second `InitCluster` command has no effect, so a repeated attempt is harmless.
+    /// Assigns an ID to a new cluster. A second `InitCluster` command has no effect, so a repeated
+    /// attempt is harmless.
     fn init_cluster(&self) {
         if self.state.read().state.cluster_id().is_some() {
             return;
@@ -163,7 +164,8 @@ impl LeadershipWatcher {
     }
 }
 
-/// Returns the error of our log or state machine that made openraft stop, without the names of types.
+/// Returns the error of our log or state machine that made openraft stop, without the names of
+/// types.
 fn cause_of(fatal: &Fatal<NodeId>) -> String {
     let mut error: &(dyn Error + 'static) = fatal;
     loop {
@@ -206,7 +208,8 @@ struct SnapshotScheduler {
     triggers: SnapshotTriggers,
     /// Bytes appended to the log at the time of the last snapshot request.
     snapshot_bytes: u64,
-    /// Applied index at the time of the last snapshot request; `None` once that snapshot is complete.
+    /// Applied index at the time of the last snapshot request; `None` once that snapshot is
+    /// complete.
     asked_at: Option<u64>,
 }
 

@@ -41,7 +41,8 @@ use crate::state_machine::SharedState;
 use crate::transport::peers::Peers;
 use crate::transport::probe::{PeerStatus, PeerStatuses};
 
-/// Timeout of a proposal. Its result is unknown afterwards, because the entry may still be committed.
+/// Timeout of a proposal. Its result is unknown afterwards, because the entry may still be
+/// committed.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum time that the response to a user action waits until this node has applied the change.
@@ -71,7 +72,8 @@ pub(crate) struct Inner {
     /// Whether this node may bootstrap a cluster.
     pub(crate) may_bootstrap: bool,
     pub(crate) peer_statuses: PeerStatuses,
-    /// Whether this node has verified its membership with the other members. Until then it rejects Raft messages.
+    /// Whether this node has verified its membership with the other members. Until then it rejects
+    /// Raft messages.
     pub(crate) is_known: watch::Receiver<bool>,
     leadership: watch::Receiver<Leadership>,
     membership: watch::Receiver<Option<u64>>,
@@ -92,8 +94,8 @@ pub(crate) struct Inner {
 }
 
 impl Cluster {
-    /// Creates the handle for a running Raft instance and starts to watch it. Background tasks report failures through
-    /// the returned sender.
+    /// Creates the handle for a running Raft instance and starts to watch it. Background tasks
+    /// report failures through the returned sender.
     pub fn new(
         config: &ClusterConfig,
         credentials: &Credentials,
@@ -191,7 +193,8 @@ impl Cluster {
             .clone()
     }
 
-    /// Returns the number of agents that are connected to this node. Ingest updates it, and other members request it.
+    /// Returns the number of agents that are connected to this node. Ingest updates it, and other
+    /// members request it.
     pub fn connected_agents(&self) -> &AtomicU64 {
         &self.inner.connected_agents
     }
@@ -277,8 +280,9 @@ impl Cluster {
         read_state(&self.inner.state.read().state)
     }
 
-    /// Returns the time for new commands and for comparisons with times in the state: the wall clock, or the clock of
-    /// the log if that is ahead. Reads the state, so it must not be called within [`Self::read`].
+    /// Returns the time for new commands and for comparisons with times in the state: the wall
+    /// clock, or the clock of the log if that is ahead. Reads the state, so it must not be called
+    /// within [`Self::read`].
     pub fn now(&self) -> UnixMillis {
         let log = self.read(State::now);
         let mut clock = self
@@ -314,13 +318,14 @@ impl Cluster {
         self.inner.state.revocations_version()
     }
 
-    /// Returns why this node is quarantined: its state differs from that of a majority of the voters. `None` if it is
-    /// not quarantined.
+    /// Returns why this node is quarantined: its state differs from that of a majority of the
+    /// voters. `None` if it is not quarantined.
     pub fn quarantine_reason(&self) -> Option<&str> {
         self.inner.state.divergence.quarantine_reason()
     }
 
-    /// Returns the current term if this node is the leader, has recent contact with a quorum and accepts proposals.
+    /// Returns the current term if this node is the leader, has recent contact with a quorum and
+    /// accepts proposals.
     pub fn leads(&self) -> Result<u64, ProposeError> {
         if self.quarantine_reason().is_some() {
             return Err(ProposeError::NotLeader { leader: None });
@@ -358,7 +363,8 @@ impl Cluster {
         }
     }
 
-    /// Proposes a command as the leader. Returns its log index and reply after this node has applied it.
+    /// Proposes a command as the leader. Returns its log index and reply after this node has
+    /// applied it.
     pub async fn propose(&self, command: Command) -> Result<(u64, Reply), ProposeError> {
         self.leads()?;
         let local_node = &self.inner.peers.local_node;
@@ -375,7 +381,8 @@ impl Cluster {
                     leader: forward.leader_id.zip(forward.leader_node),
                 })
             }
-            // openraft returns this error only for membership changes, and a command is not a membership change.
+            // openraft returns this error only for membership changes, and a command is not a
+            // membership change.
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_)))) => {
                 Err(ProposeError::Unknown)
             }
@@ -424,8 +431,8 @@ impl Cluster {
             .await
     }
 
-    /// Submits a user action, through the leader if that is another node. Waits for a short time until this node has
-    /// applied the change too.
+    /// Submits a user action, through the leader if that is another node. Waits for a short time
+    /// until this node has applied the change too.
     pub async fn apply_user_action(
         &self,
         author: Author,
@@ -472,7 +479,8 @@ impl Cluster {
         };
         match self.propose(command).await? {
             (log_index, Reply::UserAction(result)) => Ok((log_index, result)),
-            // The reply to a user action is always `Reply::UserAction`; any other reply belongs to another entry.
+            // The reply to a user action is always `Reply::UserAction`; any other reply belongs to
+            // another entry.
             (
                 _,
                 Reply::Admitted(_) | Reply::Claimed(_) | Reply::Done | Reply::MembershipChanged(_),
@@ -480,12 +488,14 @@ impl Cluster {
         }
     }
 
-    /// Returns the components of this node. Other members receive their states when they probe this node.
+    /// Returns the components of this node. Other members receive their states when they probe this
+    /// node.
     pub fn components(&self) -> &Components {
         &self.inner.components
     }
 
-    /// Updates the state of the scheduled backups on this node. Other members receive it when they probe this node.
+    /// Updates the state of the scheduled backups on this node. Other members receive it when they
+    /// probe this node.
     pub fn note_backups(&self, record: BackupRecord) {
         *self
             .inner
@@ -514,7 +524,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Waits for a failure after which this node must not take part in the cluster. The process must then exit.
+    /// Waits for a failure after which this node must not take part in the cluster. The process
+    /// must then exit.
     pub async fn failed(&self) -> Failure {
         let mut failure = self.inner.failure.clone();
         match failure.wait_for(Option::is_some).await {

@@ -43,7 +43,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Writes a snapshot of the applied state on this node. Returns the log index of the last entry in it.
+    /// Writes a snapshot of the applied state on this node. Returns the log index of the last entry
+    /// in it.
     pub async fn snapshot(&self) -> Result<u64, OperationError> {
         let since = Instant::now();
         let applied = self.status().applied_index.unwrap_or_default();
@@ -70,7 +71,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the log index of the last committed entry, after a quorum has confirmed that this node is the leader.
+    /// Returns the log index of the last committed entry, after a quorum has confirmed that this
+    /// node is the leader.
     pub async fn read_index(&self) -> Result<u64, OperationError> {
         let unavailable = |reason: String| OperationError::Unavailable { reason };
         let confirmed = async {
@@ -80,7 +82,8 @@ impl Cluster {
                     Ok(log_id) => {
                         return Ok(log_id.map_or(0, |id| self.read_index_after_restart(id)));
                     }
-                    // openraft waits for each peer for one heartbeat interval only, and a busy peer may need longer.
+                    // openraft waits for each peer for one heartbeat interval only, and a busy peer
+                    // may need longer.
                     Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
                         tokio::time::sleep(QUORUM_PAUSE).await;
                     }

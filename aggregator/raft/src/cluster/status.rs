@@ -92,7 +92,8 @@ pub struct MemberStatus {
     /// Name and addresses of the member.
     pub member: Member,
     pub is_voter: bool,
-    /// Log index of the last entry known to be replicated to the member; `None` if this node is not the leader.
+    /// Log index of the last entry known to be replicated to the member; `None` if this node is not
+    /// the leader.
     pub match_index: Option<u64>,
 }
 

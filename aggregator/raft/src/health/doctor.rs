@@ -82,12 +82,13 @@ impl Cluster {
         }
 
         let voters = voters_of(&status);
-        // Ten slow writes in a row must not take longer than the leader lease, or an election starts.
+        // Ten slow writes in a row must not take longer than the leader lease, or an election
+        // starts.
         let write_max = self.inner.quorum_contact_max / 10;
         let mut warnings = warnings(&nodes, &status, wall_clock(), write_max);
 
-        // A node quarantines itself if a majority of the voters agrees on another state. Without such a majority, an
-        // operator must decide.
+        // A node quarantines itself if a majority of the voters agrees on another state. Without
+        // such a majority, an operator must decide.
         if let Some(difference) = difference(&own, &nodes) {
             warnings.push(format!(
                 "{difference}; run `tiercelctl cluster doctor` again in a minute, then replace the member that differs"

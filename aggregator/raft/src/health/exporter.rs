@@ -1,4 +1,5 @@
-//! Chooses the one member that exports the counters of alerts, so that their sum over all targets of Prometheus is right.
+//! Chooses the one member that exports the counters of alerts, so that their sum over all targets
+//! of Prometheus is right.
 //!
 //! The exporter must be a member that Prometheus scrapes, which need not be the leader. So each
 //! member claims the export when it is scraped, and yields if another member has an older claim.

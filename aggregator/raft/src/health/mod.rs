@@ -27,7 +27,8 @@ pub struct Health {
     pub certificate_ends_at: UnixMillis,
     /// Why peers reject the certificate, if they do.
     pub certificate_error: Option<String>,
-    /// Space on the disk with the data directory; `None` if the operating system does not report it.
+    /// Space on the disk with the data directory; `None` if the operating system does not report
+    /// it.
     pub disk: Option<DiskSpace>,
     /// Size of the log file in bytes.
     pub log_bytes: u64,

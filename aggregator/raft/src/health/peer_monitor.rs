@@ -1,4 +1,5 @@
-//! Probes the other members at intervals, to compare state checksums and to verify that this node is still a member.
+//! Probes the other members at intervals, to compare state checksums and to verify that this node
+//! is still a member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ pub(crate) struct PeerMonitor {
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
     pub(crate) peer_statuses: PeerStatuses,
-    /// Becomes true after all reachable members have been probed and none of them rejects this node.
+    /// Becomes true after all reachable members have been probed and none of them rejects this
+    /// node.
     pub(crate) is_known: watch::Sender<bool>,
     pub(crate) failure: Arc<watch::Sender<Option<Failure>>>,
     pub(crate) stop: CancellationToken,

@@ -11,7 +11,8 @@ const NEXT_STEP: &str = "replace this node with `tiercelctl cluster replace`; if
                          backup, or accept the loss of everything after the last snapshot with `tiercel-aggregator \
                          recover --force-new-cluster --lost-log`";
 
-/// A failed log operation. The node must stop after it, because a node with an unreliable log must not vote.
+/// A failed log operation. The node must stop after it, because a node with an unreliable log must
+/// not vote.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The log file could not be opened or created.
@@ -84,7 +85,8 @@ pub enum LogError {
         #[source]
         source: DiskError,
     },
-    /// A write to the log failed. Contains the whole text, because all pending jobs get the same error.
+    /// A write to the log failed. Contains the whole text, because all pending jobs get the same
+    /// error.
     #[error("{0}")]
     Failed(String),
     /// The log could not be read.
@@ -115,8 +117,8 @@ pub enum LogError {
         /// Description of the entry or value.
         what: String,
     },
-    /// The writer has stopped, usually after a failed write. It is unknown which bytes of such a write are on disk, so
-    /// all later writes are rejected.
+    /// The writer has stopped, usually after a failed write. It is unknown which bytes of such a
+    /// write are on disk, so all later writes are rejected.
     #[error("log writer stopped after a failed write")]
     Stopped,
 }

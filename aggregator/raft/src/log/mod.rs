@@ -1,4 +1,5 @@
-//! The log on disk: one file and one writer thread, which makes all pending writes durable with one fsync.
+//! The log on disk: one file and one writer thread, which makes all pending writes durable with one
+//! fsync.
 
 /// File name of the log in the data directory.
 pub(crate) const LOG_FILE: &str = "log.redb";

@@ -12,8 +12,8 @@ use super::tail::{Tail, lock};
 use crate::blocking::blocking;
 use crate::protocol::types::{Entry, LogId, StorageError, TypeConfig};
 
-/// Maximum size of one append to a peer. The peer must receive, write and confirm it within one heartbeat interval, or
-/// it is sent again; it is also far below the maximum message size.
+/// Maximum size of one append to a peer. The peer must receive, write and confirm it within one
+/// heartbeat interval, or it is sent again; it is also far below the maximum message size.
 const APPEND_BYTES_MAX: usize = 1 << 20;
 
 /// Reads the log while the writer appends to it. Clones share the same log.
@@ -24,7 +24,8 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Returns the log ID of the entry at `index`. Of the purged entries, only the last one still has a log ID.
+    /// Returns the log ID of the entry at `index`. Of the purged entries, only the last one still
+    /// has a log ID.
     pub(super) async fn log_id_at(&self, index: u64) -> Result<Option<LogId>, StorageError> {
         let purged = lock(&self.tail).purged();
         if purged.is_some_and(|purged| purged.index == index) {
@@ -47,7 +48,8 @@ impl LogReader {
     ) -> Result<Vec<Entry>, StorageError> {
         let mut entries = Vec::new();
         let mut next = start;
-        // The file and the memory may each contain a part of the range, and the boundary between them moves meanwhile.
+        // The file and the memory may each contain a part of the range, and the boundary between
+        // them moves meanwhile.
         while next < end {
             let part = self.locate(next, end);
             let Some(read) = self.read_part(&part, bytes_max).await? else {

@@ -20,8 +20,8 @@ use super::write_stats::{WriteRecorder, WriteStats};
 use super::writer::{Done, Job, Writer};
 use crate::protocol::types::{Entry, LogId, NodeId, StorageError, TypeConfig, Vote};
 
-/// Maximum number of jobs in the queue of the writer. openraft waits for each of its appends, so there are never more
-/// than a few.
+/// Maximum number of jobs in the queue of the writer. openraft waits for each of its appends, so
+/// there are never more than a few.
 const JOBS_WAITING_MAX: usize = 1024;
 
 /// The log of this node. Clones share the same file and writer.
@@ -94,8 +94,8 @@ impl LogStore {
         store.start(writer)
     }
 
-    /// Opens a log on a disk that is supplied by a test, without a writer thread. The test calls [`Writer::catch_up`]
-    /// to write pending jobs.
+    /// Opens a log on a disk that is supplied by a test, without a writer thread. The test calls
+    /// [`Writer::catch_up`] to write pending jobs.
     pub fn open_idle(
         disk: impl redb::StorageBackend,
         node: NodeId,
@@ -174,8 +174,8 @@ impl LogStore {
         self.tail().appended_bytes()
     }
 
-    /// Returns the last index of each step of a purge after which at most `bytes_kept_max` bytes remain, but never an
-    /// index after `through_max`.
+    /// Returns the last index of each step of a purge after which at most `bytes_kept_max` bytes
+    /// remain, but never an index after `through_max`.
     pub(crate) fn purge_points(&self, bytes_kept_max: u64, through_max: u64) -> Vec<u64> {
         self.tail().purge_points(bytes_kept_max, through_max)
     }

@@ -40,8 +40,8 @@ const WRITES: &str = "writes";
 /// Size of the checksum at the end of each entry and value.
 const CHECKSUM_BYTES: usize = 4;
 
-/// Size of the page cache. The latest entries are in memory anyway; the file is read only after a restart and for peers
-/// that lag far behind.
+/// Size of the page cache. The latest entries are in memory anyway; the file is read only after a
+/// restart and for peers that lag far behind.
 const CACHE_BYTES: usize = 16 << 20;
 
 /// The open log file.
@@ -75,8 +75,8 @@ pub(super) struct Found {
 }
 
 impl Tables {
-    /// Opens or creates the log file and returns its owner. Fails if `node` is given and the log belongs to another
-    /// node.
+    /// Opens or creates the log file and returns its owner. Fails if `node` is given and the log
+    /// belongs to another node.
     pub(super) fn open(path: &Path, node: Option<NodeId>) -> Result<(Self, LogOwner), LogError> {
         Self::try_open(path, node).map_err(LogError::while_opening(path))
     }
@@ -174,8 +174,9 @@ impl Tables {
         Ok(entries)
     }
 
-    /// Creates an empty log with a new disk ID, for a node that starts a new cluster from a snapshot. The term of
-    /// `vote` must be higher than all terms before. The marker is created when the log is opened.
+    /// Creates an empty log with a new disk ID, for a node that starts a new cluster from a
+    /// snapshot. The term of `vote` must be higher than all terms before. The marker is created
+    /// when the log is opened.
     pub(super) fn create_new(
         path: &Path,
         node: NodeId,
@@ -198,8 +199,8 @@ impl Tables {
         transaction.commit()
     }
 
-    /// Records the owner of a new log. For an existing log, verifies that it belongs to `node` and that this release
-    /// can read it.
+    /// Records the owner of a new log. For an existing log, verifies that it belongs to `node` and
+    /// that this release can read it.
     fn claim(&self, path: &Path, node: Option<NodeId>) -> Result<LogOwner, LogError> {
         let transaction = self.begin()?;
         let owner = {

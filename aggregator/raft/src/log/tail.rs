@@ -6,12 +6,12 @@ use std::sync::{Mutex, MutexGuard};
 use super::tables::Found;
 use crate::protocol::types::{Entry, LogId};
 
-/// Maximum size of the entries in memory, which serve peers that are almost up to date. Entries that are not durable
-/// yet are always kept; the limits of `ingest` bound their size.
+/// Maximum size of the entries in memory, which serve peers that are almost up to date. Entries
+/// that are not durable yet are always kept; the limits of `ingest` bound their size.
 const CACHED_BYTES_MAX: usize = 16 << 20;
 
-/// Limits for one step of a purge, which blocks openraft and delays acks. A purge of all entries at once takes a quarter
-/// of a second.
+/// Limits for one step of a purge, which blocks openraft and delays acks. A purge of all entries at
+/// once takes a quarter of a second.
 const PURGE_STEP_ENTRIES: usize = 128;
 const PURGE_STEP_BYTES: usize = 2 << 20;
 
@@ -81,7 +81,8 @@ impl Tail {
         self.cached.insert(entry.log_id.index, entry);
     }
 
-    /// Marks the entries up to `through` as durable, and evicts durable entries that exceed the memory limit.
+    /// Marks the entries up to `through` as durable, and evicts durable entries that exceed the
+    /// memory limit.
     pub(super) fn set_durable(&mut self, through: u64) {
         self.durable_through = self.durable_through.max(through);
         while self.cached_bytes > CACHED_BYTES_MAX {
@@ -128,8 +129,8 @@ impl Tail {
         self.cached.first_key_value().map(|(index, _)| *index)
     }
 
-    /// Reads entries from memory with a total size of at most `bytes_max`, but at least one entry. Returns `None` if
-    /// the first one is only in the file.
+    /// Reads entries from memory with a total size of at most `bytes_max`, but at least one entry.
+    /// Returns `None` if the first one is only in the file.
     pub(super) fn read(&self, start: u64, end: u64, bytes_max: usize) -> Option<Vec<Entry>> {
         if self.first_cached().is_some_and(|first| start < first) {
             return None;

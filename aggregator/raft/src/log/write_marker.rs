@@ -1,6 +1,6 @@
-//! A file beside the log that contains the number of durable writes to the log. It detects a disk that lost the latest
-//! writes and left an older, intact log, in which the last vote and entries that count towards a quorum would be
-//! missing.
+//! A file beside the log that contains the number of durable writes to the log. It detects a disk
+//! that lost the latest writes and left an older, intact log, in which the last vote and entries
+//! that count towards a quorum would be missing.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -51,8 +51,8 @@ impl WriteMarker {
         Ok((Self { file, disk }, is_latest))
     }
 
-    /// Records that the write with this number is durable. After a power failure the marker may be older than the log,
-    /// but never newer.
+    /// Records that the write with this number is durable. After a power failure the marker may be
+    /// older than the log, but never newer.
     pub(super) fn set(&self, number: u64) -> io::Result<()> {
         self.file.write_all_at(&encode(self.disk, number), 0)
     }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use crate::protocol::peer_info::FsyncTimes;
 
-/// Upper bounds of the histogram buckets, from a fast NVMe disk to a disk so slow that elections fail.
+/// Upper bounds of the histogram buckets, from a fast NVMe disk to a disk so slow that elections
+/// fail.
 pub const WRITE_BUCKETS_SECONDS: [f64; 12] = [
     0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024,
 ];

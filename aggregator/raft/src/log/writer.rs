@@ -1,5 +1,5 @@
-//! The writer thread of the log. It makes all pending jobs durable with one fsync, then reports the result to the
-//! callers.
+//! The writer thread of the log. It makes all pending jobs durable with one fsync, then reports the
+//! result to the callers.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Receiver;
@@ -16,13 +16,14 @@ use super::tail::{Tail, lock};
 use super::write_stats::WriteRecorder;
 use crate::protocol::types::{LogId, TypeConfig, Vote};
 
-/// Maximum number of jobs per transaction. openraft has only a few in progress at a time, so the limit is not reached
-/// in practice.
+/// Maximum number of jobs per transaction. openraft has only a few in progress at a time, so the
+/// limit is not reached in practice.
 const JOBS_PER_TRANSACTION_MAX: usize = 256;
 
 /// A job for the log writer.
 pub(super) enum Job {
-    /// Append encoded entries. `format` is the newest format among them, and `flushed` receives the result.
+    /// Append encoded entries. `format` is the newest format among them, and `flushed` receives the
+    /// result.
     Append {
         entries: Vec<(u64, Vec<u8>)>,
         format: u32,
@@ -34,7 +35,8 @@ pub(super) enum Job {
     Purge { through: LogId, done: Done },
     /// Store the vote of this node.
     Vote { vote: Vote, done: Done },
-    /// Store the log ID of the last committed entry. It may be lost without harm, so it waits for the next transaction.
+    /// Store the log ID of the last committed entry. It may be lost without harm, so it waits for
+    /// the next transaction.
     Committed(LogId),
     /// Stop the writer after all earlier jobs.
     Close { done: Done },
@@ -119,8 +121,8 @@ impl Writer {
         let mut transaction = None;
         let mut pending = PendingReplies::default();
 
-        // After a failed fsync the kernel may have dropped the dirty pages, so a second fsync that succeeds proves
-        // nothing.
+        // After a failed fsync the kernel may have dropped the dirty pages, so a second fsync that
+        // succeeds proves nothing.
         let mut result = if self.works {
             Ok(())
         } else {
@@ -145,7 +147,8 @@ impl Writer {
         LogError::Failed(fault)
     }
 
-    /// Adds a job to the transaction, and begins the transaction if this job is the first to need it.
+    /// Adds a job to the transaction, and begins the transaction if this job is the first to need
+    /// it.
     fn put(&mut self, job: &Job, transaction: &mut Option<Transaction>) -> Result<(), LogError> {
         if let Job::Committed(log_id) = job {
             self.committed = Some(*log_id);
@@ -212,7 +215,8 @@ impl PendingReplies {
     }
 }
 
-/// Commits the transaction, together with the log ID of the last committed entry, and measures the duration.
+/// Commits the transaction, together with the log ID of the last committed entry, and measures the
+/// duration.
 fn finish(
     transaction: Option<Transaction>,
     committed: &mut Option<LogId>,

@@ -1,4 +1,5 @@
-//! Cluster operations for operators. Any member accepts them, and the leader applies them one at a time.
+//! Cluster operations for operators. Any member accepts them, and the leader applies them one at a
+//! time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -35,8 +36,8 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 pub(crate) type Written = Result<(), RaftError<NodeId, ClientWriteError<NodeId, Member>>>;
 
 impl Cluster {
-    /// Applies the operation if this node is the leader, otherwise forwards it to the leader. Retries during elections,
-    /// for up to [`OPERATION_TIMEOUT`].
+    /// Applies the operation if this node is the leader, otherwise forwards it to the leader.
+    /// Retries during elections, for up to [`OPERATION_TIMEOUT`].
     pub async fn operate(
         &self,
         by: &Author,
@@ -312,8 +313,8 @@ impl Cluster {
         Ok(outcome(format!("removed node {node}; {voters}")))
     }
 
-    /// Transfers leadership before this node is removed or becomes unreachable. Always returns an error, so that
-    /// [`operate`](Self::operate) retries the operation at the new leader.
+    /// Transfers leadership before this node is removed or becomes unreachable. Always returns an
+    /// error, so that [`operate`](Self::operate) retries the operation at the new leader.
     pub(crate) async fn step_aside(
         &self,
         by: &Author,
@@ -490,7 +491,8 @@ impl Cluster {
         }
     }
 
-    /// Adds a change to the audit log. The change has already been applied, so a failure is only logged.
+    /// Adds a change to the audit log. The change has already been applied, so a failure is only
+    /// logged.
     pub(crate) async fn record(&self, by: &Author, change: Change) {
         info!(%by, action = &*change.action, object = &*change.object, after = &*change.after, "cluster changed");
         if let Err(error) = self
@@ -503,7 +505,8 @@ impl Cluster {
 }
 
 /// Whether a removed voter may have alerts that no remaining voter is known to have. `gaps` has the
-/// numbers of the alerts that each running member lacks, or `None` if the member does not report them.
+/// numbers of the alerts that each running member lacks, or `None` if the member does not report
+/// them.
 fn would_lose_alerts(
     gaps: &BTreeMap<NodeId, Option<Vec<Range<u64>>>>,
     before: &BTreeSet<NodeId>,

@@ -1,5 +1,5 @@
-//! Bootstraps a cluster of new nodes: after all of them have responded, the node with the lowest ID initializes the
-//! log.
+//! Bootstraps a cluster of new nodes: after all of them have responded, the node with the lowest ID
+//! initializes the log.
 //!
 //! A node that lost its disk looks like a new node. So the bootstrap waits for all nodes, because
 //! any existing member would detect the lost disk.
@@ -93,8 +93,8 @@ impl Bootstrap {
                 members = count,
                 "bootstrapped the cluster"
             ),
-            // Another node may have initialized the cluster first, or this node is stopping. The error contains the
-            // cause.
+            // Another node may have initialized the cluster first, or this node is stopping. The
+            // error contains the cause.
             Err(error) => error!(%error, "failed to bootstrap the cluster"),
         }
     }

@@ -61,8 +61,8 @@ impl Cluster {
             .filter(|known| known.is_voter)
             .map(|known| known.node)
             .collect();
-        // The other members could not reach a leader that does not respond at its new address, so another voter must
-        // lead first. A single voter remains the leader.
+        // The other members could not reach a leader that does not respond at its new address, so
+        // another voter must lead first. A single voter remains the leader.
         if node == self.node() && voters.len() > 1 && responder == Responder::NoResponse {
             self.step_aside(by, Some(node)).await?;
         }

@@ -36,7 +36,8 @@ pub enum JoinError {
     Unreachable(String),
 }
 
-/// Returns the owner of the log in this data directory, or `None` if there is no log yet. Fails if the log is lost.
+/// Returns the owner of the log in this data directory, or `None` if there is no log yet. Fails if
+/// the log is lost.
 pub fn owner_of(data: &Path) -> Result<Option<LogOwner>, LogError> {
     check_log_exists(data)?;
     let path = data.join(LOG_FILE);
@@ -47,8 +48,8 @@ pub fn owner_of(data: &Path) -> Result<Option<LogOwner>, LogError> {
     }
 }
 
-/// Joins the cluster with this data directory and returns the node ID. If the node is already a member, the join token
-/// is ignored.
+/// Joins the cluster with this data directory and returns the node ID. If the node is already a
+/// member, the join token is ignored.
 pub async fn join(
     data: &Path,
     token: &JoinToken,

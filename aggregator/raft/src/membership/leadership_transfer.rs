@@ -1,9 +1,9 @@
 //! Transfers leadership to another voter.
 //!
-//! openraft has no message for a transfer. The leader stops accepting proposals, waits until the target has the whole
-//! log, and requests an election from the target. With up to three voters, the votes of these two are a quorum. Other
-//! followers vote only after the lease of the leader has expired, so a larger cluster first pauses for that time: half
-//! of the maximum election timeout.
+//! openraft has no message for a transfer. The leader stops accepting proposals, waits until the
+//! target has the whole log, and requests an election from the target. With up to three voters, the
+//! votes of these two are a quorum. Other followers vote only after the lease of the leader has
+//! expired, so a larger cluster first pauses for that time: half of the maximum election timeout.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -18,8 +18,8 @@ use tracing::{info, warn};
 /// How long the target may take to receive the rest of the log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long one election may take before the next request. Each request starts a new election, so the timeout must be
-/// sufficient for a slow disk to write the vote.
+/// How long one election may take before the next request. Each request starts a new election, so
+/// the timeout must be sufficient for a slow disk to write the vote.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How many elections are requested before the transfer fails.
@@ -65,7 +65,8 @@ impl Cluster {
         self.outlast_own_lease().await;
 
         let before = self.node();
-        // The audit log entry must be written before the transfer, because this node is not the leader afterwards.
+        // The audit log entry must be written before the transfer, because this node is not the
+        // leader afterwards.
         let change = Change::new(
             "transfer leadership",
             target,
@@ -89,7 +90,8 @@ impl Cluster {
         Ok(Outcome::of_node(leader, message))
     }
 
-    /// Returns the requested voter or, if none was requested, the reachable voter with the highest match index.
+    /// Returns the requested voter or, if none was requested, the reachable voter with the highest
+    /// match index.
     async fn target(&self, to: Option<NodeId>) -> Result<NodeId, OperationError> {
         let alive = self.alive().await;
         let status = self.status();
@@ -125,7 +127,8 @@ impl Cluster {
         }
     }
 
-    /// Lets the target catch up, and asks it to start an election. Returns the ID of the new leader.
+    /// Lets the target catch up, and asks it to start an election. Returns the ID of the new
+    /// leader.
     async fn transfer_to(&self, target: NodeId) -> Result<NodeId, OperationError> {
         let rejected = |what: &str| OperationError::Rejected {
             reason: format!("node {target} {what}, this node remains the leader"),

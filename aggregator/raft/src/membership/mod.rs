@@ -1,4 +1,5 @@
-//! Members of the cluster: bootstrap, join, changes of voters and addresses, and leadership transfer.
+//! Members of the cluster: bootstrap, join, changes of voters and addresses, and leadership
+//! transfer.
 
 pub(crate) mod admin;
 pub(crate) mod bootstrap;

@@ -1,4 +1,5 @@
-//! Changes of the cluster that operators request. Any member accepts them and forwards them to the leader.
+//! Changes of the cluster that operators request. Any member accepts them and forwards them to the
+//! leader.
 
 use crate::protocol::join_token::JoinToken;
 use crate::protocol::proposal::ProposeError;
@@ -125,7 +126,8 @@ pub enum OperationError {
         /// The next step for the operator.
         hint: String,
     },
-    /// The operation is temporarily not possible, for example during an election. Nothing was changed.
+    /// The operation is temporarily not possible, for example during an election. Nothing was
+    /// changed.
     #[error("{reason}")]
     Unavailable { reason: String },
     /// The leader changed or did not respond in time. The change may have been applied.

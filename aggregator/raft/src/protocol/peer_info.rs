@@ -1,5 +1,5 @@
-//! Status that nodes report to each other. It is encoded as JSON with default values, because nodes of different
-//! releases exchange it during an upgrade.
+//! Status that nodes report to each other. It is encoded as JSON with default values, because nodes
+//! of different releases exchange it during an upgrade.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,7 +31,8 @@ pub struct PeerInfo {
     pub name: String,
     /// The ID of the disk of the node, which is created with its log.
     pub disk: Uuid,
-    /// The cluster that the node belongs to; `None` until the node has applied the first entry of the cluster.
+    /// The cluster that the node belongs to; `None` until the node has applied the first entry of
+    /// the cluster.
     #[serde(default)]
     pub cluster: Option<Uuid>,
     /// Release of the node.

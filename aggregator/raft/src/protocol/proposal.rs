@@ -33,7 +33,8 @@ pub enum ProposeError {
     /// Too many proposals are pending. Nothing was proposed.
     #[error("too many pending proposals, retry later")]
     Busy,
-    /// The deadline passed or the connection failed. The proposal may have been committed, or may still be.
+    /// The deadline passed or the connection failed. The proposal may have been committed, or may
+    /// still be.
     #[error("no result in time, the proposal may have been committed")]
     Unknown,
     /// The node is stopping. Nothing was proposed.
@@ -41,7 +42,8 @@ pub enum ProposeError {
     Stopping,
 }
 
-/// Accepts proposals that a follower forwards. This node must be the leader, because a proposal is forwarded only once.
+/// Accepts proposals that a follower forwards. This node must be the leader, because a proposal is
+/// forwarded only once.
 pub trait ProposalForwarding: Send + Sync + 'static {
     /// Proposes the batches, and returns after they are committed and applied.
     fn admit(&self, batches: Vec<Batch>) -> BoxFuture<'_, Result<Admitted, ProposeError>>;

@@ -16,7 +16,8 @@ pub struct SnapshotFile(Arc<OpenFile>);
 struct OpenFile {
     file: File,
     path: PathBuf,
-    /// The file was received from a peer. It is removed with its last reference, whether it was installed or not.
+    /// The file was received from a peer. It is removed with its last reference, whether it was
+    /// installed or not.
     is_temporary: bool,
 }
 
@@ -37,7 +38,8 @@ impl SnapshotFile {
         Ok(self.0.file.metadata()?.len())
     }
 
-    /// Reads up to `bytes_max` bytes from this offset. The result is shorter only at the end of the file.
+    /// Reads up to `bytes_max` bytes from this offset. The result is shorter only at the end of the
+    /// file.
     pub fn read_at(&self, offset: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
         let mut buffer = vec![0; bytes_max];
         let mut filled = 0;

@@ -28,10 +28,11 @@ pub struct Member {
     pub raft: String,
     /// `host:port` for agents.
     pub ingest: String,
-    /// Name in the certificate of the member. It is empty in a configuration, because only the node itself reports it.
+    /// Name in the certificate of the member. It is empty in a configuration, because only the node
+    /// itself reports it.
     pub name: String,
-    /// Identifies the disk; created with the log. A node that lost its disk also lost its votes, and its peers detect
-    /// this by the changed value. Nil in a configuration.
+    /// Identifies the disk; created with the log. A node that lost its disk also lost its votes,
+    /// and its peers detect this by the changed value. Nil in a configuration.
     pub disk: Uuid,
 }
 

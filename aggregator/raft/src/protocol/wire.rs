@@ -11,8 +11,9 @@ use tiercel_state::{Command, MembershipChange};
 /// Maximum size of a message between peers. A log entry is never split.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
 
-/// Maximum size of a command. A larger command could exceed the message limit and block replication permanently, so it
-/// must not enter the log; half of a message leaves room for the fields around it.
+/// Maximum size of a command. A larger command could exceed the message limit and block replication
+/// permanently, so it must not enter the log; half of a message leaves room for the fields around
+/// it.
 const COMMAND_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2;
 
 /// Size of a snapshot chunk.
@@ -27,7 +28,8 @@ pub(crate) struct SnapshotHeader {
 
 /// Encodes a command for the log of a cluster that uses this format.
 pub(crate) fn encode_command(format: u32, command: &Command) -> Result<Encoded, WireError> {
-    // The entry that raises the format is the first one in the new format, so that a downgraded member cannot apply it.
+    // The entry that raises the format is the first one in the new format, so that a downgraded
+    // member cannot apply it.
     let format = if let Command::ChangeMembership {
         change: MembershipChange::RaiseFormat { format },
         ..

@@ -53,8 +53,8 @@ pub enum BackupError {
 }
 
 impl Cluster {
-    /// Creates a backup of everything that this node has applied. To include all committed entries, call
-    /// [`catch_up`](Self::catch_up) first.
+    /// Creates a backup of everything that this node has applied. To include all committed entries,
+    /// call [`catch_up`](Self::catch_up) first.
     pub async fn backup(&self) -> Result<Vec<u8>, OperationError> {
         let state = self.inner.peers.local_node.state.clone();
         let made = tokio::task::spawn_blocking(move || write(&state.contents())).await;

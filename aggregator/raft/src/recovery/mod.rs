@@ -1,7 +1,7 @@
 //! Creates a new cluster of one node, from a backup or from the data of a surviving node.
 //!
-//! Members of the old cluster stop when they contact the new one. Until then a quorum of them could continue as a
-//! second cluster, so the operator must confirm that the other voters are lost.
+//! Members of the old cluster stop when they contact the new one. Until then a quorum of them could
+//! continue as a second cluster, so the operator must confirm that the other voters are lost.
 
 pub(crate) mod backup;
 
@@ -135,8 +135,8 @@ pub enum RestoreError {
     Apply(#[from] StorageError),
 }
 
-/// Creates a new cluster of one node from a backup. `pending` decides about the notifications that were pending at the
-/// time of the backup, because most of them have been delivered since.
+/// Creates a new cluster of one node from a backup. `pending` decides about the notifications that
+/// were pending at the time of the backup, because most of them have been delivered since.
 #[expect(
     clippy::result_large_err,
     reason = "it is made once, and the process ends with it"
@@ -187,8 +187,8 @@ pub struct Losses {
     pub log: bool,
 }
 
-/// Creates a new cluster of one node from its snapshot and its whole log, including entries that may not have been
-/// committed.
+/// Creates a new cluster of one node from its snapshot and its whole log, including entries that
+/// may not have been committed.
 pub async fn recover(
     options: &RestoreOptions,
     losses: &Losses,

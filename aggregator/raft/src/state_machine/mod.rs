@@ -1,4 +1,5 @@
-//! The state machine: applies committed entries to the triage state in memory, and writes snapshots.
+//! The state machine: applies committed entries to the triage state in memory, and writes
+//! snapshots.
 
 pub(crate) mod snapshot;
 pub(crate) mod state_checksum;
@@ -358,7 +359,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Writes one snapshot of the state at the time when the builder was created, while further entries are applied.
+/// Writes one snapshot of the state at the time when the builder was created, while further entries
+/// are applied.
 #[derive(Debug)]
 pub struct SnapshotBuilder {
     contents: Option<Contents>,

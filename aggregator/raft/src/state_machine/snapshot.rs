@@ -1,5 +1,5 @@
-//! Snapshot files. A new file is made durable under a temporary name before it is renamed, and verified before it is
-//! used.
+//! Snapshot files. A new file is made durable under a temporary name before it is renamed, and
+//! verified before it is used.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -16,7 +16,8 @@ use crate::state_machine::state_checksum::DivergenceMonitor;
 /// First bytes of a snapshot file.
 const MAGIC: [u8; 8] = *b"TIERSNAP";
 /// Size of the magic bytes and the checksum. The checksum covers all bytes that follow: the
-/// [format](tiercel_state::codec) in 4 bytes, the release that wrote the file, the metadata and the state.
+/// [format](tiercel_state::codec) in 4 bytes, the release that wrote the file, the metadata and the
+/// state.
 const HEADER_BYTES: usize = 12;
 
 /// Extension of complete files.
@@ -38,7 +39,8 @@ pub(crate) struct Contents {
     pub(crate) state: State,
 }
 
-/// The directory with the current snapshot, and temporarily with one that is being written or received.
+/// The directory with the current snapshot, and temporarily with one that is being written or
+/// received.
 #[derive(Debug, Clone)]
 pub struct SnapshotFolder {
     path: PathBuf,
@@ -66,7 +68,8 @@ pub enum SnapshotError {
         /// Release that is required.
         reason: UnknownFormat,
     },
-    /// Entries are missing between the snapshot and the log, which was purged up to a later snapshot.
+    /// Entries are missing between the snapshot and the log, which was purged up to a later
+    /// snapshot.
     #[error(
         "the latest snapshot in {} is missing: the log starts after entry {purged}; {NEXT_STEP}",
         path.display()
@@ -103,8 +106,8 @@ impl SnapshotFolder {
         Ok(folder)
     }
 
-    /// Reads the newest snapshot. A damaged snapshot is an error: the log before it has been purged, so starting
-    /// without it would lose acked alerts.
+    /// Reads the newest snapshot. A damaged snapshot is an error: the log before it has been
+    /// purged, so starting without it would lose acked alerts.
     pub(crate) fn load(&self) -> Result<Option<(Contents, SnapshotFile)>, SnapshotError> {
         let mut newest: Option<(Contents, SnapshotFile)> = None;
         for path in self.files_with(EXTENSION)? {
@@ -134,7 +137,8 @@ impl SnapshotFolder {
     /// Writes a snapshot and removes older ones.
     pub(crate) fn store(&self, contents: &Contents) -> Result<SnapshotFile, SnapshotError> {
         let (head, state) = encode_parts(contents)?;
-        // The snapshot ID in a received file is set by the sender, so it must not determine the path.
+        // The snapshot ID in a received file is set by the sender, so it must not determine the
+        // path.
         let name = name_of(contents.meta.last_log_id);
         let temporary = self.path.join(format!("{name}.{TEMPORARY_EXTENSION}"));
         let target = self.path.join(format!("{name}.{EXTENSION}"));
@@ -149,7 +153,8 @@ impl SnapshotFolder {
         fs::rename(&temporary, &target).map_err(failed("rename", &temporary))?;
         self.sync()?;
 
-        // A newer snapshot may have been received from a peer while this one was built; it must be kept.
+        // A newer snapshot may have been received from a peer while this one was built; it must be
+        // kept.
         let index = index_of(&target);
         for path in self.files_with(EXTENSION)? {
             if index_of(&path) < index {
@@ -218,8 +223,8 @@ pub(crate) fn any_in(folder: &Path) -> Option<PathBuf> {
         .find(|path| path.extension().is_some_and(|found| found == EXTENSION))
 }
 
-/// Returns the name of a snapshot from the term and index of its last entry, so that snapshots of the same state have
-/// the same name on all nodes.
+/// Returns the name of a snapshot from the term and index of its last entry, so that snapshots of
+/// the same state have the same name on all nodes.
 pub(crate) fn name_of(last: Option<LogId>) -> String {
     last.map_or_else(
         || "empty".to_owned(),

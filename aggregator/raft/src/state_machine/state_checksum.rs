@@ -1,9 +1,9 @@
 //! Checksums that detect a replica with a different state, and the quarantine of such a replica.
 //!
-//! All replicas compute a checksum of the whole state at the same log entries: the first one after each full interval
-//! of the log's clock. Members exchange the latest checksums when they probe each other. A node is quarantined if a
-//! majority of the voters agrees on another state, whatever the cause, such as a bit flip in memory or a software
-//! defect.
+//! All replicas compute a checksum of the whole state at the same log entries: the first one after
+//! each full interval of the log's clock. Members exchange the latest checksums when they probe
+//! each other. A node is quarantined if a majority of the voters agrees on another state, whatever
+//! the cause, such as a bit flip in memory or a software defect.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -20,11 +20,12 @@ use tiercel_state::codec::{CodecError, Encoded};
 use tiercel_state::{State, UnixMillis};
 use tracing::{error, warn};
 
-/// Number of checksums to keep. Nodes are never further apart than one interval plus the time between two probes.
+/// Number of checksums to keep. Nodes are never further apart than one interval plus the time
+/// between two probes.
 const CHECKSUMS_KEPT: usize = 16;
 
-/// Name of the file that keeps a node quarantined after a restart. It contains the reason, and is stored beside the
-/// snapshots.
+/// Name of the file that keeps a node quarantined after a restart. It contains the reason, and is
+/// stored beside the snapshots.
 const MARK: &str = "quarantine";
 
 /// Latest state checksums and quarantine status of this replica. Clones share them.
@@ -82,7 +83,8 @@ impl DivergenceMonitor {
             .collect()
     }
 
-    /// Computes the checksum of a state in the background. Skips it if the previous computation is still running.
+    /// Computes the checksum of a state in the background. Skips it if the previous computation is
+    /// still running.
     pub(crate) fn start_checksum(&self, log_index: u64, state: State) {
         if self.is_computing.swap(true, Ordering::AcqRel) {
             return;
@@ -119,8 +121,8 @@ pub(crate) fn is_checksum_due(before: UnixMillis, now: UnixMillis, interval: Dur
     before.0 / interval_ms != now.0 / interval_ms
 }
 
-/// Computes the checksum in the data format of the cluster, so that members of different releases agree during an
-/// upgrade.
+/// Computes the checksum in the data format of the cluster, so that members of different releases
+/// agree during an upgrade.
 fn checksum(state: &State) -> Result<String, CodecError> {
     let encoded = Encoded::new(state.format(), state)?;
     Ok(hex::encode(digest(&SHA256, encoded.bytes())))

@@ -18,8 +18,8 @@ use crate::log::LogStore;
 use crate::protocol::types::{Member, Membership, SnapshotMeta};
 use crate::state_machine::snapshot::{Contents, SNAPSHOTS, SnapshotFolder};
 
-/// A stopped single node, whose log contains the entries 11 to 20 of this term, and whose snapshot ends at entry 12.
-/// `early` contains its files after entry 5.
+/// A stopped single node, whose log contains the entries 11 to 20 of this term, and whose snapshot
+/// ends at entry 12. `early` contains its files after entry 5.
 struct Stopped {
     data: TempDir,
     early: TempDir,

@@ -1,4 +1,5 @@
-//! Power cuts during writes of the log or a snapshot: synced data must survive, and nothing else may appear.
+//! Power cuts during writes of the log or a snapshot: synced data must survive, and nothing else
+//! may appear.
 
 use openraft::RaftLogReader as _;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
@@ -20,7 +21,8 @@ const CUTS: u64 = 100;
 /// Steps per history. Each step needs one to three transactions.
 const STEPS: usize = 16;
 
-/// Limit for the changes and syncs before the cut. If a history needs fewer, everything must have been written.
+/// Limit for the changes and syncs before the cut. If a history needs fewer, everything must have
+/// been written.
 const OPERATIONS_MAX: u64 = 250;
 
 /// Contents of a log.

@@ -1,13 +1,14 @@
 //! Limits the entries of an append to the number that the peer can process in time.
 //!
-//! openraft cancels an append after one heartbeat interval and then sends the same entries again. Without this limit,
-//! replication to a peer with a slow connection or disk would never make progress.
+//! openraft cancels an append after one heartbeat interval and then sends the same entries again.
+//! Without this limit, replication to a peer with a slow connection or disk would never make
+//! progress.
 
 /// Maximum number of entries in one append. Their size is limited separately.
 pub(crate) const APPEND_ENTRIES_MAX: u64 = 64;
 
-/// Consecutive timeouts after which the limit is halved. A single timeout may have another cause than the number of
-/// entries.
+/// Consecutive timeouts after which the limit is halved. A single timeout may have another cause
+/// than the number of entries.
 const TIMED_OUT_MAX: u32 = 2;
 
 /// Limit for the appends to one peer, which are sent one at a time.

@@ -12,8 +12,8 @@ use tiercel_state::Command;
 use tiercel_state::codec::{Encoded, Stored};
 use uuid::Uuid;
 
-/// A message with its destination. The destination protects against swapped addresses, against nodes that lost their
-/// votes with their disk, and against messages of other clusters.
+/// A message with its destination. The destination protects against swapped addresses, against
+/// nodes that lost their votes with their disk, and against messages of other clusters.
 #[derive(Debug, Serialize, Deserialize)]
 struct Addressed<T> {
     cluster: Option<Uuid>,
@@ -33,7 +33,8 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    /// Returns the cluster of this node, or `None` if the node has not applied the first entry of a cluster yet.
+    /// Returns the cluster of this node, or `None` if the node has not applied the first entry of a
+    /// cluster yet.
     pub(crate) fn cluster(&self) -> Option<Uuid> {
         self.state.read().state.cluster_id()
     }
@@ -105,8 +106,8 @@ impl LocalNode {
         self.open::<Encoded>(bytes)?.decode().map_err(invalid)
     }
 
-    /// Returns an error if this node is quarantined. It then neither sends nor accepts messages, so it cannot vote,
-    /// lead or follow.
+    /// Returns an error if this node is quarantined. It then neither sends nor accepts messages, so
+    /// it cannot vote, lead or follow.
     fn check_quarantine(&self) -> Result<(), WireError> {
         if self.state.divergence.quarantine_reason().is_none() {
             return Ok(());

@@ -27,7 +27,8 @@ use crate::protocol::wire::{SNAPSHOT_CHUNK_BYTES, SnapshotHeader, decode};
 use crate::transport::append_limit::AppendLimit;
 use crate::transport::peers::{Peers, Traffic};
 
-/// Pause before an unreachable peer is contacted again. A restarted peer waits up to this long for its first entry.
+/// Pause before an unreachable peer is contacted again. A restarted peer waits up to this long for
+/// its first entry.
 const DEAD_PEER_PAUSE: Duration = Duration::from_millis(200);
 
 /// Number of snapshot chunks that are read ahead of the network.
@@ -127,13 +128,15 @@ impl Connection {
             .map_err(|status| WireError::from(&status))
     }
 
-    /// Records a failed call. The returned error makes openraft pause before it contacts the peer again.
+    /// Records a failed call. The returned error makes openraft pause before it contacts the peer
+    /// again.
     fn lost(&mut self, error: WireError) -> RpcError {
         self.note(Some(&error));
         RPCError::Unreachable(Unreachable::new(&error))
     }
 
-    /// Logs when a peer becomes unreachable or reachable. Repeated failures are logged at debug level only.
+    /// Logs when a peer becomes unreachable or reachable. Repeated failures are logged at debug
+    /// level only.
     fn note(&mut self, error: Option<&WireError>) {
         let peer = self.target;
         let address = &self.member.raft;

@@ -1,5 +1,6 @@
-//! Connections to the other members. They outlive their requests, because a handshake with another region takes longer than the
-//! deadline of a vote. Log entries, snapshots and the history have connections of their own, so that they delay nothing else.
+//! Connections to the other members. They outlive their requests, because a handshake with another
+//! region takes longer than the deadline of a vote. Log entries, snapshots and the history have
+//! connections of their own, so that they delay nothing else.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -109,8 +110,8 @@ impl Peers {
             .unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// Forwards a user action to the leader, which responds with the log index after the action is committed and
-    /// applied.
+    /// Forwards a user action to the leader, which responds with the log index after the action is
+    /// committed and applied.
     pub(crate) async fn user_action(
         &self,
         leader: (NodeId, Member),
@@ -162,8 +163,8 @@ impl Peers {
         }
     }
 
-    /// Requests the read index from the leader. A read is up to date after this node has applied the log up to that
-    /// index.
+    /// Requests the read index from the leader. A read is up to date after this node has applied
+    /// the log up to that index.
     pub(crate) async fn read_index(
         &self,
         leader: (NodeId, Member),

@@ -11,7 +11,8 @@ use crate::transport::peers::Peers;
 use futures::future::join_all;
 use tiercel_proto::error::WireError;
 
-/// How long a member may take to respond. This also limits how long a restarted node waits before it takes part.
+/// How long a member may take to respond. This also limits how long a restarted node waits before
+/// it takes part.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Result of the last probe of one member.
@@ -21,7 +22,8 @@ pub struct PeerStatus {
     pub response: Result<PeerInfo, WireError>,
     /// Round-trip time of the probe.
     pub round_trip: Duration,
-    /// How far the clock of the member is ahead of the local clock, accurate to about half of the round-trip time.
+    /// How far the clock of the member is ahead of the local clock, accurate to about half of the
+    /// round-trip time.
     pub clock_skew_ms: i64,
 }
 

@@ -16,7 +16,8 @@ const USERS_MAX: usize = 10_000;
 const SESSIONS_PER_USER_MAX: usize = 20;
 /// Limit for the tokens of a user.
 const TOKENS_PER_USER_MAX: usize = 50;
-/// Limit for the scope of a token, which grows with each change of the scope of its user. Beyond it, the token is revoked.
+/// Limit for the scope of a token, which grows with each change of the scope of its user. Beyond
+/// it, the token is revoked.
 const TOKEN_SCOPE_BYTES_MAX: usize = 4096;
 
 /// A session ends after this time without requests: the user logs in once a day.
@@ -24,14 +25,15 @@ const SESSION_IDLE_MS: u64 = 12 * 3_600_000;
 /// A session ends after this time in any case.
 const SESSION_AGE_MAX_MS: u64 = 7 * 24 * 3_600_000;
 
-/// The use of a session or token is recorded at most this often, because each time needs an entry in
-/// the Raft log.
+/// The use of a session or token is recorded at most this often, because each time needs an entry
+/// in the Raft log.
 const USE_INTERVAL_MS: u64 = 600_000;
 
 /// SHA-256 of a random secret, from which the secret cannot be guessed.
 pub type SecretHash = [u8; 32];
 
-/// Hash of a password in PHC format. It is not shown in logs, because weak passwords can be guessed from it.
+/// Hash of a password in PHC format. It is not shown in logs, because weak passwords can be guessed
+/// from it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PasswordHash(pub Text);
 
@@ -96,7 +98,8 @@ pub enum LoginMethod {
 pub struct OidcIdentity {
     pub issuer: Text,
     pub subject: Text,
-    /// The name at the latest login. It is only for display, because the person may be able to choose it.
+    /// The name at the latest login. It is only for display, because the person may be able to
+    /// choose it.
     pub name: Text,
 }
 
@@ -144,8 +147,8 @@ pub struct User {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiToken {
     pub hash: SecretHash,
-    /// The requested access, limited by all earlier permissions of the user. The current permissions
-    /// limit it further when the token is used.
+    /// The requested access, limited by all earlier permissions of the user. The current
+    /// permissions limit it further when the token is used.
     pub access: Access,
     pub created_at: UnixMillis,
     /// Expiration.
@@ -245,8 +248,8 @@ impl User {
     fn set_access(&mut self, access: Access) {
         self.sessions.clear();
 
-        // The permissions so far become part of each token. A scope that stays the same is left out,
-        // because it still applies through the user.
+        // The permissions so far become part of each token. A scope that stays the same is left
+        // out, because it still applies through the user.
         let scope = if access.scope == self.access.scope {
             "".into()
         } else {
@@ -348,8 +351,8 @@ impl fmt::Display for User {
 /// A change of a user, a session or a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountChange {
-    /// Adds the first user as an admin, or replaces the expired link of that user. Rejected if anybody
-    /// can log in.
+    /// Adds the first user as an admin, or replaces the expired link of that user. Rejected if
+    /// anybody can log in.
     AddFirstUser { user: Text, login: LoginMethod },
     AddUser {
         user: Text,
@@ -370,8 +373,8 @@ pub enum AccountChange {
     /// Changes how a user logs in, and ends the sessions of the user.
     SetLogin {
         user: Text,
-        /// The password or link that the user has presented, or `None` if an admin resets the password.
-        /// The change is rejected if the user has another login method by now.
+        /// The password or link that the user has presented, or `None` if an admin resets the
+        /// password. The change is rejected if the user has another login method by now.
         proved: Option<LoginMethod>,
         login: LoginMethod,
     },
@@ -403,7 +406,8 @@ pub enum AccountChange {
     },
     /// Records the use of a session or token.
     Use { user: Text, secret: SecretHash },
-    /// Starts a session of a user that the OpenID Connect provider has authenticated. Adds and updates the user.
+    /// Starts a session of a user that the OpenID Connect provider has authenticated. Adds and
+    /// updates the user.
     LogInWithOidc {
         user: Text,
         /// The person. The login is rejected if `user` belongs to another person, or if this person
@@ -564,7 +568,8 @@ impl Accounts {
         Ok(change)
     }
 
-    /// Starts a session. Adds the user at the first login, and updates permissions and name at each.
+    /// Starts a session. Adds the user at the first login, and updates permissions and name at
+    /// each.
     fn log_in_with_oidc(
         &mut self,
         user: &Text,

@@ -1,4 +1,5 @@
-//! Decides the outcome of each accepted alert: which receivers are notified, when, and in which notification.
+//! Decides the outcome of each accepted alert: which receivers are notified, when, and in which
+//! notification.
 
 use std::sync::Arc;
 
@@ -42,7 +43,8 @@ impl State {
             .take()
             .and_then(|labels| self.add_to_record(id, &alert, labels, suppressed.as_ref()));
         let (outcome, seen) = match suppressed {
-            // A suppressed alert opens no deduplication window, so it does not suppress later alerts.
+            // A suppressed alert opens no deduplication window, so it does not suppress later
+            // alerts.
             Some(outcome) => (outcome, 1),
             None => self.see(id, &alert, record.as_ref(), policy, effects),
         };
@@ -174,8 +176,8 @@ impl State {
         (self.notify(&finding, record, policy, effects), seen)
     }
 
-    /// Replicas on several nodes are one finding. But any agent can report any pod, so the first alert may be an invention that
-    /// is to hide this one.
+    /// Replicas on several nodes are one finding. But any agent can report any pod, so the first
+    /// alert may be an invention that is to hide this one.
     fn is_from_further_node(&self, id: AlertId, first: AlertId, alert: &StoredAlert) -> bool {
         id.spool != first.spool
             && alert.sender.kind == SenderKind::Agent
@@ -185,7 +187,8 @@ impl State {
                 .is_some_and(|owner| *owner != alert.sender.name)
     }
 
-    /// Reports a duplicate from another node or pod: in the thread of its incident, or else only if the node is another one.
+    /// Reports a duplicate from another node or pod: in the thread of its incident, or else only if
+    /// the node is another one.
     fn gather_further_place(
         &mut self,
         id: AlertId,
@@ -200,7 +203,8 @@ impl State {
         };
         for Target { receiver, .. } in alert.targets.iter() {
             let (grouping, resource) = match self.reply_group(receiver, alert, record) {
-                // It may replace the same finding from another place in a waiting reply, so it stands for all of them.
+                // It may replace the same finding from another place in a waiting reply, so it
+                // stands for all of them.
                 Some(replies) => (replies, alert.resource.clone()),
                 None if is_node => (
                     spreads::further_node(receiver, alert),
@@ -225,14 +229,16 @@ impl State {
         }
     }
 
-    /// Removes the finding from all deduplication windows and groups: its next alert triggers a notification.
+    /// Removes the finding from all deduplication windows and groups: its next alert triggers a
+    /// notification.
     pub(super) fn reset_notified(&mut self, fingerprint: Fingerprint) {
         self.findings.reset(fingerprint);
         self.groups.reset(fingerprint);
     }
 
-    /// Adds a finding to the groups of its receivers, and enqueues notifications for receivers without a group. Findings
-    /// that spread to further resources or continue a thread always have a group.
+    /// Adds a finding to the groups of its receivers, and enqueues notifications for receivers
+    /// without a group. Findings that spread to further resources or continue a thread always have
+    /// a group.
     fn notify(
         &mut self,
         finding: &PendingFinding,
@@ -306,7 +312,8 @@ impl State {
         }
     }
 
-    /// Returns the first group that applies: that of the route, of further resources, or of the replies in a thread.
+    /// Returns the first group that applies: that of the route, of further resources, or of the
+    /// replies in a thread.
     fn group_of(
         &mut self,
         Target {
@@ -332,8 +339,9 @@ impl State {
             })
             .or_else(|| {
                 let replies = self.reply_group(receiver, alert, record)?;
-                // A rollout with several findings must not begin a thread on the next host either. But no rate limit applies to
-                // replies, and a flood must not evict the spreads of others.
+                // A rollout with several findings must not begin a thread on the next host either.
+                // But no rate limit applies to replies, and a flood must not evict the spreads of
+                // others.
                 if !self
                     .groups
                     .get(replies.key)
@@ -346,8 +354,8 @@ impl State {
             })
     }
 
-    /// Enqueues a notification about one finding for each receiver. Returns false when the alert is above a rate
-    /// limit: a summary counts it instead.
+    /// Enqueues a notification about one finding for each receiver. Returns false when the alert is
+    /// above a rate limit: a summary counts it instead.
     fn notify_alone(
         &mut self,
         receivers: &[Text],
@@ -431,8 +439,8 @@ impl State {
         }
     }
 
-    /// Enqueues a rate-limit summary, or merges it into a pending one: for the same rule, or beyond the limit for
-    /// `OTHER_RULES`.
+    /// Enqueues a rate-limit summary, or merges it into a pending one: for the same rule, or beyond
+    /// the limit for `OTHER_RULES`.
     pub(super) fn summarise(
         &mut self,
         receiver: &Text,
@@ -449,7 +457,8 @@ impl State {
         self.enqueue_or_merge(receiver, PendingContent::RateLimitSummary(summary), effects);
     }
 
-    /// Enqueues a notification that has a limit of its own, or merges it into a pending one about the same subject.
+    /// Enqueues a notification that has a limit of its own, or merges it into a pending one about
+    /// the same subject.
     pub(super) fn enqueue_or_merge(
         &mut self,
         receiver: &Text,
@@ -462,8 +471,8 @@ impl State {
         }
     }
 
-    /// Enqueues a notification, or merges it into a pending one about the same subject. Returns the content when too
-    /// much is pending for the receiver.
+    /// Enqueues a notification, or merges it into a pending one about the same subject. Returns the
+    /// content when too much is pending for the receiver.
     #[expect(
         clippy::result_large_err,
         reason = "the caller needs the rejected content"
@@ -487,7 +496,8 @@ impl State {
         Ok(())
     }
 
-    /// Enqueues a watchdog notification. It is no alert, so it is not counted as one, and at most one is pending.
+    /// Enqueues a watchdog notification. It is no alert, so it is not counted as one, and at most
+    /// one is pending.
     pub(super) fn send_watchdog(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
         let alert_id = direct_id(alert, Sequence(0));
         for target in alert.targets.iter() {

@@ -1,4 +1,5 @@
-//! Delivery of notifications: the leader claims them before an attempt and reports the result after it.
+//! Delivery of notifications: the leader claims them before an attempt and reports the result after
+//! it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +17,8 @@ use crate::{
     RateLimitSummary, State, StoredAlert, UnixMillis, UserActionError, decode_alert,
 };
 
-/// Limit for [`State::last_errors`], more than any configuration has receivers. If it is reached, the oldest error is
-/// evicted: its receiver was probably removed.
+/// Limit for [`State::last_errors`], more than any configuration has receivers. If it is reached,
+/// the oldest error is evicted: its receiver was probably removed.
 const LAST_ERRORS_MAX: usize = 1_000;
 
 /// Error of an attempt whose claim has expired.
@@ -142,7 +143,8 @@ impl State {
     ) -> Option<Result<Notification, DecodeAlertError>> {
         let row = self.outbox.get(id)?;
 
-        // Find the last message about the same finding or, for a reply, about the root of its thread.
+        // Find the last message about the same finding or, for a reply, about the root of its
+        // thread.
         let incident = self.thread_of(row);
         let root = incident
             .as_ref()
@@ -151,7 +153,8 @@ impl State {
         let finding = root.or_else(|| Some(row.content.finding()?.alert.fingerprint));
         let earlier = finding.and_then(|fingerprint| self.last_message(fingerprint, &row.receiver));
 
-        // The notification edits that message, replies to it, or both if people must notice a new status.
+        // The notification edits that message, replies to it, or both if people must notice a new
+        // status.
         let edited =
             earlier.filter(|message| root.is_none() && self.is_update(&row.content, message));
         let replied_to =
@@ -345,9 +348,9 @@ impl State {
         self.close_threads(effects);
     }
 
-    /// Marks findings as not notified after a notification was cancelled that had only their number.
-    /// The state does not know which findings those were, so it marks all that an active silence may
-    /// cover.
+    /// Marks findings as not notified after a notification was cancelled that had only their
+    /// number. The state does not know which findings those were, so it marks all that an active
+    /// silence may cover.
     fn unmark_counted(&mut self) {
         let Self {
             silences,
@@ -429,8 +432,8 @@ impl State {
         were_counted
     }
 
-    /// Grants claims for notifications that are still pending. A silence may have started while an earlier attempt was
-    /// in progress: silenced notifications are cancelled here instead.
+    /// Grants claims for notifications that are still pending. A silence may have started while an
+    /// earlier attempt was in progress: silenced notifications are cancelled here instead.
     pub(super) fn claim(
         &mut self,
         owner: Owner,
@@ -626,7 +629,8 @@ impl State {
         }
     }
 
-    /// Makes the pending notifications of a receiver due immediately, except held ones, and returns their number.
+    /// Makes the pending notifications of a receiver due immediately, except held ones, and returns
+    /// their number.
     pub(super) fn retry_now(
         &mut self,
         receiver: &Text,
@@ -662,7 +666,8 @@ impl State {
         Ok(ids.len())
     }
 
-    /// Takes back claims that have expired. Their notifications are due again, as possible duplicates.
+    /// Takes back claims that have expired. Their notifications are due again, as possible
+    /// duplicates.
     pub(super) fn expire_claims(
         &mut self,
         attempts: &[(NotificationId, u32)],
@@ -765,7 +770,8 @@ impl State {
                 resources: BTreeMap::new(),
                 example: None,
             });
-            // The alert with the highest priority may have been silenced, and the next alert shown instead.
+            // The alert with the highest priority may have been silenced, and the next alert shown
+            // instead.
             spread.priority = spread.priority.min(*priority);
             *spread.resources.entry(resource.clone()).or_default() += 1;
             spread.example = Some(self.finding(finding)?);
@@ -826,7 +832,8 @@ impl Row {
     }
 }
 
-/// Globally unique ID of a notification: the same for all members and attempts, different in every cluster.
+/// Globally unique ID of a notification: the same for all members and attempts, different in every
+/// cluster.
 fn notification_key(cluster_id: Uuid, id: NotificationId) -> Uuid {
     Uuid::new_v5(&cluster_id, &id.0.to_be_bytes())
 }

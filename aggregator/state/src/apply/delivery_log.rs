@@ -1,4 +1,5 @@
-//! The latest notifications with their delivery attempts, so that each alert shows who was notified about it.
+//! The latest notifications with their delivery attempts, so that each alert shows who was notified
+//! about it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,8 +11,8 @@ use crate::delivery::outbox::{PendingContent, Row};
 use crate::policy::summarises;
 use crate::{Incident, IncidentFinding, NotificationId, State, UnixMillis};
 
-/// Limit for notifications, at about 400 bytes each. Beyond it the oldest one is evicted. Enough for weeks of a normal
-/// cluster, in which people read each notification.
+/// Limit for notifications, at about 400 bytes each. Beyond it the oldest one is evicted. Enough
+/// for weeks of a normal cluster, in which people read each notification.
 const NOTIFICATIONS_MAX: usize = 10_000;
 
 /// Limit for the fingerprints that are logged of one notification. The pages of further findings do
@@ -58,7 +59,8 @@ pub struct Attempt {
 pub struct Deliveries {
     /// Number in each hour, oldest first.
     pub trend: [u64; HOURS],
-    /// 99th percentile of the time from the creation of a notification to the response of the receiver.
+    /// 99th percentile of the time from the creation of a notification to the response of the
+    /// receiver.
     pub latency_p99_ms: u64,
 }
 
@@ -184,7 +186,8 @@ impl State {
         by_receiver
     }
 
-    /// Returns receiver and time of the delivered notifications about the findings of an incident, the oldest first.
+    /// Returns receiver and time of the delivered notifications about the findings of an incident,
+    /// the oldest first.
     pub fn deliveries_about(
         &self,
         incident: &Incident,
@@ -208,8 +211,8 @@ impl State {
         })
     }
 
-    /// Returns the first notification to each receiver that reports the finding with an alert received at this time or
-    /// later.
+    /// Returns the first notification to each receiver that reports the finding with an alert
+    /// received at this time or later.
     pub fn notifications_about(
         &self,
         rule: &str,

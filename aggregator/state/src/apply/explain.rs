@@ -25,12 +25,14 @@ pub struct Explanation {
     pub acknowledged: Option<Arc<TrackedFinding>>,
     /// The source alert that would inhibit the alert.
     pub inhibited_by: Option<AlertId>,
-    /// If the alert is a duplicate: from when on an alert of the finding triggers a notification again.
+    /// If the alert is a duplicate: from when on an alert of the finding triggers a notification
+    /// again.
     pub duplicate_until: Option<UnixMillis>,
 }
 
 impl State {
-    /// Predicts what would happen to the alert at this time, and collects everything that matches it.
+    /// Predicts what would happen to the alert at this time, and collects everything that matches
+    /// it.
     pub fn explain(&self, alert: &StoredAlert, policy: &Policy, now: UnixMillis) -> Explanation {
         let mut copy = self.clone();
         let mut effects = Vec::new();
@@ -92,8 +94,8 @@ impl State {
             | AlertOutcome::Silenced { .. } => BTreeMap::new(),
         };
 
-        // A receiver is notified again when both the deduplication window and the repeat interval of
-        // its group have ended.
+        // A receiver is notified again when both the deduplication window and the repeat interval
+        // of its group have ended.
         let mut duplicate_until = None;
         if matches!(outcome, AlertOutcome::Duplicate { .. }) {
             let ends = alert.targets.iter().map(|target| {

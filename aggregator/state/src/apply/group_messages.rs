@@ -1,7 +1,9 @@
-//! The life cycle of messages about several findings, for receivers with incidents or messages that can be changed.
+//! The life cycle of messages about several findings, for receivers with incidents or messages that
+//! can be changed.
 //!
-//! The key of a message follows from its findings and their highest priority. So any other notification opens a new incident,
-//! for which somebody is paged, and one that only repeats does not. It is acknowledged or resolved when all its findings are.
+//! The key of a message follows from its findings and their highest priority. So any other
+//! notification opens a new incident, for which somebody is paged, and one that only repeats does
+//! not. It is acknowledged or resolved when all its findings are.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,8 @@ use crate::delivery::groups::GroupContent;
 use crate::delivery::outbox::PendingContent;
 use crate::{Decision, Effect, GroupKey, NotificationEvent, State, UnixMillis};
 
-/// Limit for messages; each change of a status searches them. Beyond a limit, the oldest one is not updated any more.
+/// Limit for messages; each change of a status searches them. Beyond a limit, the oldest one is not
+/// updated any more.
 const MESSAGES_MAX: usize = 1_000;
 /// Limit for their content, in bytes.
 const BYTES_MAX: usize = 16 << 20;
@@ -78,7 +81,8 @@ pub(super) fn message_key(group: &GroupContent) -> GroupKey {
 }
 
 impl State {
-    /// Returns the fingerprints of the findings in a message about a group, as long as it can be updated.
+    /// Returns the fingerprints of the findings in a message about a group, as long as it can be
+    /// updated.
     pub fn findings_in_message(&self, receiver: &str, key: GroupKey) -> Vec<Fingerprint> {
         let message = self.group_messages.0.get(&(key, receiver.into()));
         message
@@ -94,7 +98,8 @@ impl State {
             .map(|message| message.reference.clone())
     }
 
-    /// Keeps a delivered message. If people have decided while it was pending, the receiver gets that too.
+    /// Keeps a delivered message. If people have decided while it was pending, the receiver gets
+    /// that too.
     pub(super) fn group_sent(
         &mut self,
         receiver: Text,

@@ -1,4 +1,5 @@
-//! The replicated state: accepted alerts, findings, pending notifications, and everything that decides about them.
+//! The replicated state: accepted alerts, findings, pending notifications, and everything that
+//! decides about them.
 
 mod decide;
 mod delivery;
@@ -73,8 +74,8 @@ pub fn is_reserved(spool: SpoolId) -> bool {
 /// How often inactive entries are removed.
 const EXPIRE_INTERVAL_MS: u64 = 3_600_000;
 
-/// The whole replicated state. All its collections are ordered, all its numbers are integers, and it follows from the
-/// commands alone.
+/// The whole replicated state. All its collections are ordered, all its numbers are integers, and
+/// it follows from the commands alone.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct State {
     pub(super) cluster_id: Option<Uuid>,
@@ -244,8 +245,8 @@ impl State {
         &self.counters
     }
 
-    /// Returns when the leader must commit a tick at the latest, so that groups, rate-limit summaries
-    /// and updated alert counts are sent in time.
+    /// Returns when the leader must commit a tick at the latest, so that groups, rate-limit
+    /// summaries and updated alert counts are sent in time.
     pub fn next_due(&self) -> UnixMillis {
         let expire_at = self.expired_at.plus_ms(EXPIRE_INTERVAL_MS);
         // The end of a deduplication window needs a tick only if it can update a sent message.
@@ -282,8 +283,8 @@ impl State {
         self.tracked_findings.get(fingerprint)
     }
 
-    /// Returns the status of a finding at this time. A finding with a low priority has no status until
-    /// a person decides about it.
+    /// Returns the status of a finding at this time. A finding with a low priority has no status
+    /// until a person decides about it.
     pub fn status_of(&self, finding: &TrackedFinding, now: UnixMillis) -> Option<FindingStatus> {
         finding.status(|silence| {
             self.silences
@@ -314,8 +315,8 @@ impl State {
 
     /// Returns the status of an incident with these findings: the least advanced of their statuses.
     ///
-    /// A notice has no status of its own. It makes the incident open only if it is new since the last
-    /// decision, or if it has occurred again after the incident was resolved as an attack.
+    /// A notice has no status of its own. It makes the incident open only if it is new since the
+    /// last decision, or if it has occurred again after the incident was resolved as an attack.
     pub fn status_of_incident(
         &self,
         findings: &[IncidentFinding],
@@ -362,8 +363,8 @@ impl State {
         self.tracked_findings.last_change()
     }
 
-    /// Returns the findings whose status changed after the change with this number, the latest first.
-    /// Returns `None` if there were more changes than the state keeps.
+    /// Returns the findings whose status changed after the change with this number, the latest
+    /// first. Returns `None` if there were more changes than the state keeps.
     pub fn findings_changed_after(&self, change: u64) -> Option<impl Iterator<Item = Fingerprint>> {
         self.tracked_findings.changed_after(change)
     }
@@ -502,7 +503,8 @@ impl State {
         }
     }
 
-    /// Removes the entries that have been inactive for long. This scans whole tables, so it is rare.
+    /// Removes the entries that have been inactive for long. This scans whole tables, so it is
+    /// rare.
     fn expire_inactive(&mut self, effects: &mut Vec<Effect>) {
         self.expired_at = self.now;
         self.silences.expire(self.now);
@@ -525,8 +527,8 @@ impl State {
         self.advance_time(agent_updates.at, effects);
         for update in agent_updates.updates {
             if let Some(alert) = self.agents.apply(update) {
-                // An earlier alert with this fingerprint was about an earlier outage, so the new alert
-                // must not count as its duplicate.
+                // An earlier alert with this fingerprint was about an earlier outage, so the new
+                // alert must not count as its duplicate.
                 self.reset_notified(alert.fingerprint);
                 self.take_direct(Item::Alert(alert), &agent_updates.policy, effects);
             }
@@ -694,8 +696,8 @@ impl SpoolLane {
     }
 }
 
-/// Returns the ID of an alert that came without a sequence number. `sequence` is the number that the
-/// state assigns, or 0 if it has assigned none.
+/// Returns the ID of an alert that came without a sequence number. `sequence` is the number that
+/// the state assigns, or 0 if it has assigned none.
 pub fn direct_id(alert: &StoredAlert, sequence: Sequence) -> AlertId {
     AlertId {
         spool: DIRECT_SPOOL,
@@ -705,8 +707,8 @@ pub fn direct_id(alert: &StoredAlert, sequence: Sequence) -> AlertId {
     }
 }
 
-/// Returns the part of an item whose sequences are above `stored`. A skipped range can include alerts
-/// that the cluster has stored, if their ack was lost.
+/// Returns the part of an item whose sequences are above `stored`. A skipped range can include
+/// alerts that the cluster has stored, if their ack was lost.
 fn part_above(item: Item, first: Sequence, stored: Sequence) -> Item {
     match item {
         Item::Skip { count, reason } => {

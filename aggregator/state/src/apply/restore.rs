@@ -1,4 +1,5 @@
-//! Continues a state as another cluster: after a restore from a backup, or a recovery from one surviving member.
+//! Continues a state as another cluster: after a restore from a backup, or a recovery from one
+//! surviving member.
 
 use uuid::Uuid;
 
@@ -66,7 +67,8 @@ impl State {
         self.decide(ids, policy)
     }
 
-    /// Applies a change of an operator. Returns the node ID or the number of notifications that it affected.
+    /// Applies a change of an operator. Returns the node ID or the number of notifications that it
+    /// affected.
     pub(super) fn change_membership(
         &mut self,
         author: Author,

@@ -10,13 +10,14 @@ use crate::{
     Decision, Effect, NotificationEvent, NotificationId, PendingFinding, State, UnixMillis,
 };
 
-/// Limit for messages: enough for weeks of a team that reads each of them. Beyond it the oldest one is evicted, and is not
-/// updated any more.
+/// Limit for messages: enough for weeks of a team that reads each of them. Beyond it the oldest one
+/// is evicted, and is not updated any more.
 const MESSAGES_MAX: usize = 10_000;
 /// Limit for the alerts in them, in bytes.
 const BYTES_MAX: usize = 16 << 20;
 
-/// A repeated finding gets a new message after this time, because the previous one is far up in the channel.
+/// A repeated finding gets a new message after this time, because the previous one is far up in the
+/// channel.
 const REPEATED_MS: u64 = 24 * 3_600_000;
 
 /// A message about one finding.
@@ -89,7 +90,8 @@ impl SentMessages {
 }
 
 impl State {
-    /// Sends the current status of a finding to the receivers that can update their messages about it.
+    /// Sends the current status of a finding to the receivers that can update their messages about
+    /// it.
     pub(super) fn status_changed(&mut self, fingerprint: Fingerprint, effects: &mut Vec<Effect>) {
         self.update_messages(fingerprint, |_| true, effects);
         self.update_group_messages(fingerprint, effects);
@@ -98,7 +100,8 @@ impl State {
         }
     }
 
-    /// Closes the messages that were kept open by findings which they do not contain, unless they still are.
+    /// Closes the messages that were kept open by findings which they do not contain, unless they
+    /// still are.
     pub(super) fn close_threads(&mut self, effects: &mut Vec<Effect>) {
         for (root, receiver) in self.all_threads() {
             self.close_thread(root, receiver, effects);
@@ -169,8 +172,8 @@ impl State {
         self.enqueue_or_merge(&key.1, update, effects);
     }
 
-    /// Keeps the reference to a delivered message. If the status changed while the notification was pending, the receiver
-    /// gets the new one.
+    /// Keeps the reference to a delivered message. If the status changed while the notification was
+    /// pending, the receiver gets the new one.
     pub(super) fn message_sent(
         &mut self,
         id: NotificationId,
@@ -180,7 +183,8 @@ impl State {
     ) {
         if let Some(thread) = self.thread_of(&row).filter(|thread| thread.is_reply) {
             self.add_replies(thread.root, &row);
-            // The reply has triggered the incident of a pager again, or has outdated the status of the first message.
+            // The reply has triggered the incident of a pager again, or has outdated the status of
+            // the first message.
             if self.decision(thread.root).is_some() {
                 self.update_message(thread.root, row.receiver, effects);
             }
@@ -267,7 +271,8 @@ impl State {
             .get(&(fingerprint, receiver.clone()))
     }
 
-    /// Whether a notification updates the last message. Otherwise it is a new one, which people notice.
+    /// Whether a notification updates the last message. Otherwise it is a new one, which people
+    /// notice.
     pub(super) fn is_update(&self, content: &PendingContent, message: &SentMessage) -> bool {
         let is_continued = |finding: &PendingFinding| {
             !message.is_closed
@@ -298,7 +303,8 @@ impl State {
             .map_or(0, |tracked| tracked.alerts)
     }
 
-    /// Returns the reason for a notification. An update contains the status at the time of the attempt.
+    /// Returns the reason for a notification. An update contains the status at the time of the
+    /// attempt.
     pub(super) fn event(&self, row: &Row) -> NotificationEvent {
         match &row.content {
             PendingContent::Update(finding) => {
@@ -315,8 +321,9 @@ impl State {
         event_of(self.decision(fingerprint))
     }
 
-    /// Returns the least advanced decision about the finding of a message and those of its replies. Notices need none: a message
-    /// that began with one is resolved with its incident. A message is not resolved while a finding waits for the next reply.
+    /// Returns the least advanced decision about the finding of a message and those of its replies.
+    /// Notices need none: a message that began with one is resolved with its incident. A message is
+    /// not resolved while a finding waits for the next reply.
     fn message_decision(&self, fingerprint: Fingerprint, receiver: &str) -> Option<&Decision> {
         let needs_decision = |reply: &Fingerprint| {
             self.tracked_findings

@@ -1,8 +1,9 @@
 //! Threads: one conversation with a receiver about an incident.
 //!
-//! A thread begins with an ordinary message about one finding, its *root*. Further findings are collected in a group, whose
-//! notifications are replies. A reply wakes nobody, so a more severe finding begins another thread, and after an acknowledgement
-//! an equally severe one or an attack that has returned.
+//! A thread begins with an ordinary message about one finding, its *root*. Further findings are
+//! collected in a group, whose notifications are replies. A reply wakes nobody, so a more severe
+//! finding begins another thread, and after an acknowledgement an equally severe one or an attack
+//! that has returned.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +32,8 @@ const REPEAT_MS: u64 = 4 * 3_600_000;
 
 /// How long a thread is kept: as long as an incident.
 const KEPT_MS: u64 = 30 * 24 * 3_600_000;
-/// Limit for threads, as for the messages of their roots. Beyond it the oldest one is evicted, and gets no more replies.
+/// Limit for threads, as for the messages of their roots. Beyond it the oldest one is evicted, and
+/// gets no more replies.
 const THREADS_MAX: usize = 10_000;
 /// Limit for the findings in the replies of a thread. Further ones do not keep it open.
 const REPLIES_MAX: usize = 128;
@@ -40,7 +42,8 @@ const REPLIES_MAX: usize = 128;
 pub(crate) struct Threads {
     /// By the key of root and receiver.
     by_root: Expiring<ThreadKey, Thread>,
-    /// The threads that get replies, by the key of record and receiver, which is also that of their group.
+    /// The threads that get replies, by the key of record and receiver, which is also that of their
+    /// group.
     latest: Expiring<GroupKey, Latest>,
 }
 
@@ -88,7 +91,8 @@ impl State {
         let latest = *self.threads.latest.get(key, self.now)?;
         let is_closed = match self.decision(latest.root) {
             Some(Decision::Resolved(_)) => true,
-            // A pager stays silent for what is acknowledged, and that may be noise which shares its host with an attack.
+            // A pager stays silent for what is acknowledged, and that may be noise which shares its
+            // host with an attack.
             Some(Decision::Acknowledged(_)) => {
                 (alert.priority == latest.priority && self.decision(alert.fingerprint).is_none())
                     || self
@@ -158,7 +162,8 @@ impl State {
         );
     }
 
-    /// Ends the thread of a notification that was cancelled or has failed: replies would have no message to belong to.
+    /// Ends the thread of a notification that was cancelled or has failed: replies would have no
+    /// message to belong to.
     pub(super) fn end_thread(&mut self, row: &Row) {
         let PendingContent::Finding(finding) = &row.content else {
             return;
@@ -178,7 +183,8 @@ impl State {
         }
     }
 
-    /// Takes resolved findings out of the groups of receivers with threads, where they would wake somebody. Programs still get them.
+    /// Takes resolved findings out of the groups of receivers with threads, where they would wake
+    /// somebody. Programs still get them.
     pub(super) fn cancel_resolved(&mut self, fingerprints: &[Fingerprint]) {
         let receivers = BTreeSet::from_iter(
             self.threads
@@ -195,8 +201,8 @@ impl State {
         self.counters.routed_cancelled += cancelled;
     }
 
-    /// If somebody has decided about the root while an equally severe finding was waiting, that leaves the reply and begins
-    /// another thread, as if it had come after the decision.
+    /// If somebody has decided about the root while an equally severe finding was waiting, that
+    /// leaves the reply and begins another thread, as if it had come after the decision.
     pub(super) fn split_reply(&mut self, key: GroupKey, effects: &mut Vec<Effect>) {
         let latest = self
             .threads
@@ -237,7 +243,8 @@ impl State {
             .iter()
             .any(|(fingerprint, other)| is_urgent(*fingerprint, other.priority))
         {
-            // Without its alert it cannot be a root, so the whole reply becomes a message of its own.
+            // Without its alert it cannot be a root, so the whole reply becomes a message of its
+            // own.
             self.threads.latest.remove(key);
         }
         self.close_thread(latest.root, receiver, effects);
@@ -265,7 +272,8 @@ impl State {
         })
     }
 
-    /// Gives a reply the priority of its thread: it must not make the incident of a pager less severe.
+    /// Gives a reply the priority of its thread: it must not make the incident of a pager less
+    /// severe.
     pub(super) fn raise_priority(&self, row: &Row, content: &mut Content) {
         if let (PendingContent::Group(pending), Content::Group(group)) = (&row.content, content)
             && let Some(thread) = self.threads.latest.get(pending.key, self.now)
@@ -327,7 +335,8 @@ impl State {
             .flat_map(GroupContent::fingerprints)
     }
 
-    /// Returns the last decision about the incident of a thread, if that has resolved it after the latest alert of the root.
+    /// Returns the last decision about the incident of a thread, if that has resolved it after the
+    /// latest alert of the root.
     pub(super) fn resolution_of_incident(
         &self,
         root: Fingerprint,

@@ -154,7 +154,8 @@ impl State {
         self.silences.set(silence, self.now)?;
         self.cancel_silenced(effects);
 
-        // A silence without a start time starts now, so its duration is known only after it was set.
+        // A silence without a start time starts now, so its duration is known only after it was
+        // set.
         let after = self.silences.get(id).map(Silence::describe);
         let action = if before.is_some() {
             "update silence"
@@ -220,7 +221,8 @@ impl State {
                 continue;
             };
 
-            // When the acknowledgement ends or the attack returns, the next alert must notify at once.
+            // When the acknowledgement ends or the attack returns, the next alert must notify at
+            // once.
             if matches!(status, NewStatus::Acknowledged { .. }) || is_attack {
                 self.reset_notified(*fingerprint);
             }

@@ -1,5 +1,5 @@
-//! The versions of the configuration that all members share. The members validate them; the state decides which one is
-//! current.
+//! The versions of the configuration that all members share. The members validate them; the state
+//! decides which one is current.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -74,12 +74,13 @@ impl ConfigVersions {
         current.is_some() && self.file_of(node).is_some_and(|file| Some(file) != current)
     }
 
-    /// Makes the configuration the current version, and returns the entry for the audit log. Returns
-    /// `None` if the configuration is current already, or comes from an outdated file.
+    /// Makes the configuration the current version, and returns the entry for the audit log.
+    /// Returns `None` if the configuration is current already, or comes from an outdated file.
     ///
-    /// A member that was off while the configuration changed must not undo that change with its file.
-    /// So two kinds of files are outdated: the first file of a new member, and a file with an earlier
-    /// version, unless that file had the current version before and was changed back on purpose.
+    /// A member that was off while the configuration changed must not undo that change with its
+    /// file. So two kinds of files are outdated: the first file of a new member, and a file with an
+    /// earlier version, unless that file had the current version before and was changed back on
+    /// purpose.
     pub(crate) fn apply(
         &mut self,
         new: NewConfig,
@@ -134,7 +135,8 @@ mod tests {
     use super::*;
     use crate::tests::ada;
 
-    /// Applies contents from files (`1:a` is `a` in the file of node 1) or of users, and returns the current contents.
+    /// Applies contents from files (`1:a` is `a` in the file of node 1) or of users, and returns
+    /// the current contents.
     #[track_caller]
     fn check(steps: &[(&str, &str)]) {
         let mut config = ConfigVersions::default();

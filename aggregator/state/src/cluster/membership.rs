@@ -165,8 +165,8 @@ impl Membership {
         self.set_members([member].into());
     }
 
-    /// Applies a change. Returns the ID of the affected node or the new format, and an entry for the
-    /// audit log unless nothing has changed.
+    /// Applies a change. Returns the ID of the affected node or the new format, and an entry for
+    /// the audit log unless nothing has changed.
     pub(crate) fn apply(
         &mut self,
         at: UnixMillis,
@@ -240,7 +240,8 @@ impl Membership {
             }
             MembershipChange::RaiseFormat { format } => {
                 let before = self.format();
-                // Two concurrent requests can be applied in any order, and the format must not fall.
+                // Two concurrent requests can be applied in any order, and the format must not
+                // fall.
                 self.format = before.max(format);
                 let change = Change::new("finalize upgrade", "format", before, self.format);
                 Ok((self.format.into(), Some(change)))

@@ -1,4 +1,5 @@
-//! Turns the replicated state, and commands for it, into bytes that are stored or sent to other members, and back.
+//! Turns the replicated state, and commands for it, into bytes that are stored or sent to other
+//! members, and back.
 //!
 //! Bytes always carry their **format**, a number. A release reads the formats of all earlier
 //! releases, up to [`FORMAT`]. It writes the format of the cluster ([`State::format`]), which stays

@@ -26,7 +26,8 @@ fn file(format: u32, name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/v{format}/{name}"))
 }
 
-/// Returns the content of a file of a format. Writes it first if that was requested and the file is of the current format.
+/// Returns the content of a file of a format. Writes it first if that was requested and the file is
+/// of the current format.
 fn stored(format: u32, name: &str, current: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
     let path = file(format, name);
     if format == FORMAT && std::env::var_os(WRITE).is_some() {
@@ -298,7 +299,8 @@ fn format_is_written_as_by_the_release_that_introduced_it() {
     }
 }
 
-/// Members have their snapshots at different positions, so one replays what another reads from a snapshot.
+/// Members have their snapshots at different positions, so one replays what another reads from a
+/// snapshot.
 #[test]
 fn commands_of_each_format_lead_to_its_state() {
     for format in FIRST_FORMAT..=FORMAT {

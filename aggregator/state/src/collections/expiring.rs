@@ -1,4 +1,5 @@
-//! A map with a size limit whose entries expire. Beyond the limit, the entry that expires first is evicted.
+//! A map with a size limit whose entries expire. Beyond the limit, the entry that expires first is
+//! evicted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

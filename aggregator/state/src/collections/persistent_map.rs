@@ -9,7 +9,8 @@ use serde::de::{MapAccess, Visitor};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Limit for entries of a part. Larger parts make copying cheaper, but the first change of each part more expensive.
+/// Limit for entries of a part. Larger parts make copying cheaper, but the first change of each
+/// part more expensive.
 const PART_MAX: usize = 128;
 
 /// Number of entries by which a full part grows. Doubling would leave a third of the memory unused.

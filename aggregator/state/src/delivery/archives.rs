@@ -1,6 +1,7 @@
 //! How far each archive has stored the accepted alerts.
 //!
-//! The state stores only a cursor for each archive, no queue: the leader reads the alerts from its history.
+//! The state stores only a cursor for each archive, no queue: the leader reads the alerts from its
+//! history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use tiercel_proto::AlertId;
 
 use crate::{AlertOutcome, ArchiveCursor, Sender, UnixMillis};
 
-/// Limit for archives, including those that are no longer configured. Beyond it, the archive that is
-/// furthest behind is removed.
+/// Limit for archives, including those that are no longer configured. Beyond it, the archive that
+/// is furthest behind is removed.
 const ARCHIVES_MAX: usize = 256;
 
 /// An accepted alert, for archives.
@@ -79,7 +80,8 @@ impl Archives {
         self.0.iter()
     }
 
-    /// Advances an archive. A batch that was read from another cursor is ignored: another leader has already sent it.
+    /// Advances an archive. A batch that was read from another cursor is ignored: another leader
+    /// has already sent it.
     pub(crate) fn advance(&mut self, batch: ArchivedBatch) {
         let before = self.0.get(&batch.receiver).copied();
         if before.map(|progress| progress.cursor) != batch.after

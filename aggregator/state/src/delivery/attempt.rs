@@ -7,8 +7,8 @@ use tiercel_alert::Text;
 
 use crate::{NotificationId, UnixMillis};
 
-/// The holder of a claim: one process that leads in one term. A restarted member may still lead in the same term, but
-/// its new process does not know which notifications the old one sent.
+/// The holder of a claim: one process that leads in one term. A restarted member may still lead in
+/// the same term, but its new process does not know which notifications the old one sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner {
     /// Term of the leader.
@@ -46,7 +46,8 @@ pub enum AttemptResult {
     Retry {
         /// Earliest time of the next attempt.
         due: UnixMillis,
-        /// Whether the receiver may have accepted the notification anyway, for example after a timeout.
+        /// Whether the receiver may have accepted the notification anyway, for example after a
+        /// timeout.
         may_have_arrived: bool,
         /// Description of the failure.
         error: Text,
@@ -67,7 +68,8 @@ pub enum FailureReason {
     Rejected,
     /// The notification was not delivered within the time limit for retries.
     Expired,
-    /// The notification was pending in the backup from which the cluster was restored, and an operator discarded it.
+    /// The notification was pending in the backup from which the cluster was restored, and an
+    /// operator discarded it.
     Restored,
     /// The result of an attempt is unknown, and the receiver uses at-most-once delivery.
     ResultUnknown,

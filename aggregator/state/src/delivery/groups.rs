@@ -1,8 +1,9 @@
 //! Groups: related findings are sent in one notification.
 //!
-//! A group collects findings for `group_wait`, is sent, and after that at most once per `group_interval`. After an
-//! interval without new findings it is idle, and starts again with `group_wait`. All times are absolute and part of the
-//! state, so a new leader does not restart them.
+//! A group collects findings for `group_wait`, is sent, and after that at most once per
+//! `group_interval`. After an interval without new findings it is idle, and starts again with
+//! `group_wait`. All times are absolute and part of the state, so a new leader does not restart
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -24,14 +25,16 @@ const GROUPS_MAX: usize = 4_096;
 /// Limit for findings whose alert is part of a notification.
 pub(crate) const FINDINGS_PER_MESSAGE_MAX: usize = 20;
 
-/// Limit for further findings, of which a notification contains rule and resource. Others are only counted. Half of it is for
-/// hosts and resources that are not listed yet, so that none of them hides the others.
+/// Limit for further findings, of which a notification contains rule and resource. Others are only
+/// counted. Half of it is for hosts and resources that are not listed yet, so that none of them
+/// hides the others.
 const OTHERS_PER_MESSAGE_MAX: usize = 1_000;
 
 /// Limit for the alerts in all open groups, in bytes. Beyond it findings are only counted.
 const GATHERED_BYTES_MAX: usize = 64 << 20;
 
-/// Limit for findings that a group keeps as notified. Beyond it the one that may be repeated first is evicted.
+/// Limit for findings that a group keeps as notified. Beyond it the one that may be repeated first
+/// is evicted.
 const NOTIFIED_PER_GROUP_MAX: usize = 256;
 
 /// Limit for distinct kinds of findings that are kept for those only counted.
@@ -83,7 +86,8 @@ pub(crate) struct GroupContent {
     omitted_kinds: Kinds,
 }
 
-/// Findings by fingerprint, and their size: each alert of a group needs it. Serialised without the size.
+/// Findings by fingerprint, and their size: each alert of a group needs it. Serialised without the
+/// size.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     from = "BTreeMap<Fingerprint, OtherFinding>",
@@ -108,7 +112,8 @@ struct Kinds {
 pub(crate) enum GroupResult {
     /// The finding is part of the next notification of the group.
     Taken,
-    /// The finding was already part of the next notification, which now has the higher priority of the new alert.
+    /// The finding was already part of the next notification, which now has the higher priority of
+    /// the new alert.
     Renewed,
     /// The finding was sent with `in_alert`, and its repeat interval has not passed.
     Known { in_alert: AlertId },
@@ -222,8 +227,8 @@ impl Groups {
             .collect()
     }
 
-    /// Lets `remove` take findings out of what each group has gathered. Returns their number, and the affected pairs of receiver
-    /// and finding.
+    /// Lets `remove` take findings out of what each group has gathered. Returns their number, and
+    /// the affected pairs of receiver and finding.
     pub(crate) fn cancel(
         &mut self,
         remove: impl Fn(&Text, &mut GroupContent) -> Vec<Fingerprint>,
@@ -324,7 +329,8 @@ impl Groups {
             .collect()
     }
 
-    /// Takes a finding out of a group because it is sent alone. The others wait again, so that they arrive after it.
+    /// Takes a finding out of a group because it is sent alone. The others wait again, so that they
+    /// arrive after it.
     pub(crate) fn split(&mut self, key: GroupKey, fingerprint: Fingerprint, now: UnixMillis) {
         let Some(group) = self.by_key.get_mut(&key) else {
             return;
@@ -521,8 +527,8 @@ impl GroupContent {
         self.until = self.until.max(later.until);
     }
 
-    /// Removes silenced findings and returns their fingerprints. Findings that are only counted are removed when none
-    /// is left and silences cover all their kinds.
+    /// Removes silenced findings and returns their fingerprints. Findings that are only counted are
+    /// removed when none is left and silences cover all their kinds.
     pub(crate) fn cancel(
         &mut self,
         silences: &Silences,
@@ -628,7 +634,8 @@ impl GroupContent {
         rules.all(|rule| rule == first).then_some(first)
     }
 
-    /// Converts the content to a rate-limit summary, for a receiver with too many pending notifications.
+    /// Converts the content to a rate-limit summary, for a receiver with too many pending
+    /// notifications.
     pub(crate) fn into_summary(self, other_rules: &str) -> RateLimitSummary {
         let rule = self.rule().cloned().unwrap_or_else(|| other_rules.into());
         let mut summary = RateLimitSummary::begin(&rule, self.priority, self.since);

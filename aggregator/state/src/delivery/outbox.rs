@@ -10,13 +10,14 @@ use super::groups::{GroupContent, labels_text};
 use crate::policy::summarises;
 use crate::{GroupKey, NotificationId, Owner, PendingFinding, RateLimitSummary, UnixMillis};
 
-/// Limit for undelivered findings of a receiver. Beyond it the receiver gets summaries, for example after hours of
-/// downtime.
+/// Limit for undelivered findings of a receiver. Beyond it the receiver gets summaries, for example
+/// after hours of downtime.
 pub(crate) const ROWS_PER_RECEIVER_MAX: usize = 10_000;
 /// Limit for the alerts in the undelivered notifications of a receiver, in bytes.
 pub(crate) const BYTES_PER_RECEIVER_MAX: usize = 64 << 20;
 
-/// Limit for undelivered rate-limit summaries of a receiver. Beyond it, further rules share one summary.
+/// Limit for undelivered rate-limit summaries of a receiver. Beyond it, further rules share one
+/// summary.
 pub(crate) const SUMMARIES_PER_RECEIVER_MAX: usize = 1_000;
 
 /// Due time of held notifications: never, until an operator decides.
@@ -30,13 +31,14 @@ pub(crate) struct Outbox {
     last_id: NotificationId,
     /// Pending rows by receiver, priority and due time, the most severe first.
     pending: BTreeSet<(Text, Priority, UnixMillis, NotificationId)>,
-    /// Pending rows by receiver and topic: later alerts of a topic are merged into its newest row. Like all indexes it
-    /// must follow from the rows alone, otherwise replicas that were restored from a snapshot would decide differently.
+    /// Pending rows by receiver and topic: later alerts of a topic are merged into its newest row.
+    /// Like all indexes it must follow from the rows alone, otherwise replicas that were restored
+    /// from a snapshot would decide differently.
     mergeable: BTreeSet<(Text, Topic, NotificationId)>,
     /// Rows with an attempt in progress.
     claimed: BTreeSet<NotificationId>,
-    /// Receiver and topic of each claimed row. Notifications about a topic are sent one after another,
-    /// because a message can refer to the previous one.
+    /// Receiver and topic of each claimed row. Notifications about a topic are sent one after
+    /// another, because a message can refer to the previous one.
     claimed_topics: BTreeSet<(Text, Topic, NotificationId)>,
     /// All rows of groups, by the key of the group.
     of_groups: BTreeSet<(GroupKey, NotificationId)>,
@@ -84,7 +86,8 @@ pub(crate) enum PendingContent {
     GroupUpdate(GroupContent),
 }
 
-/// Subject of a notification. While a receiver is down, one row for each topic is pending, with the latest state.
+/// Subject of a notification. While a receiver is down, one row for each topic is pending, with the
+/// latest state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
     Finding(Fingerprint),
@@ -245,7 +248,8 @@ impl Outbox {
         self.insert(self.last_id, row);
     }
 
-    /// Merges content into the pending notification about the same topic, or returns it if there is none.
+    /// Merges content into the pending notification about the same topic, or returns it if there is
+    /// none.
     #[expect(
         clippy::result_large_err,
         reason = "the caller needs the rejected content"
@@ -372,8 +376,9 @@ impl Outbox {
             DeliveryState::Pending { due, .. } => {
                 self.pending
                     .insert((row.receiver.clone(), row.content.priority(), due, id));
-                // A notification that may have been delivered keeps its content, because receivers detect duplicates by
-                // ID. Held notifications wait for an operator, and new alerts must not wait with them.
+                // A notification that may have been delivered keeps its content, because receivers
+                // detect duplicates by ID. Held notifications wait for an operator, and new alerts
+                // must not wait with them.
                 if !row.result_unknown && due != HELD {
                     self.mergeable
                         .insert((row.receiver.clone(), row.content.topic(), id));

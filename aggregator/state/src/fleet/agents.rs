@@ -1,7 +1,7 @@
 //! Agents: what each one runs, its last heartbeat, and whether it is offline.
 //!
-//! Heartbeats are not written to the Raft log. The leader collects them and proposes only changes: see `agents` in the
-//! aggregator.
+//! Heartbeats are not written to the Raft log. The leader collects them and proposes only changes:
+//! see `agents` in the aggregator.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,7 +12,8 @@ use tiercel_health::Component;
 
 use crate::{Policy, StoredAlert, UnixMillis};
 
-/// Limit for listed agents: the same as for spools, at about 600 bytes each. Further agents are counted, not listed.
+/// Limit for listed agents: the same as for spools, at about 600 bytes each. Further agents are
+/// counted, not listed.
 pub(crate) const AGENTS_MAX: usize = 100_000;
 
 /// How long an agent is listed after a clean shutdown. Nodes are often short-lived.
@@ -90,8 +91,8 @@ impl AgentState {
 pub struct Agent {
     /// Connection state.
     pub state: AgentState,
-    /// Time of the last heartbeat. Most heartbeats are not committed, so a connected agent has usually
-    /// sent later ones.
+    /// Time of the last heartbeat. Most heartbeats are not committed, so a connected agent has
+    /// usually sent later ones.
     pub last_heartbeat_at: UnixMillis,
     /// Whether receivers were notified that the agent is gone.
     pub is_notified: bool,
@@ -117,7 +118,8 @@ impl Agent {
             return self.rates;
         }
 
-        // The counters start from 0 when the agent restarts. If one has decreased, there is no rate.
+        // The counters start from 0 when the agent restarts. If one has decreased, there is no
+        // rate.
         let rate =
             |old: u64, new: u64| Some(new.checked_sub(old)?.saturating_mul(1000) / elapsed_ms);
         let events = rate(self.report.events, report.events)?;
@@ -152,7 +154,8 @@ pub struct AgentUpdate {
 /// Kinds of changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AgentChange {
-    /// A heartbeat arrived. The alert is raised only if receivers were notified that the agent was gone.
+    /// A heartbeat arrived. The alert is raised only if receivers were notified that the agent was
+    /// gone.
     Heartbeat(AgentReport),
     /// The agent announced a clean shutdown. It may be a restart, so no alert is raised yet.
     Stopped,

@@ -12,7 +12,8 @@ use crate::UnixMillis;
 /// Limit for spools, at about 300 bytes each: a hundred times the largest deployment we know of.
 pub(crate) const SPOOLS_MAX: usize = 100_000;
 
-/// Generations kept for each spool regardless of age. An agent in a crash loop creates one with each start.
+/// Generations kept for each spool regardless of age. An agent in a crash loop creates one with
+/// each start.
 const GENERATIONS_KEPT: usize = 8;
 
 /// Older generations expire after this time without alerts. An agent sends its oldest alerts first,
@@ -22,16 +23,17 @@ const OLD_GENERATION_SILENCE_MS: u64 = 3_600_000;
 /// A spool expires after this time without alerts.
 const SPOOL_SILENCE_MS: u64 = 30 * 24 * 3_600_000;
 
-/// A spool belongs to one agent. An agent with another name can take it over, as after a rename, only when the owner
-/// has been inactive for this long. Spool IDs are not secret: without this limit, any agent could advance the sequences
-/// of an active one.
+/// A spool belongs to one agent. An agent with another name can take it over, as after a rename,
+/// only when the owner has been inactive for this long. Spool IDs are not secret: without this
+/// limit, any agent could advance the sequences of an active one.
 const TAKEOVER_SILENCE_MS: u64 = 3_600_000;
 
-/// Limit for lanes of one spool. Beyond it the lane that was inactive longest is evicted. An agent has three lanes for
-/// each start with undelivered alerts.
+/// Limit for lanes of one spool. Beyond it the lane that was inactive longest is evicted. An agent
+/// has three lanes for each start with undelivered alerts.
 pub(crate) const LANES_PER_SPOOL_MAX: usize = 192;
 
-/// Limit for spools of one agent; further ones are rejected. An agent has one spool, and a new one for each new disk.
+/// Limit for spools of one agent; further ones are rejected. An agent has one spool, and a new one
+/// for each new disk.
 pub(crate) const SPOOLS_PER_NODE_MAX: usize = 64;
 
 /// The spools of an agent that has [`SPOOLS_PER_NODE_MAX`] expire after this time without alerts.
@@ -71,11 +73,13 @@ pub(crate) enum BatchError {
 }
 
 impl Producers {
-    /// Returns the last stored sequence of the lane if a batch of `node` that starts at `first` can be accepted.
+    /// Returns the last stored sequence of the lane if a batch of `node` that starts at `first` can
+    /// be accepted.
     ///
-    /// A renamed agent continues with exactly the next sequence once its old name has been inactive for long enough.
-    /// Any other start means that the agent sends from a copy of the spool: its alerts reuse sequences, and treating
-    /// them as retransmitted would lose them. An agent that does not own the spool gets no information about it.
+    /// A renamed agent continues with exactly the next sequence once its old name has been inactive
+    /// for long enough. Any other start means that the agent sends from a copy of the spool: its
+    /// alerts reuse sequences, and treating them as retransmitted would lose them. An agent that
+    /// does not own the spool gets no information about it.
     pub(crate) fn check_batch(
         &self,
         node: &Text,
@@ -202,7 +206,8 @@ fn disown(owned: &mut BTreeMap<Text, usize>, node: &Text) {
 }
 
 impl Spool {
-    /// Evicts the lane that was inactive longest if there are too many, except the one that was just updated.
+    /// Evicts the lane that was inactive longest if there are too many, except the one that was
+    /// just updated.
     fn evict_beyond_bound(&mut self, updated: (Generation, Lane)) -> u64 {
         if self.lanes.len() <= LANES_PER_SPOOL_MAX {
             return 0;

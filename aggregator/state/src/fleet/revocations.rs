@@ -1,4 +1,5 @@
-//! Revoked certificates. They are identified by name and time, because a thief can have renewed one any number of times.
+//! Revoked certificates. They are identified by name and time, because a thief can have renewed one
+//! any number of times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -9,8 +10,8 @@ use tiercel_tls::{Identity, Role};
 
 use crate::{Author, AuthorKind, Change, SecretHash, UnixMillis, UserActionError};
 
-/// Limit for the revoked names of one quota. Each client certificate has a quota of its own, and all
-/// other authors share one. So a thief, who can create users but no client certificates, cannot
+/// Limit for the revoked names of one quota. Each client certificate has a quota of its own, and
+/// all other authors share one. So a thief, who can create users but no client certificates, cannot
 /// prevent a revocation by using up the limit. No name is ever removed, because certificates can be
 /// valid for any time.
 const REVOCATIONS_MAX: usize = 5_000;
@@ -38,8 +39,8 @@ pub struct Revocation {
 }
 
 impl Revocation {
-    /// Whether a token is known to be newer than the revocation, and so cannot have been stolen with
-    /// the key. `is_shared` says that it is the token in `agent_ca.token_file`.
+    /// Whether a token is known to be newer than the revocation, and so cannot have been stolen
+    /// with the key. `is_shared` says that it is the token in `agent_ca.token_file`.
     pub fn admits(&self, token: &SecretHash, is_shared: bool) -> bool {
         if is_shared {
             self.shared_token.is_some_and(|then| then != *token)

@@ -15,7 +15,8 @@ const RULE_SETS_MAX: usize = 16;
 pub struct RuleSet {
     /// Digest of the rule files, as agents report it with each heartbeat.
     pub sha256: Text,
-    /// The rules as described by the first agent that reported the digest. Only for display: this agent may be compromised.
+    /// The rules as described by the first agent that reported the digest. Only for display: this
+    /// agent may be compromised.
     pub description: Bytes,
 }
 
@@ -29,7 +30,8 @@ impl RuleSets {
         self.0.iter().find(|known| *known.sha256 == *sha256)
     }
 
-    /// Stores the rules of an agent. If the limit is reached, the oldest ones that no agent uses are evicted.
+    /// Stores the rules of an agent. If the limit is reached, the oldest ones that no agent uses
+    /// are evicted.
     pub(crate) fn store(
         &mut self,
         rule_set: RuleSet,

@@ -1,6 +1,7 @@
 //! The route tree: selects the receivers of an alert.
 //!
-//! Only the leader evaluates it, when it accepts an alert, and writes the result to the log. The state never uses it.
+//! Only the leader evaluates it, when it accepts an alert, and writes the result to the log. The
+//! state never uses it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ pub struct Route {
     pub condition: Option<Arc<SearchCondition>>,
     /// If there are any active intervals, the route is muted outside of them.
     pub active_time_intervals: Vec<Arc<TimeInterval>>,
-    /// The route is muted in these intervals. A muted route matches as usual, but does not notify its receiver.
+    /// The route is muted in these intervals. A muted route matches as usual, but does not notify
+    /// its receiver.
     pub mute_time_intervals: Vec<Arc<TimeInterval>>,
     /// Receiver of alerts that no child matches.
     pub receiver: Text,
@@ -43,8 +45,8 @@ pub struct Route {
 /// How the findings of a route are grouped, and the timers of the groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupBy {
-    /// `rule`, `priority`, `hostname`, `source`, `tags` or names of output fields. Findings with equal
-    /// values form a group. A missing label counts as empty.
+    /// `rule`, `priority`, `hostname`, `source`, `tags` or names of output fields. Findings with
+    /// equal values form a group. A missing label counts as empty.
     pub labels: Vec<Text>,
     /// `group_wait`: delay between the first finding and the first notification.
     pub wait_ms: u64,
@@ -122,8 +124,9 @@ impl Route {
         }
     }
 
-    /// Returns this route and all routes below it, each with the conditions on its path from the root.
-    /// Children come before their parent, which selects its receiver only if no child matches.
+    /// Returns this route and all routes below it, each with the conditions on its path from the
+    /// root. Children come before their parent, which selects its receiver only if no child
+    /// matches.
     pub fn all(&self) -> Vec<(Vec<String>, &Self)> {
         let path = vec![self.conditions()];
         let below = self.children.iter().flat_map(Self::all);
@@ -155,9 +158,9 @@ impl Route {
         true
     }
 
-    /// Returns what each route does with the alert, in the order of the tree. Each result comes with the
-    /// conditions on the path from the root, and with the receiver. The children of a route that does
-    /// not match are left out.
+    /// Returns what each route does with the alert, in the order of the tree. Each result comes
+    /// with the conditions on the path from the root, and with the receiver. The children of a
+    /// route that does not match are left out.
     pub fn explain(&self, alert: &Alert, now: UnixMillis) -> Vec<(Vec<String>, Text, RouteResult)> {
         let mut results = Vec::new();
         self.explain_below(alert, now, &[], &mut results);
@@ -286,7 +289,8 @@ impl Route {
     }
 }
 
-/// `inhibit_rules`: while an alert that matches the source is active, alerts that match the target are suppressed.
+/// `inhibit_rules`: while an alert that matches the source is active, alerts that match the target
+/// are suppressed.
 #[derive(Debug, Clone)]
 pub struct InhibitRule {
     pub source: Vec<Matcher>,
@@ -302,8 +306,8 @@ pub struct InhibitRule {
 impl InhibitRule {
     /// Evaluates the rule. Returns `None` if the alert is neither source nor target.
     ///
-    /// The kind of sender is part of the key: an alert that anybody can post must not inhibit an alert
-    /// of an agent.
+    /// The kind of sender is part of the key: an alert that anybody can post must not inhibit an
+    /// alert of an agent.
     pub fn evaluate(&self, alert: &Alert, sender: SenderKind) -> Option<Inhibition> {
         let matches = |matchers: &[Matcher]| matchers.iter().all(|matcher| matcher.matches(alert));
         let is_source = matches(&self.source);
@@ -340,7 +344,8 @@ impl InhibitRule {
     }
 }
 
-/// The value of a label; empty if the alert does not have it. Some versions of Falco send `<NA>` for a missing field.
+/// The value of a label; empty if the alert does not have it. Some versions of Falco send `<NA>`
+/// for a missing field.
 fn label(alert: &Alert, name: &str) -> Text {
     match name {
         "rule" => alert.rule.clone(),

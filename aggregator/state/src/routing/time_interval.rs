@@ -16,8 +16,8 @@ pub struct TimeInterval {
     pub periods: Vec<Period>,
 }
 
-/// A recurring period. A time is in the period if each of its parts, such as the weekday, is in one of
-/// the ranges for that part. A part without ranges does not restrict the time.
+/// A recurring period. A time is in the period if each of its parts, such as the weekday, is in one
+/// of the ranges for that part. A part without ranges does not restrict the time.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Period {
     /// Minutes of the day.

@@ -1,5 +1,5 @@
-//! Deduplication: which findings were notified recently, and to which receivers. Further alerts within the window are
-//! only counted.
+//! Deduplication: which findings were notified recently, and to which receivers. Further alerts
+//! within the window are only counted.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Fingerprint, Priority, Text};
@@ -9,8 +9,8 @@ use super::receiver_sets::{ReceiverSet, ReceiverSets};
 use crate::collections::persistent_map::PersistentMap;
 use crate::{StoredAlert, Target, UnixMillis};
 
-/// Limit for findings in memory, at about 150 bytes each: enough for 3,000 new findings per second over five minutes.
-/// Beyond it the finding whose window ends first is evicted.
+/// Limit for findings in memory, at about 150 bytes each: enough for 3,000 new findings per second
+/// over five minutes. Beyond it the finding whose window ends first is evicted.
 const FINDINGS_MAX: usize = 1_000_000;
 
 /// Findings with a deduplication window.
@@ -36,7 +36,8 @@ pub(crate) struct Window {
     pub(crate) first_alert: AlertId,
     /// Receivers that were notified, or will be.
     notified: ReceiverSet,
-    /// Priority of the latest notification. An alert with a higher one triggers a notification to all receivers.
+    /// Priority of the latest notification. An alert with a higher one triggers a notification to
+    /// all receivers.
     priority: Priority,
     /// Alerts after the first one.
     pub(crate) duplicates: u64,
@@ -51,8 +52,8 @@ pub(crate) struct Window {
 pub(crate) enum Occurrence {
     /// The alert opens a window; `suppressed` alerts of the previous window were only counted.
     First { suppressed: u64 },
-    /// The alert falls into the window that the alert `of` has opened. `new_receivers` have not been
-    /// notified yet, or only about alerts with lower priorities.
+    /// The alert falls into the window that the alert `of` has opened. `new_receivers` have not
+    /// been notified yet, or only about alerts with lower priorities.
     Duplicate {
         of: AlertId,
         seen: u64,
@@ -87,7 +88,8 @@ impl Window {
 }
 
 impl Findings {
-    /// Counts an alert and marks its receivers as notified. Also returns how many other findings were evicted.
+    /// Counts an alert and marks its receivers as notified. Also returns how many other findings
+    /// were evicted.
     pub(crate) fn count(
         &mut self,
         id: AlertId,
@@ -123,8 +125,8 @@ impl Findings {
         (Occurrence::First { suppressed }, evicted)
     }
 
-    /// Returns the number of duplicates in the window that `alert` has opened, or 0 if the finding has
-    /// another window by now.
+    /// Returns the number of duplicates in the window that `alert` has opened, or 0 if the finding
+    /// has another window by now.
     pub(crate) fn duplicates_since(&self, fingerprint: Fingerprint, alert: AlertId) -> u64 {
         self.by_fingerprint
             .get(fingerprint)
@@ -171,7 +173,8 @@ impl Findings {
         self.by_end.first().map(|(kept_until, _)| kept_until)
     }
 
-    /// Removes the windows whose count is no longer needed. Returns the findings that had duplicates.
+    /// Removes the windows whose count is no longer needed. Returns the findings that had
+    /// duplicates.
     pub(crate) fn expire(&mut self, now: UnixMillis) -> Vec<Fingerprint> {
         let mut repeated = Vec::new();
         while let Some((kept_until, fingerprint)) = self.by_end.first() {

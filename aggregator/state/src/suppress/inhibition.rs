@@ -6,13 +6,13 @@ use tiercel_proto::AlertId;
 use crate::collections::expiring::Expiring;
 use crate::{Inhibition, InhibitionKey, StoredAlert, UnixMillis};
 
-/// Limit for source alerts. Beyond it the one that expires first is evicted, and its targets trigger notifications
-/// again.
+/// Limit for source alerts. Beyond it the one that expires first is evicted, and its targets
+/// trigger notifications again.
 const SOURCES_MAX: usize = 10_000;
 
 impl Inhibition {
-    /// Whether the alert is both source and target of the rule. Such alerts do not inhibit each other,
-    /// as in Alertmanager: one of them must trigger a notification.
+    /// Whether the alert is both source and target of the rule. Such alerts do not inhibit each
+    /// other, as in Alertmanager: one of them must trigger a notification.
     fn is_both(&self) -> bool {
         self.is_target && self.source_for_ms.is_some()
     }

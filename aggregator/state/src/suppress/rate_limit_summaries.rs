@@ -1,4 +1,5 @@
-//! Rate-limit summaries: alerts above the rate limit of their rule are counted and reported in one notification.
+//! Rate-limit summaries: alerts above the rate limit of their rule are counted and reported in one
+//! notification.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +14,8 @@ use crate::{HostAlerts, PendingFinding, RateLimitSummary, Sender, StoredAlert, U
 /// Limit for open summaries. Agents send the rule names, so their number must be bounded.
 const SUMMARIES_MAX: usize = 16_384;
 
-/// Limit for hosts in a summary, at about 100 bytes each. Half of them are kept for the first host of each sender, because
-/// senders can invent host names.
+/// Limit for hosts in a summary, at about 100 bytes each. Half of them are kept for the first host
+/// of each sender, because senders can invent host names.
 const HOSTS_MAX: usize = 100;
 /// Number of alert IDs in a summary.
 const SAMPLES_MAX: usize = 3;
@@ -35,8 +36,9 @@ pub(crate) struct OpenSummary {
 }
 
 impl RateLimitSummaries {
-    /// Adds a finding to the summary of its rule for the receiver. `limited` is `None` if the finding is within the rate
-    /// limits, but too much is pending for the receiver. Returns whether it is one of the samples.
+    /// Adds a finding to the summary of its rule for the receiver. `limited` is `None` if the
+    /// finding is within the rate limits, but too much is pending for the receiver. Returns whether
+    /// it is one of the samples.
     pub(crate) fn count(
         &mut self,
         receiver: &Text,

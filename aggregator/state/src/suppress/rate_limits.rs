@@ -1,11 +1,13 @@
-//! Rate limits for notifications. Each rule has a limit, of which one sender and one resource get only a share, so that
-//! none of them can use it up. A reserve of the same size is for resources without a recent notification.
+//! Rate limits for notifications. Each rule has a limit, of which one sender and one resource get
+//! only a share, so that none of them can use it up. A reserve of the same size is for resources
+//! without a recent notification.
 //!
 //! The limits are token buckets of the same size, and a share is a price. A notification takes one
 //! token from the bucket of its rule, but two from the bucket of its sender. So one sender gets at
 //! most half as many notifications as the rule.
 //!
-//! Each kind of sender has its own limits, because clients of the HTTP input can have any number of addresses.
+//! Each kind of sender has its own limits, because clients of the HTTP input can have any number of
+//! addresses.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Priority, Text};
@@ -19,11 +21,13 @@ use crate::{Policy, StoredAlert, UnixMillis};
 const SENDER_PRICE: u64 = 2;
 /// One resource of a sender gets at most a quarter of the limit of a rule.
 const RESOURCE_PRICE: u64 = 4;
-/// Limit of a sender for all rules, as a multiple of the limit of one rule: senders can invent rule names.
+/// Limit of a sender for all rules, as a multiple of the limit of one rule: senders can invent rule
+/// names.
 const RULES_PER_SENDER: u64 = 10;
 
-/// Limit for buckets, at about 150 bytes each. A notification uses five, so this is enough for 13,000 notifications within
-/// the time that an empty bucket needs to be full. Beyond it the bucket that is full first is evicted.
+/// Limit for buckets, at about 150 bytes each. A notification uses five, so this is enough for
+/// 13,000 notifications within the time that an empty bucket needs to be full. Beyond it the bucket
+/// that is full first is evicted.
 const BUCKETS_MAX: usize = 65_536;
 
 const MINUTE_US: u64 = 60_000_000;
@@ -53,8 +57,8 @@ pub(crate) enum Pool {
     Limit,
     /// Notifications for which the limit has no tokens.
     Reserve,
-    /// A bucket that each notification about the resource empties. While it is not full, the resource
-    /// gets nothing from the reserve.
+    /// A bucket that each notification about the resource empties. While it is not full, the
+    /// resource gets nothing from the reserve.
     Recent,
     /// Like `Recent`, but for critical alerts, so that less severe alerts do not hide them.
     RecentCritical,
@@ -173,13 +177,14 @@ impl RateLimits {
         Ok(())
     }
 
-    /// Returns when the bucket would be full again after the charge, in microseconds, or `None` if it
-    /// has too few tokens.
+    /// Returns when the bucket would be full again after the charge, in microseconds, or `None` if
+    /// it has too few tokens.
     fn full_after(&self, charge: Charge, now: UnixMillis, size_us: u64) -> Option<u64> {
         let now_us = microseconds(now);
         let latest = now_us.saturating_add(size_us);
 
-        // A bucket that needs longer than an empty one is from an earlier, lower limit. It counts as full.
+        // A bucket that needs longer than an empty one is from an earlier, lower limit. It counts
+        // as full.
         let full_at = match self.full_at.get(charge.bucket, now) {
             Some(full_at) if *full_at <= latest => now_us.max(*full_at),
             Some(_) | None => now_us,
@@ -244,7 +249,8 @@ mod tests {
                 let granted = u64::from(rate_limits.take(&alert, now, &policy).is_ok());
                 by_sender[sender] += granted;
                 by_resource[sender][resource] += granted;
-                // The limit of the rule, and how often a bucket has been filled, each including its first tokens.
+                // The limit of the rule, and how often a bucket has been filled, each including its
+                // first tokens.
                 let limit = u64::from(burst) + (now.0 - 5) * u64::from(rate) / 60_000;
                 let from_reserve = limit / u64::from(burst);
                 prop_assert!(by_sender.iter().sum::<u64>() <= 2 * limit);
@@ -253,8 +259,8 @@ mod tests {
             }
         }
 
-        /// Fewer noisy senders than `burst` cannot prevent the first notification of another one, whatever resources they
-        /// invent.
+        /// Fewer noisy senders than `burst` cannot prevent the first notification of another one,
+        /// whatever resources they invent.
         #[test]
         fn first_finding_of_a_quiet_sender_is_notified(
             rate in 1_u32..600,
@@ -302,7 +308,8 @@ mod tests {
         };
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| of("shop")), 15);
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| of("blog")), 15);
-        // The share of the sender is used up. The reserve has a notification for a resource without one.
+        // The share of the sender is used up. The reserve has a notification for a resource without
+        // one.
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| of("shop")), 0);
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| of("mail")), 1);
     }

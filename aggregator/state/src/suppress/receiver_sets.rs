@@ -1,12 +1,13 @@
-//! Sets of receivers that were notified about a finding. There are many findings but few distinct sets, so each set is
-//! stored once.
+//! Sets of receivers that were notified about a finding. There are many findings but few distinct
+//! sets, so each set is stored once.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 
 use crate::Target;
 
-/// Limit for sets. Their number depends on the routes. Beyond it a finding counts as notified for all receivers.
+/// Limit for sets. Their number depends on the routes. Beyond it a finding counts as notified for
+/// all receivers.
 const RECEIVER_SETS_MAX: usize = 4_096;
 
 /// Index of a set of receivers.

@@ -45,7 +45,8 @@ pub struct Silence {
     pub comment: Text,
     /// When it was created or last changed.
     pub updated_at: UnixMillis,
-    /// Number of alerts that the silence has suppressed. An alert is counted by one silence at most.
+    /// Number of alerts that the silence has suppressed. An alert is counted by one silence at
+    /// most.
     pub alerts: u64,
     /// `None` if the silence is active all the time from its start to its end.
     pub recurrence: Option<Recurrence>,
@@ -162,8 +163,8 @@ impl Silence {
         })
     }
 
-    /// Whether a match on one host of a finding holds for all of its hosts. `are_several` says whether
-    /// the finding has several hosts. It may scan all findings, so it is called last.
+    /// Whether a match on one host of a finding holds for all of its hosts. `are_several` says
+    /// whether the finding has several hosts. It may scan all findings, so it is called last.
     fn covers_hosts(&self, are_several: impl Fn() -> bool) -> bool {
         self.matchers.include_all_hosts() || !are_several()
     }
@@ -187,7 +188,8 @@ impl Matchers {
         self.0.iter()
     }
 
-    /// Whether all matchers match. The alert is decoded only if rule, host name and priority do not decide.
+    /// Whether all matchers match. The alert is decoded only if rule, host name and priority do not
+    /// decide.
     pub fn hold(&self, alert: &StoredAlert) -> bool {
         let mut rest = Vec::new();
         for matcher in &self.0 {
@@ -211,8 +213,8 @@ impl Matchers {
             .all(|matcher| COMMON.contains(&matcher.parts().0))
     }
 
-    /// Whether the matchers select specific alerts. Without matchers, or with negations only, they would match nearly
-    /// everything.
+    /// Whether the matchers select specific alerts. Without matchers, or with negations only, they
+    /// would match nearly everything.
     pub fn are_selective(&self) -> bool {
         self.0.iter().any(Matcher::is_selective)
     }
@@ -263,15 +265,15 @@ pub(crate) struct Silences {
 }
 
 impl Silences {
-    /// Adds a silence, or updates the one with the same ID. Suppressed alerts stay counted by their silence, so an
-    /// expired silence and the matchers of a silence cannot be changed.
+    /// Adds a silence, or updates the one with the same ID. Suppressed alerts stay counted by their
+    /// silence, so an expired silence and the matchers of a silence cannot be changed.
     pub(crate) fn set(
         &mut self,
         mut silence: Silence,
         now: UnixMillis,
     ) -> Result<(), UserActionError> {
-        // The start time of a recurring silence says at which time of the day its periods begin, so it
-        // may be in the past.
+        // The start time of a recurring silence says at which time of the day its periods begin, so
+        // it may be in the past.
         let keeps_start = silence.recurrence.is_some() && silence.starts_at > UnixMillis(0);
         if !keeps_start {
             silence.starts_at = silence.starts_at.max(now);
@@ -328,8 +330,8 @@ impl Silences {
         Some(silence)
     }
 
-    /// Whether an active silence matches the latest alert of a pending finding. If several hosts have the finding, a
-    /// silence for one of them does not cover it.
+    /// Whether an active silence matches the latest alert of a pending finding. If several hosts
+    /// have the finding, a silence for one of them does not cover it.
     pub(crate) fn covers(
         &self,
         alert: &StoredAlert,
@@ -376,7 +378,8 @@ impl Silences {
         })
     }
 
-    /// Whether an active silence may cover an alert of the finding that a notification only counted.
+    /// Whether an active silence may cover an alert of the finding that a notification only
+    /// counted.
     pub(crate) fn may_cover_counted(&self, finding: &TrackedFinding, now: UnixMillis) -> bool {
         self.active(now)
             .any(|silence| silence.may_cover_counted(finding))

@@ -1,6 +1,8 @@
-//! Spreading: the same finding on one resource after another, for example during an attack or a rollout.
+//! Spreading: the same finding on one resource after another, for example during an attack or a
+//! rollout.
 //!
-//! Routes without `group_by` notify the receiver at once about the first resource. Further ones are collected in a group.
+//! Routes without `group_by` notify the receiver at once about the first resource. Further ones are
+//! collected in a group.
 
 use std::sync::Arc;
 
@@ -12,17 +14,20 @@ use crate::collections::expiring::Expiring;
 use crate::keys::hash;
 use crate::{GroupKey, Grouping, StoredAlert, UnixMillis};
 
-/// Limit for entries. One is created with a notification, so the rate limits of the rules bound them too. Beyond the limit
-/// the one that expires first is evicted, and the next resource triggers a notification at once.
+/// Limit for entries. One is created with a notification, so the rate limits of the rules bound
+/// them too. Beyond the limit the one that expires first is evicted, and the next resource triggers
+/// a notification at once.
 const SPREADS_MAX: usize = 65_536;
 
-/// Delay between the second resource and the notification about it: a rollout or a worm reaches many within seconds.
+/// Delay between the second resource and the notification about it: a rollout or a worm reaches
+/// many within seconds.
 const WAIT_MS: u64 = 30_000;
 
 /// Minimum time between further notifications: the default of `group_interval`.
 const INTERVAL_MS: u64 = 300_000;
 
-/// Minimum time between notifications about further nodes of one finding: the replicas of a workload often do the same.
+/// Minimum time between notifications about further nodes of one finding: the replicas of a
+/// workload often do the same.
 const FURTHER_NODE_REPEAT_MS: u64 = 3_600_000;
 
 /// What receivers were notified about, by the key of the group for further resources.
@@ -39,7 +44,8 @@ struct Spread {
 }
 
 impl Spreads {
-    /// Stores that the receiver is notified about the finding, and returns how many other entries were evicted.
+    /// Stores that the receiver is notified about the finding, and returns how many other entries
+    /// were evicted.
     pub(crate) fn begin(
         &mut self,
         receiver: &Text,
@@ -54,9 +60,9 @@ impl Spreads {
             .insert(group_key(receiver, alert), ends_at, spread, SPREADS_MAX)
     }
 
-    /// Returns the group of the alert if the receiver was notified about the same on another resource, with at least the
-    /// same priority. The time until the next immediate notification restarts. `is_over` gets the finding on the first resource,
-    /// and can end the spread.
+    /// Returns the group of the alert if the receiver was notified about the same on another
+    /// resource, with at least the same priority. The time until the next immediate notification
+    /// restarts. `is_over` gets the finding on the first resource, and can end the spread.
     pub(crate) fn group(
         &mut self,
         receiver: &Text,

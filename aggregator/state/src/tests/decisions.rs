@@ -344,7 +344,8 @@ fn next_summary_is_merged_into_a_pending_one() {
     );
 }
 
-/// A process that triggers a rule under 50 file names per second must not hide the same attack on other nodes.
+/// A process that triggers a rule under 50 file names per second must not hide the same attack on
+/// other nodes.
 #[test]
 fn noisy_node_does_not_hide_findings_of_others() {
     let mut state = State::default();
@@ -781,7 +782,8 @@ fn spools_of_an_agent_are_limited() {
     run(&mut state, "2s admit web-1=more 1 1 bad", &mut output);
     assert!(output.ends_with("Full\n"), "{output}");
     assert_eq!(state.counters().producers_rejected, 1);
-    // Other agents and existing spools are not affected. After a day without alerts the old spools expire.
+    // Other agents and existing spools are not affected. After a day without alerts the old spools
+    // expire.
     let mut state = restored(&state);
     output.clear();
     run(&mut state, "3s admit web-2=more 1 1 bad", &mut output);

@@ -15,8 +15,9 @@ fn new_state() -> State {
     state
 }
 
-/// Runs a script as [`super::check`] does, and delivers all notifications after each line, unless it ends with `!`. Each
-/// command is encoded, and the state is restored from a snapshot, as after a change of the leader. `incidents` prints them.
+/// Runs a script as [`super::check`] does, and delivers all notifications after each line, unless
+/// it ends with `!`. Each command is encoded, and the state is restored from a snapshot, as after a
+/// change of the leader. `incidents` prints them.
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let (mut state, mut output) = (new_state(), String::new());

@@ -1,4 +1,5 @@
-//! Each test runs a script of commands and compares the outcomes. The counters must balance after every command.
+//! Each test runs a script of commands and compares the outcomes. The counters must balance after
+//! every command.
 
 mod agents;
 mod decisions;
@@ -37,15 +38,18 @@ const LEADER: Owner = Owner {
 };
 const CLAIM_VALID_MS: u64 = 8_000;
 
-/// Runs a script with one command per line: a time in seconds, then `admit NODE GENERATION FIRST ITEM...` where an item
-/// is `RULE`, `RULE+HOSTNAME`, `RULE@RECEIVER,RECEIVER`, `skip:COUNT` or `bad`, `direct ITEM...`, `claim ID...`, `delivered ID/ATTEMPT`,
-/// `sent ID/ATTEMPT REFERENCE` for a message that can be updated,
-/// `failed ID/ATTEMPT`, `timeout ID/ATTEMPT`, `rejected ID/ATTEMPT`, `expire-claim ID/ATTEMPT`, `fail-claim ID/ATTEMPT`
-/// for receivers with at-most-once delivery, `resend ID...`, `retry RECEIVER`, `silence NUMBER FROM UNTIL MATCHER...` with times in
-/// seconds and matchers without spaces, `expire-silence NUMBER`, `acknowledge RULE IDLE_TIMEOUT`,
-/// `reopen RULE`, `resolve RULE CLASSIFICATION`, `hide NUMBER RULE` for findings that a silence matches, `tick`, `heartbeat AGENT`, `stopped AGENT`, `missed AGENT STATE`, `remove-agent
-/// AGENT`, `watchdog RECEIVER`, `findings`, which
-/// prints the status of all findings, or `show`, which prints the state.
+/// Runs a script with one command per line: a time in seconds, then
+/// `admit NODE GENERATION FIRST ITEM...` where an item is `RULE`, `RULE+HOSTNAME`,
+/// `RULE@RECEIVER,RECEIVER`, `skip:COUNT` or `bad`, `direct ITEM...`, `claim ID...`,
+/// `delivered ID/ATTEMPT`, `sent ID/ATTEMPT REFERENCE` for a message that can be updated,
+/// `failed ID/ATTEMPT`, `timeout ID/ATTEMPT`, `rejected ID/ATTEMPT`, `expire-claim ID/ATTEMPT`,
+/// `fail-claim ID/ATTEMPT` for receivers with at-most-once delivery, `resend ID...`,
+/// `retry RECEIVER`, `silence NUMBER FROM UNTIL MATCHER...` with times in seconds and matchers
+/// without spaces, `expire-silence NUMBER`, `acknowledge RULE IDLE_TIMEOUT`, `reopen RULE`,
+/// `resolve RULE CLASSIFICATION`, `hide NUMBER RULE` for findings that a silence matches, `tick`,
+/// `heartbeat AGENT`, `stopped AGENT`, `missed AGENT STATE`, `remove-agent AGENT`,
+/// `watchdog RECEIVER`, `findings`, which prints the status of all findings, or `show`, which
+/// prints the state.
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let mut state = State::default();
@@ -384,8 +388,9 @@ fn item(word: &str) -> Item {
     }
 }
 
-/// An alert whose fingerprint is derived from `rule` and the host name after `+`. A final `^` makes it critical, a final `_` a
-/// notice. With `SCOPE/` before it, it has a scope, and the receiver `pager` gets incidents.
+/// An alert whose fingerprint is derived from `rule` and the host name after `+`. A final `^` makes
+/// it critical, a final `_` a notice. With `SCOPE/` before it, it has a scope, and the receiver
+/// `pager` gets incidents.
 fn alert(rule: &str, receivers: &str) -> StoredAlert {
     let (scope, rule) = rule
         .split_once('/')
@@ -464,8 +469,9 @@ pub(crate) fn alert_from(node: &str, rule: &str) -> StoredAlert {
 
 /// A receiver with `!` was already notified by a member without quorum.
 ///
-/// `chat` gets one group with a `group_wait` of ten seconds, a `group_interval` of a minute and a `repeat_interval` of
-/// ten minutes; `desk` is the same without `group_wait`. All other receivers get each finding separately.
+/// `chat` gets one group with a `group_wait` of ten seconds, a `group_interval` of a minute and a
+/// `repeat_interval` of ten minutes; `desk` is the same without `group_wait`. All other receivers
+/// get each finding separately.
 fn target(receiver: &str) -> Target {
     if let Some(receiver) = receiver.strip_suffix('!') {
         return Target {

@@ -105,8 +105,8 @@ fn requested_retry_does_not_wait_and_deliveries_are_counted() {
     );
 }
 
-/// Regression test: the notification that later alerts are merged into once depended on data that a snapshot does not
-/// contain.
+/// Regression test: the notification that later alerts are merged into once depended on data that a
+/// snapshot does not contain.
 #[test]
 fn restored_replica_merges_into_the_same_notification() {
     let (mut leader, mut output) = (State::default(), String::new());
@@ -318,7 +318,8 @@ fn pending_bytes_of_a_receiver_are_limited() {
         (load.rows, load.bytes)
     };
     assert_eq!(admit(0, 1), (100, 100));
-    // The deduplication windows have ended, so each finding triggers a notification. Those without room are summarised.
+    // The deduplication windows have ended, so each finding triggers a notification. Those without
+    // room are summarised.
     let bound = crate::delivery::outbox::BYTES_PER_RECEIVER_MAX;
     let (_, bytes) = admit(400_000, 1 << 20);
     assert!((bound..bound + (1 << 20)).contains(&bytes), "{bytes} bytes");

@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::delivery::outbox::PendingContent;
 
-/// A step of a random script. Agents send in order, retransmit and skip alerts; notifications are claimed and completed
-/// at random.
+/// A step of a random script. Agents send in order, retransmit and skip alerts; notifications are
+/// claimed and completed at random.
 #[derive(Debug, Clone)]
 enum Step {
     Send {
@@ -191,8 +191,8 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// Every alert is counted once, the counters balance after every command, and a replica restored from a snapshot in
-    /// the middle reaches an identical state.
+    /// Every alert is counted once, the counters balance after every command, and a replica
+    /// restored from a snapshot in the middle reaches an identical state.
     #[test]
     fn replicas_agree_and_nothing_is_lost(steps in steps(), cut in any::<prop::sample::Index>()) {
         let (commands, alerts, _) = commands(&steps);
@@ -215,8 +215,8 @@ proptest! {
         prop_assert_eq!(leader.to_format(FORMAT).unwrap(), follower.to_format(FORMAT).unwrap());
     }
 
-    /// The predicted outcome of an alert is the real one, and its receivers get a notification with it at the predicted
-    /// time and not earlier.
+    /// The predicted outcome of an alert is the real one, and its receivers get a notification with
+    /// it at the predicted time and not earlier.
     #[test]
     fn predictions_come_true(steps in steps(), rule in 0_u8..12, end in "[+^]?", receivers in "(hook|chat|desk)(,mail)?") {
         let mut state = State::default();

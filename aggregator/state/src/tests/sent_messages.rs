@@ -18,7 +18,8 @@ fn check(script: &str, expected: &str) {
             "after `{line}`:\n{}",
             leader.render()
         );
-        // The leader fails after each command, and a member that was restored from a snapshot takes over.
+        // The leader fails after each command, and a member that was restored from a snapshot takes
+        // over.
         leader = restored(&leader);
     }
     let receiver = "hook".into();
@@ -142,14 +143,16 @@ fn status_that_changed_before_the_delivery_follows_it() {
         "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a 600\n3s sent 1/1 C1",
         &format!("2 {acknowledged}"),
     );
-    // An alert with a higher priority triggers a notification, and must not be acknowledged automatically.
+    // An alert with a higher priority triggers a notification, and must not be acknowledged
+    // automatically.
     check(
         "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a 600\n3s sent 1/1 C1\n4s admit web-1 1 2 a^\n5s claim 2\n6s sent 2/1 C2",
         "",
     );
 }
 
-/// Runs a script, and delivers what is due after each line. Returns these notifications, with letters for their keys.
+/// Runs a script, and delivers what is due after each line. Returns these notifications, with
+/// letters for their keys.
 #[track_caller]
 fn group_events(script: &str) -> String {
     let mut state = State::default();

@@ -1,4 +1,5 @@
-//! Findings with their status, as people see them: what happened where, how often, and who takes care of it.
+//! Findings with their status, as people see them: what happened where, how often, and who takes
+//! care of it.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -13,8 +14,8 @@ use crate::collections::persistent_map::PersistentMap;
 use crate::policy::summarises;
 use crate::{AlertOutcome, StoredAlert, UnixMillis};
 
-/// Limit for findings, at about 500 bytes each. Beyond it, those that need no attention are evicted first, then those with
-/// the lowest priority, the oldest first.
+/// Limit for findings, at about 500 bytes each. Beyond it, those that need no attention are evicted
+/// first, then those with the lowest priority, the oldest first.
 const FINDINGS_MAX: usize = 100_000;
 
 /// How many are evicted at once, so that their order is rarely computed.
@@ -26,7 +27,8 @@ const IDLE_MAX_MS: u64 = 30 * 24 * HOUR_MS;
 /// Limit for the hosts of a finding that are listed.
 const HOSTNAMES_MAX: usize = 8;
 
-/// Limit for the latest changes. A client that missed more of them reads the list of findings again.
+/// Limit for the latest changes. A client that missed more of them reads the list of findings
+/// again.
 const CHANGES_MAX: usize = 4_096;
 
 /// Findings need attention from this priority on.
@@ -64,7 +66,8 @@ pub struct TrackedFinding {
     trend: [u32; TREND_HOURS],
 }
 
-/// Counts some of the alerts of a finding, in any order. The fields are those of [`TrackedFinding`].
+/// Counts some of the alerts of a finding, in any order. The fields are those of
+/// [`TrackedFinding`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlertCounts {
     hostnames: Vec<Text>,
@@ -330,8 +333,8 @@ impl TrackedFinding {
         matches!(&self.decision, Some(Decision::Resolved(it)) if it.classification == Classification::TruePositive)
     }
 
-    /// Returns the status; `is_active` says whether a silence is active. Findings with a low priority have none until a
-    /// person decides.
+    /// Returns the status; `is_active` says whether a silence is active. Findings with a low
+    /// priority have none until a person decides.
     pub(crate) fn status(&self, is_active: impl Fn(Uuid) -> bool) -> Option<FindingStatus> {
         match &self.decision {
             Some(Decision::Acknowledged(_)) => Some(FindingStatus::Acknowledged),
@@ -428,8 +431,8 @@ impl TrackedFindings {
             .is_none_or(|finding| finding.hostnames.len() > 1)
     }
 
-    /// The same for the findings that a notification only counts: those of the rule with alerts since this time. The
-    /// notification does not list the hosts of their duplicates.
+    /// The same for the findings that a notification only counts: those of the rule with alerts
+    /// since this time. The notification does not list the hosts of their duplicates.
     pub(crate) fn are_on_several_hosts(&self, rule: &str, since: UnixMillis) -> bool {
         self.iter().any(|(_, it)| {
             it.hostnames.len() > 1 && it.last_at >= since && summarises(rule, &it.rule)
@@ -461,8 +464,8 @@ impl TrackedFindings {
         (oldest <= change.saturating_add(1)).then(|| later.map(|(_, fingerprint)| *fingerprint))
     }
 
-    /// Returns the outcome if the finding of the alert is acknowledged, which counts the alert, or resolved as expected. Alerts
-    /// with a higher priority than all before are not suppressed.
+    /// Returns the outcome if the finding of the alert is acknowledged, which counts the alert, or
+    /// resolved as expected. Alerts with a higher priority than all before are not suppressed.
     pub(crate) fn suppress(
         &mut self,
         alert: &StoredAlert,
@@ -489,8 +492,9 @@ impl TrackedFindings {
         })
     }
 
-    /// Counts an alert, and returns how many other findings were evicted for it. `is_partial` says that a silence for some hosts
-    /// has matched it, which must not hide the finding if it has others.
+    /// Counts an alert, and returns how many other findings were evicted for it. `is_partial` says
+    /// that a silence for some hosts has matched it, which must not hide the finding if it has
+    /// others.
     pub(crate) fn count(
         &mut self,
         id: AlertId,
@@ -569,8 +573,8 @@ impl TrackedFindings {
         }
     }
 
-    /// Removes findings that have been inactive for long, and acknowledgements that have expired. Returns the findings of
-    /// the latter.
+    /// Removes findings that have been inactive for long, and acknowledgements that have expired.
+    /// Returns the findings of the latter.
     pub(crate) fn expire(&mut self, now: UnixMillis) -> Vec<Fingerprint> {
         let idle = self
             .iter()

@@ -1,4 +1,5 @@
-//! Incidents: the findings of one scope, such as a login or a workload, that follow each other within an hour.
+//! Incidents: the findings of one scope, such as a login or a workload, that follow each other
+//! within an hour.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -15,24 +16,27 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// A record ends this long after its last alert that counts.
 const IDLE_MS: u64 = HOUR_MS;
-/// It also ends this long after its first one, so that a noisy scope does not have one incident for ever.
+/// It also ends this long after its first one, so that a noisy scope does not have one incident for
+/// ever.
 pub(crate) const LENGTH_MS_MAX: u64 = 24 * HOUR_MS;
 /// How long an incident is kept: as long as its findings.
 const KEPT_MS: u64 = 30 * 24 * HOUR_MS;
 
-/// Limit for running records, at 300 bytes to 3 KiB each. Beyond it, the senders with the most lose their oldest.
+/// Limit for running records, at 300 bytes to 3 KiB each. Beyond it, the senders with the most lose
+/// their oldest.
 const RUNNING_MAX: usize = 65_536;
 /// How many are ended at once, so that their order is rarely computed.
 const EVICTED_AT_ONCE: usize = RUNNING_MAX / 16;
-/// Limit for incidents that have ended. Beyond it, resolved ones are evicted first, then those with the lowest priority.
+/// Limit for incidents that have ended. Beyond it, resolved ones are evicted first, then those with
+/// the lowest priority.
 const ENDED_MAX: usize = 10_000;
 /// Limit for the findings of a record. The most severe ones are kept.
 const FINDINGS_MAX: usize = 64;
 /// Limit for its hosts and pods.
 const PLACES_MAX: usize = 16;
 
-/// The findings of one scope. It is only a candidate until it [becomes an incident](Self::is_incident).
-/// This module says "record" for both.
+/// The findings of one scope. It is only a candidate until it [becomes an
+/// incident](Self::is_incident). This module says "record" for both.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
     /// The ID of its first alert.
@@ -167,7 +171,8 @@ impl Incidents {
         self.running.len() >= RUNNING_MAX
     }
 
-    /// Adds an alert to the running record of its scope. Only an alert that `counts` opens or prolongs one.
+    /// Adds an alert to the running record of its scope. Only an alert that `counts` opens or
+    /// prolongs one.
     pub(crate) fn add(
         &mut self,
         (id, alert): (AlertId, &StoredAlert),
@@ -205,7 +210,8 @@ impl Incidents {
         })
     }
 
-    /// Ends the records whose time is over, and applies the limits. Returns how many were ended or removed too early.
+    /// Ends the records whose time is over, and applies the limits. Returns how many were ended or
+    /// removed too early.
     pub(crate) fn expire(&mut self, now: UnixMillis, findings: &TrackedFindings) -> u64 {
         let is_full = self.is_full();
         let records = self

@@ -9,8 +9,8 @@ use tiercel_proto::AlertId;
 
 use crate::UnixMillis;
 
-/// Limit for notes, which have at most 2 KiB each. Beyond it the oldest one is removed. Enough for a year of three shifts
-/// that write nine notes a day.
+/// Limit for notes, which have at most 2 KiB each. Beyond it the oldest one is removed. Enough for
+/// a year of three shifts that write nine notes a day.
 const NOTES_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

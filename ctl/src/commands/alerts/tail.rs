@@ -26,8 +26,8 @@ pub(crate) struct TailArguments {
     interval: Duration,
 }
 
-/// Prints new alerts until interrupted. If the node is unreachable, polling continues and missed alerts are printed
-/// later.
+/// Prints new alerts until interrupted. If the node is unreachable, polling continues and missed
+/// alerts are printed later.
 pub(super) async fn tail(
     client: &Client,
     arguments: &TailArguments,

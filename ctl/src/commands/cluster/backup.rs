@@ -1,4 +1,5 @@
-//! `cluster backup` and `cluster verify-backup`. The first line of a backup is a JSON manifest with size and checksum.
+//! `cluster backup` and `cluster verify-backup`. The first line of a backup is a JSON manifest with
+//! size and checksum.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -14,7 +15,8 @@ use crate::output::{Output, text};
 /// Limit for the manifest, which has about 300 bytes.
 const MANIFEST_BYTES_MAX: usize = 64 << 10;
 
-/// Downloads a backup to a temporary file and renames it after verification, so that `file` is always complete.
+/// Downloads a backup to a temporary file and renames it after verification, so that `file` is
+/// always complete.
 pub(super) async fn fetch(
     client: &Client,
     file: &Path,

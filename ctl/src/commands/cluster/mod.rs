@@ -31,7 +31,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum ClusterCommand {
     /// Show members, log positions and counters.
     Status,
-    /// Wait until there is a leader and all members are reachable and up to date, so that the next one can be stopped.
+    /// Wait until there is a leader and all members are reachable and up to date, so that the next
+    /// one can be stopped.
     Wait {
         /// Fail after this time.
         #[arg(long, default_value = "2m", value_parser = humantime::parse_duration, value_name = "DURATION")]
@@ -85,7 +86,8 @@ pub(crate) enum ClusterCommand {
         /// New address for agents.
         #[arg(long, value_name = "HOST:PORT")]
         ingest: String,
-        /// Change the addresses even if too few members are reachable. The cluster may lose its quorum.
+        /// Change the addresses even if too few members are reachable. The cluster may lose its
+        /// quorum.
         #[arg(long)]
         force: bool,
     },
@@ -94,7 +96,8 @@ pub(crate) enum ClusterCommand {
         /// Name or ID [default: the voter with the most recent log].
         node: Option<String>,
     },
-    /// Enable the features of the new version after all members have been upgraded. Prevents a downgrade.
+    /// Enable the features of the new version after all members have been upgraded. Prevents a
+    /// downgrade.
     FinalizeUpgrade,
     /// Write a snapshot on the connected node, so that it can truncate its log.
     Snapshot,
@@ -111,7 +114,8 @@ pub(crate) enum ClusterCommand {
         /// Backup file.
         file: PathBuf,
     },
-    /// Check latency, clocks, disks, certificates, versions and quorum of all members. Exits with 1 if there are warnings.
+    /// Check latency, clocks, disks, certificates, versions and quorum of all members. Exits with 1
+    /// if there are warnings.
     Doctor,
     /// Show the audit log, newest entry first.
     Audit {
@@ -259,7 +263,8 @@ fn find(status: &Status, name: &str) -> anyhow::Result<u64> {
     )
 }
 
-/// Prints the response. A join token goes to standard output alone, so that it can be redirected to a file.
+/// Prints the response. A join token goes to standard output alone, so that it can be redirected to
+/// a file.
 fn print(response: &Response, output: &mut Output) -> anyhow::Result<()> {
     if output.is_data() {
         return Ok(output.data(response)?);

@@ -15,7 +15,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// some entries are always on their way.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// Waits until the next member can be stopped. The connected node may be unreachable in the meantime.
+/// Waits until the next member can be stopped. The connected node may be unreachable in the
+/// meantime.
 pub(super) async fn wait(
     client: &Client,
     timeout: Duration,

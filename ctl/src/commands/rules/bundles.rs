@@ -33,8 +33,8 @@ const WAIT_MARGIN: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Args)]
 pub(crate) struct PushArguments {
-    /// Directories, rule files, manifests of ConfigMaps (`-` for standard input), and artifacts such as `falco-rules:5` or
-    /// `oci://HOST/NAME:TAG`, in the order of loading.
+    /// Directories, rule files, manifests of ConfigMaps (`-` for standard input), and artifacts
+    /// such as `falco-rules:5` or `oci://HOST/NAME:TAG`, in the order of loading.
     #[arg(required_unless_present = "builtin", value_name = "SOURCE")]
     sources: Vec<String>,
 
@@ -51,7 +51,8 @@ pub(crate) struct PushArguments {
     )]
     signing_key: Option<PathBuf>,
 
-    /// Labels of the nodes in the pool, such as `pool=gpu,zone=~eu-.*`. Default: all nodes that are in no other pool.
+    /// Labels of the nodes in the pool, such as `pool=gpu,zone=~eu-.*`. Default: all nodes that are
+    /// in no other pool.
     #[arg(long, value_delimiter = ',', value_name = "MATCHERS")]
     selector: Vec<String>,
 

@@ -24,7 +24,8 @@ pub(crate) enum RulesCommand {
         /// Name of the rule.
         name: String,
     },
-    /// Print the accepted exceptions as a rule file, to be loaded after the rules; or list and decide on proposals.
+    /// Print the accepted exceptions as a rule file, to be loaded after the rules; or list and
+    /// decide on proposals.
     Exceptions {
         #[command(subcommand)]
         command: Option<exceptions::ExceptionsCommand>,
@@ -34,7 +35,8 @@ pub(crate) enum RulesCommand {
         /// File for the private key. If it exists, only its public key is printed.
         file: PathBuf,
     },
-    /// Validate and sign rule files, and distribute them as a bundle that replaces the rules of the agents.
+    /// Validate and sign rule files, and distribute them as a bundle that replaces the rules of the
+    /// agents.
     Push(bundles::PushArguments),
     /// List the rule bundles and the progress of their rollouts.
     Status,

@@ -92,7 +92,8 @@ async fn pull(
     Ok(artifact.files)
 }
 
-/// Returns whether a text is a short name of the Falco project, such as `falco-rules:5`, and not a path.
+/// Returns whether a text is a short name of the Falco project, such as `falco-rules:5`, and not a
+/// path.
 fn is_official(source: &str) -> bool {
     !source.contains('/') && source.contains([':', '@'])
 }

@@ -147,8 +147,8 @@ impl std::fmt::Display for Prepared<'_> {
     }
 }
 
-/// Returns whether the field has exactly one text. For `proc.aname` without an index, each ancestor can match another
-/// test.
+/// Returns whether the field has exactly one text. For `proc.aname` without an index, each ancestor
+/// can match another test.
 fn has_one_text(field: &FieldRef) -> bool {
     let several = matches!(
         (field.id, &field.argument),

@@ -25,7 +25,8 @@ pub(crate) enum DependencyTarget {
     EventKind(EventKind),
 }
 
-/// Returns the fields and event types in a condition, in order. Event types that the condition excludes are omitted.
+/// Returns the fields and event types in a condition, in order. Event types that the condition
+/// excludes are omitted.
 pub(crate) fn dependencies(expression: &Expression) -> Vec<Dependency> {
     let mut walk = Walk {
         macro_name: None,

@@ -1,4 +1,5 @@
-//! The kinds of events that can match a condition. They determine the index of rules and what is captured.
+//! The kinds of events that can match a condition. They determine the index of rules and what is
+//! captured.
 
 use crate::condition::CompileError;
 use crate::condition::ast::{
@@ -6,8 +7,8 @@ use crate::condition::ast::{
 };
 use crate::event::{EventKind, KindSet};
 
-/// Returns the kinds of events that can match. The result may be too large: it depends only on `evt.type`,
-/// `syscall.type` and comparisons of `evt.num` with the same result for all events.
+/// Returns the kinds of events that can match. The result may be too large: it depends only on
+/// `evt.type`, `syscall.type` and comparisons of `evt.num` with the same result for all events.
 pub fn required_kinds(expression: &Expression) -> Result<KindSet, CompileError> {
     kinds(expression, false)
 }

@@ -1,5 +1,5 @@
-//! Converts a condition to tests for the BPF programs. The tests are necessary but not sufficient: every event that can
-//! match the condition passes them.
+//! Converts a condition to tests for the BPF programs. The tests are necessary but not sufficient:
+//! every event that can match the condition passes them.
 
 use tiercel_alert::Text;
 
@@ -363,8 +363,8 @@ fn beginnings(set: &PrefixSet) -> Option<PathPatterns> {
         .then(|| PathPatterns::prefixes(starts))
 }
 
-/// Returns the terms for `fd.directory`. As in Falco, the directory of names without a slash is the root; these are not
-/// filtered.
+/// Returns the terms for `fd.directory`. As in Falco, the directory of names without a slash is the
+/// root; these are not filtered.
 fn of_directory(comparison: &Comparison) -> Terms {
     let Comparison::Text(test) = comparison else {
         return Terms::all();
@@ -434,8 +434,8 @@ enum Encoding {
     Choice(&'static FlagTable),
 }
 
-/// Returns the encoding of parameters that are common in rules. Other parameters, and those whose events use a
-/// different encoding, are not filtered.
+/// Returns the encoding of parameters that are common in rules. Other parameters, and those whose
+/// events use a different encoding, are not filtered.
 fn encoding(kind: EventKind, parameter: &str) -> Option<Encoding> {
     Some(match (kind, parameter) {
         (kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT, "flags") => {
@@ -540,8 +540,8 @@ fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Te
     })
 }
 
-/// Returns the bits whose names contain the text; `None` if the text can also match without them: across two names, in
-/// a number, or in a name without bits.
+/// Returns the bits whose names contain the text; `None` if the text can also match without them:
+/// across two names, in a number, or in a name without bits.
 fn mask(table: &FlagTable, needle: &[u8]) -> Option<u64> {
     let needle = std::str::from_utf8(needle).ok()?;
     let can_match_without_name = needle.is_empty()

@@ -75,7 +75,8 @@ fn check_warnings(check: &Check, found: &mut Vec<LintWarning>) {
     }
 }
 
-/// Returns the audit event field that is compared with `<NA>`. In old Falco releases, missing fields had this text.
+/// Returns the audit event field that is compared with `<NA>`. In old Falco releases, missing
+/// fields had this text.
 fn compares_with_missing<'a>(
     left: &'a Operand,
     operator: Operator,

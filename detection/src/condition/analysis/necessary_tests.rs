@@ -1,4 +1,5 @@
-//! Finds tests without which a condition cannot match. If none of them matches, the rule is not evaluated.
+//! Finds tests without which a condition cannot match. If none of them matches, the rule is not
+//! evaluated.
 
 use std::rc::Rc;
 

@@ -5,7 +5,8 @@ use crate::condition::ast::{Argument, Check, Expression, FieldName, Operand, Rig
 use crate::event::EventSource;
 use crate::field::FieldRef;
 
-/// Returns an error if the condition uses a field of another source. As in Falco, such a field does not exist.
+/// Returns an error if the condition uses a field of another source. As in Falco, such a field does
+/// not exist.
 pub(crate) fn reject_unavailable_fields(
     expression: &Expression,
     source: EventSource,

@@ -1,4 +1,5 @@
-//! Shell patterns with the semantics of `fnmatch` without flags: `*` and `?` also match slashes and leading dots.
+//! Shell patterns with the semantics of `fnmatch` without flags: `*` and `?` also match slashes and
+//! leading dots.
 
 use super::Pattern;
 
@@ -93,7 +94,8 @@ impl Glob {
         }
     }
 
-    /// Returns a constant that every matching text has: the beginning if it is more than a slash, or else the longest one.
+    /// Returns a constant that every matching text has: the beginning if it is more than a slash,
+    /// or else the longest one.
     pub(crate) fn pattern(&self) -> Option<Pattern<'_>> {
         match &self.shape {
             Shape::Exact(text) => Some(Pattern::Exact(text)),
@@ -137,7 +139,8 @@ impl Glob {
     }
 }
 
-/// Returns whether the texts occur in this order. The first occurrence of each leaves the most text for the others.
+/// Returns whether the texts occur in this order. The first occurrence of each leaves the most text
+/// for the others.
 fn in_order(texts: &[memchr::memmem::Finder<'static>], mut rest: &[u8]) -> bool {
     texts.iter().all(|text| {
         let found = text.find(rest);
@@ -245,7 +248,8 @@ fn tokens(pattern: &[u8]) -> Vec<Token> {
     tokens
 }
 
-/// Parses a bracket expression and returns its length; `None` if the bracket is not closed and therefore a literal.
+/// Parses a bracket expression and returns its length; `None` if the bracket is not closed and
+/// therefore a literal.
 fn class(units: &[Unit]) -> Option<(Token, usize)> {
     let is = |at: usize, wanted: char| units.get(at) == Some(&Unit::from(wanted));
     let negated = is(1, '!') || is(1, '^');

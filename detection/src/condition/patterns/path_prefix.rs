@@ -6,8 +6,8 @@ use rustc_hash::FxHashMap;
 
 use super::glob::Glob;
 
-/// A set of paths as a tree of components. The cost of a lookup depends on the length of the path, not on the number of
-/// listed paths. Components may be patterns.
+/// A set of paths as a tree of components. The cost of a lookup depends on the length of the path,
+/// not on the number of listed paths. Components may be patterns.
 #[derive(Debug, Clone)]
 pub(crate) struct PrefixSet {
     /// The first node is the root.
@@ -38,7 +38,8 @@ impl PrefixSet {
         self.matches_below(0, path)
     }
 
-    /// Returns the literal beginnings of matching paths: the components of each listed path before the first pattern.
+    /// Returns the literal beginnings of matching paths: the components of each listed path before
+    /// the first pattern.
     pub(crate) fn literal_beginnings(&self) -> Vec<Vec<u8>> {
         let mut found = Vec::new();
         self.visit_beginnings(0, &[], &mut found);

@@ -1,8 +1,8 @@
 //! Translates regular expressions from the POSIX syntax of RE2 to the syntax of the `regex` crate.
 //!
-//! Both match the same texts, but the syntax differs: in this mode RE2 rejects Perl extensions, and some sequences that
-//! are special in the `regex` crate are literals (`&&` in brackets, `\<`, a brace without numbers). Grammar:
-//! <https://github.com/google/re2/wiki/Syntax>
+//! Both match the same texts, but the syntax differs: in this mode RE2 rejects Perl extensions, and
+//! some sequences that are special in the `regex` crate are literals (`&&` in brackets, `\<`, a
+//! brace without numbers). Grammar: <https://github.com/google/re2/wiki/Syntax>
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -89,8 +89,8 @@ impl Translation<'_> {
         self.written.push_str(&escaped);
     }
 
-    /// Translates what follows an opening brace: a repetition with numbers, or else a literal brace.
-    /// Returns whether it was a repetition.
+    /// Translates what follows an opening brace: a repetition with numbers, or else a literal
+    /// brace. Returns whether it was a repetition.
     fn braces(&mut self) -> Result<bool, PatternError> {
         let inner: String = self
             .rest

@@ -195,7 +195,8 @@ pub enum Operator {
     /// `regex` in searches and routes, where `.` also matches a line break. Otherwise an attacker
     /// could escape from a pattern with a line break in a command line.
     RegexAcrossLines,
-    /// `rcontains`: a part of the text matches a regular expression in the syntax of Perl. Falco does not have it.
+    /// `rcontains`: a part of the text matches a regular expression in the syntax of Perl. Falco
+    /// does not have it.
     RegexContains,
     In,
     Intersects,

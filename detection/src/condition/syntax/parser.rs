@@ -41,8 +41,8 @@ const LIST_WORDS: [(&str, Operator); 3] = [
     ("pmatch", Operator::PathMatch),
 ];
 
-/// Maximum nesting depth of transformers, as in Falco. The limit is low because transformers, unlike
-/// groups, are parsed, compiled and evaluated recursively.
+/// Maximum nesting depth of transformers, as in Falco. The limit is low because transformers,
+/// unlike groups, are parsed, compiled and evaluated recursively.
 const TRANSFORMERS_MAX: usize = 100;
 
 /// Parses a condition. `depth_max` is the maximum nesting depth of groups.
@@ -309,7 +309,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses a test, or text that an alert must contain. A word is text unless an operator follows.
+    /// Parses a test, or text that an alert must contain. A word is text unless an operator
+    /// follows.
     fn search_part(&mut self) -> Result<Expression, ParseError> {
         let offset = self.scanner.offset();
         if let Some(text) = self.scanner.quoted()? {
@@ -476,7 +477,8 @@ impl<'a> Parser<'a> {
         self.scanner.peek() == Some('(') || name.is_some_and(|name| !matches!(name, "and" | "or"))
     }
 
-    /// Parses values in parentheses. A single identifier without parentheses is a list of one value.
+    /// Parses values in parentheses. A single identifier without parentheses is a list of one
+    /// value.
     fn list(&mut self) -> Result<Right, ParseError> {
         let offset = self.scanner.offset();
         if let Some(name) = self.scanner.identifier() {

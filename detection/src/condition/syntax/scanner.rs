@@ -1,4 +1,5 @@
-//! The scanner for conditions. Tokens depend on the context, so the parser requests the token that it expects.
+//! The scanner for conditions. Tokens depend on the context, so the parser requests the token that
+//! it expects.
 
 use super::ast::Offset;
 use crate::condition::ParseError;
@@ -68,7 +69,8 @@ impl<'a> Scanner<'a> {
         let rest = self.rest();
         let mut length = identifier_length(rest)?;
         let mut dots = 0;
-        // After the first dot, parts may begin with a digit or an underscore (`container.image.x_1`).
+        // After the first dot, parts may begin with a digit or an underscore
+        // (`container.image.x_1`).
         while let Some(part) = rest[length..]
             .strip_prefix('.')
             .map(part_length)
@@ -151,8 +153,8 @@ fn part_length(text: &str) -> usize {
         .unwrap_or(text.len())
 }
 
-/// Returns the length of the number at the start of a text: hexadecimal, or decimal with an optional
-/// sign, fraction and exponent.
+/// Returns the length of the number at the start of a text: hexadecimal, or decimal with an
+/// optional sign, fraction and exponent.
 fn number_length(text: &str) -> Option<usize> {
     if let Some(digits) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         let length = digits

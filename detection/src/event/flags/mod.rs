@@ -1,5 +1,5 @@
-//! Flags and enumerations: Falco's tables of names, and the conversion of Linux (x86-64) values to Falco's portable
-//! ones. The BPF programs report these values on arm64 too.
+//! Flags and enumerations: Falco's tables of names, and the conversion of Linux (x86-64) values to
+//! Falco's portable ones. The BPF programs report these values on arm64 too.
 
 mod tables;
 
@@ -129,8 +129,8 @@ const FCNTL: Conversion = &[
     (1032, 29),
 ];
 
-/// Converts open flags to Falco's encoding and adds the flags of the kernel: the call created the file, and the file is
-/// in the upper or a lower layer of an overlay.
+/// Converts open flags to Falco's encoding and adds the flags of the kernel: the call created the
+/// file, and the file is in the upper or a lower layer of an overlay.
 pub fn ppm_open_flags(
     linux_flags: u32,
     created: bool,
@@ -151,7 +151,8 @@ pub fn ppm_open_flags(
     access | bits(u64::from(linux_flags), OPEN) | chosen(&kernel)
 }
 
-/// Converts the descriptor flags of calls without an access mode (`SOCK_CLOEXEC`, `O_NONBLOCK`) to Falco's encoding.
+/// Converts the descriptor flags of calls without an access mode (`SOCK_CLOEXEC`, `O_NONBLOCK`) to
+/// Falco's encoding.
 pub fn ppm_descriptor_flags(linux_flags: u32) -> u64 {
     bits(u64::from(linux_flags), OPEN)
 }
@@ -206,8 +207,9 @@ pub fn ppm_fcntl_command(linux_command: u64) -> u64 {
     value(linux_command, FCNTL)
 }
 
-/// Removes the bits that are not in `table`, for flags with the same values on Linux and in Falco's encoding
-/// (`unlinkat`, `linkat`, `renameat2`, `mount`, `umount2`, `memfd_create`, `finit_module`).
+/// Removes the bits that are not in `table`, for flags with the same values on Linux and in Falco's
+/// encoding (`unlinkat`, `linkat`, `renameat2`, `mount`, `umount2`, `memfd_create`,
+/// `finit_module`).
 pub fn ppm_same_flags(linux_flags: u64, table: &super::FlagTable) -> u64 {
     linux_flags & table.rows.iter().fold(0, |mask, (bit, _)| mask | bit)
 }

@@ -2,7 +2,8 @@
 
 use super::super::FlagTable;
 
-/// Open flags (`open`, `openat`, `openat2`, and the descriptor flags of `socket`, `dup3`, `pipe2`, `userfaultfd`).
+/// Open flags (`open`, `openat`, `openat2`, and the descriptor flags of `socket`, `dup3`, `pipe2`,
+/// `userfaultfd`).
 pub const FILE_FLAGS: &FlagTable = &FlagTable {
     name: "file_flags",
     rows: &[

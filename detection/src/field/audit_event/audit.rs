@@ -13,8 +13,8 @@ enum FieldSource {
     One(&'static [&'static str]),
     /// The items of the list at a path.
     Items(&'static [&'static str]),
-    /// The values at the second path in each item of the list at the first path, or in the item that the argument
-    /// selects. Lists at the second path are flattened.
+    /// The values at the second path in each item of the list at the first path, or in the item
+    /// that the argument selects. Lists at the second path are flattened.
     Each(&'static [&'static str], &'static [&'static str]),
     /// Calculated from several values.
     Computed,
@@ -297,7 +297,8 @@ fn name_in_namespace(object: &Json) -> Option<Cow<'_, str>> {
     Some(format!("{}:{}", object.get("namespace").map(text)?, name(object)?).into())
 }
 
-/// Returns the images of the containers. As in Falco, a container without an image hides the others.
+/// Returns the images of the containers. As in Falco, a container without an image hides the
+/// others.
 fn images(containers: std::slice::Iter<'_, Json>) -> Option<Vec<Cow<'_, str>>> {
     containers
         .map(|container| container.get("image").map(text))
@@ -308,7 +309,8 @@ fn first_image(event: &Json) -> Option<Cow<'_, str>> {
     images(items(event, CONTAINERS, &Argument::Index(0))?)?.pop()
 }
 
-/// Returns the image without tag and digest. A colon before a slash separates the port of the registry.
+/// Returns the image without tag and digest. A colon before a slash separates the port of the
+/// registry.
 fn repository(image: Cow<'_, str>) -> Cow<'_, str> {
     let end = image.find('@').unwrap_or(image.len());
     let name = image[..end].rfind('/').map_or(0, |slash| slash + 1);

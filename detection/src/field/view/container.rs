@@ -136,7 +136,8 @@ fn image(container: &Container) -> Option<Value<'_>> {
     )
 }
 
-/// Returns a mount, selected by index or by a pattern for its source (for `.source` by a pattern for its destination).
+/// Returns a mount, selected by index or by a pattern for its source (for `.source` by a pattern
+/// for its destination).
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the function is called only for mount fields"

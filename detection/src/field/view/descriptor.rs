@@ -169,7 +169,8 @@ fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     }
 }
 
-/// Returns the name of the descriptor. It is empty but not missing if the event type has a descriptor.
+/// Returns the name of the descriptor. It is empty but not missing if the event type has a
+/// descriptor.
 #[inline]
 pub(super) fn name(view: EventView<'_>) -> Option<&str> {
     match (&view.event.fd, view.alias) {
@@ -187,8 +188,8 @@ pub(super) fn raw_name(view: EventView<'_>) -> Option<&str> {
     }
 }
 
-/// Returns the path up to the last slash, or `/`. For a directory returns its own path; `None` if the descriptor is not
-/// a file.
+/// Returns the path up to the last slash, or `/`. For a directory returns its own path; `None` if
+/// the descriptor is not a file.
 #[inline]
 pub(super) fn directory(view: EventView<'_>) -> Option<&str> {
     let name = name(view)?;

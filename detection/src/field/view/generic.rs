@@ -65,7 +65,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::EvtIsIncomplete => Value::Bool(view.event.context.is_incomplete),
         FieldId::Static => Value::text(view.context.static_field(field.argument.key()?)?),
         FieldId::EvtHostname => Value::text(&view.context.hostname),
-        // As in Falco: `<` for system calls, which are recorded at their end, and `>` for other events.
+        // As in Falco: `<` for system calls, which are recorded at their end, and `>` for other
+        // events.
         FieldId::EvtDir => Value::text(if schema.syscall { "<" } else { ">" }),
         FieldId::EvtType => Value::text(event.kind.name()),
         FieldId::EvtTypeIs => Value::Unsigned(u64::from(is_kind(event.kind, &field.argument))),
@@ -241,8 +242,8 @@ pub(super) fn named<'a>(view: EventView<'a>, name: &str) -> Option<&'a Parameter
         .find(|parameter| parameter.name == name)
 }
 
-/// Returns the text of a parameter. If the view has another name of the file, the parameter with the path has that
-/// name.
+/// Returns the text of a parameter. If the view has another name of the file, the parameter with
+/// the path has that name.
 fn argument_text<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     let value = &parameter(view, argument)?.value;
     match view.alias {

@@ -95,7 +95,8 @@ fn descriptor_kind(event: &Event, number: u32) -> Option<FdKind> {
         .map(|(_, kind)| *kind)
 }
 
-/// Returns the descriptors with which a program started, if the host cannot provide the current ones any more.
+/// Returns the descriptors with which a program started, if the host cannot provide the current
+/// ones any more.
 fn inherited_if_exited(event: &Event) -> &[(u16, FdKind)] {
     let inherited = event
         .process
@@ -114,8 +115,8 @@ fn inherited_if_exited(event: &Event) -> &[(u16, FdKind)] {
     }
 }
 
-/// Returns the types of the process's descriptors without duplicates: the captured standard streams,
-/// the descriptors that are open now, and the descriptor of the event.
+/// Returns the types of the process's descriptors without duplicates: the captured standard
+/// streams, the descriptors that are open now, and the descriptor of the event.
 fn open_kinds(event: &Event) -> Vec<FdKind> {
     let standard = event
         .process

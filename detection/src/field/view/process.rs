@@ -233,7 +233,8 @@ pub(super) fn of_ancestor(process: &Process, id: FieldId) -> Option<Value<'_>> {
     })
 }
 
-/// Returns the value for one ancestor, or without an index the joined values of all ancestors, for outputs.
+/// Returns the value for one ancestor, or without an index the joined values of all ancestors, for
+/// outputs.
 fn ancestor<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     if field.argument != Argument::None {
         return of_ancestor(indexed(view, &field.argument)?, field.id);
@@ -372,7 +373,8 @@ fn since<'a>(view: EventView<'_>, process: &Process) -> Option<Value<'a>> {
     Some(Value::Unsigned(view.event.time.0.saturating_sub(started)))
 }
 
-/// Returns the home or the shell of a user. As in Falco, it is `<NA>` if the account does not exist.
+/// Returns the home or the shell of a user. As in Falco, it is `<NA>` if the account does not
+/// exist.
 fn or_na<'a>(user: &User, text: &'a str) -> &'a str {
     if text.is_empty() && &*user.name == "<NA>" {
         "<NA>"
@@ -429,8 +431,8 @@ fn leader_text<'a>(
     Value::text(leader(view, group).map(text).unwrap_or_default())
 }
 
-/// Returns the leader of a group: the process whose host PID is the group ID. In a PID namespace, or
-/// if the leader has exited, it is the oldest ancestor in the same group without a gap.
+/// Returns the leader of a group: the process whose host PID is the group ID. In a PID namespace,
+/// or if the leader has exited, it is the oldest ancestor in the same group without a gap.
 fn leader(view: EventView<'_>, group: Group) -> Option<&Process> {
     if let Some(details) = view.details() {
         return details.leaders[group as usize].as_deref();

@@ -56,7 +56,8 @@ pub(super) fn compared(value: &ParameterValue) -> Value<'_> {
     }
 }
 
-/// Returns the same value as [`compared`], but formats texts in `scratch` to avoid heap allocations.
+/// Returns the same value as [`compared`], but formats texts in `scratch` to avoid heap
+/// allocations.
 pub(super) fn compared_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratch) -> Value<'a> {
     #[expect(
         clippy::wildcard_enum_match_arm,
@@ -250,8 +251,8 @@ fn protocol_character(protocol: L4Protocol) -> &'static str {
     }
 }
 
-/// Returns the names of the set bits in table order. Each name clears its bits, so that `O_RDWR` excludes `O_RDONLY`. A
-/// name with value 0 is used only for 0.
+/// Returns the names of the set bits in table order. Each name clears its bits, so that `O_RDWR`
+/// excludes `O_RDONLY`. A name with value 0 is used only for 0.
 fn flag_names(value: u64, table: &FlagTable) -> String {
     flag_names_of(value, table).collect::<Vec<_>>().join("|")
 }

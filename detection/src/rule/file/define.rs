@@ -155,7 +155,8 @@ impl MergedItems {
         let item = subject.node;
         let source = source(item)?.unwrap_or(SYSCALL).to_owned();
 
-        // The fields of exceptions depend on the source, so they cannot be checked if it is unknown.
+        // The fields of exceptions depend on the source, so they cannot be checked if it is
+        // unknown.
         let exceptions = if is_known_source(&source) {
             self.exceptions(subject)?
         } else {
@@ -238,7 +239,8 @@ impl MergedItems {
         Ok(())
     }
 
-    /// Warns about an appended `or`: it is an alternative to the whole original condition, including its event types.
+    /// Warns about an appended `or`: it is an alternative to the whole original condition,
+    /// including its event types.
     fn lint_appended(&mut self, subject: &Subject<'_>, appended: &SourceText) {
         let first_word = appended.text().split_whitespace().next();
         if !first_word.is_some_and(|word| word.eq_ignore_ascii_case("or")) {

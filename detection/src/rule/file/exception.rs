@@ -58,7 +58,8 @@ pub(crate) fn decode(file: &Arc<File>, node: &Node) -> Result<Exception, ItemErr
     Ok(exception)
 }
 
-/// Adds the values of `node` to an exception with the same name. Returns a warning if there are none.
+/// Adds the values of `node` to an exception with the same name. Returns a warning if there are
+/// none.
 pub(crate) fn append(
     exception: &mut Exception,
     node: &Node,

@@ -130,7 +130,8 @@ pub(crate) enum Operation {
 pub(crate) struct Overrides(Vec<(String, Operation)>);
 
 impl Overrides {
-    /// Decodes `override` and checks it against the keys of the item. `item_key` is the key with the item's name.
+    /// Decodes `override` and checks it against the keys of the item. `item_key` is the key with
+    /// the item's name.
     pub(crate) fn decode(
         node: &Node,
         item: &Node,

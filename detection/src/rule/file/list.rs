@@ -28,8 +28,8 @@ impl Items {
     }
 }
 
-/// Replaces each standalone occurrence of `name` with the items. For an empty list, an adjacent comma is removed.
-/// Returns `None` if the name does not occur.
+/// Replaces each standalone occurrence of `name` with the items. For an empty list, an adjacent
+/// comma is removed. Returns `None` if the name does not occur.
 pub(crate) fn substitute(text: &SourceText, name: &str, items: &Items) -> Option<SourceText> {
     let mut ranges = occurrences(text.text(), name);
     ranges.retain(|range| !text.is_generated_at(range.start));

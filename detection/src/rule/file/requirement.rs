@@ -58,8 +58,9 @@ pub(crate) fn check_engine(node: &Node) -> Result<(), ItemError> {
     Ok(())
 }
 
-/// Checks `required_plugin_versions`. For each entry, the plugin or one of its alternatives must be supported.
-/// If an entry names only plugins that are not built in, the returned problem is only a warning.
+/// Checks `required_plugin_versions`. For each entry, the plugin or one of its alternatives must be
+/// supported. If an entry names only plugins that are not built in, the returned problem is only a
+/// warning.
 pub(crate) fn check_plugins(node: &Node) -> Result<(), ItemError> {
     for entry in sequence_of(node)? {
         let wanted = plugin_and_alternatives(entry)?;

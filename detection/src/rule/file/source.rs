@@ -14,7 +14,8 @@ pub(crate) struct File {
     pub(crate) text: String,
     /// The index of the file among all loaded files.
     pub(crate) number: usize,
-    /// Start of each line. Counting lines for each of thousands of rules would take most of the loading time.
+    /// Start of each line. Counting lines for each of thousands of rules would take most of the
+    /// loading time.
     lines: Vec<usize>,
 }
 

@@ -67,7 +67,8 @@ fn load(yaml: &str) -> String {
     text
 }
 
-/// Checks the result of each file. It must contain the given texts, except those that begin with `!`.
+/// Checks the result of each file. It must contain the given texts, except those that begin with
+/// `!`.
 #[track_caller]
 fn check(cases: &[(&str, String, &[&str])]) {
     let wrong: Vec<String> = cases

@@ -47,7 +47,8 @@ pub struct Document {
 
 impl Document {
     /// Parses the text of a file and puts every variable that starts with `prefix` on top of it:
-    /// `PREFIX__OUTPUTS__STDOUT={enabled: true}` replaces `outputs.stdout`. Empty variables are ignored.
+    /// `PREFIX__OUTPUTS__STDOUT={enabled: true}` replaces `outputs.stdout`. Empty variables are
+    /// ignored.
     pub fn parse(
         file: &str,
         text: &str,
@@ -171,8 +172,9 @@ impl Document {
 
     /// Finds the key that has caused an error of the mapping at `key`.
     ///
-    /// Serde reads the keys of a type with `flatten` from a copy, so it reports a value of the wrong
-    /// type at the whole mapping. The cause is the key in the mapping without which the error is gone.
+    /// Serde reads the keys of a type with `flatten` from a copy, so it reports a value of the
+    /// wrong type at the whole mapping. The cause is the key in the mapping without which the error
+    /// is gone.
     fn flattened_cause<T: DeserializeOwned>(
         &mut self,
         section: &Section,
@@ -218,7 +220,8 @@ impl Document {
         Some((value, found))
     }
 
-    /// Reads a section whose keys belong to two types, as `serde(flatten)` would, but with the place of each error.
+    /// Reads a section whose keys belong to two types, as `serde(flatten)` would, but with the
+    /// place of each error.
     pub fn read_both<A, B>(&mut self, section: &Section) -> Option<(A, B)>
     where
         A: DeserializeOwned + JsonSchema,
@@ -371,7 +374,8 @@ impl Document {
         }
     }
 
-    /// Returns a text as it is written in the file from `start` on, with its quotes and line breaks.
+    /// Returns a text as it is written in the file from `start` on, with its quotes and line
+    /// breaks.
     fn written(&self, text: &Located<String>, start: usize) -> &str {
         let length = self.find(&text.key).value.length;
         self.text.get(start..start + length).unwrap_or_default()
@@ -480,8 +484,8 @@ impl Document {
         self.add(ReadError::unknown(kind, &name.value, known).at(name.key.clone()));
     }
 
-    /// Returns the value, or `default` if there is none. Reports a value outside of the range, which has a start, an
-    /// inclusive end, or both.
+    /// Returns the value, or `default` if there is none. Reports a value outside of the range,
+    /// which has a start, an inclusive end, or both.
     pub fn in_range<T: PartialOrd + Display>(
         &mut self,
         value: Option<Located<T>>,

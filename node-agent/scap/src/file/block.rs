@@ -13,8 +13,8 @@ use super::ScapError;
 /// after the content.
 const FRAME_BYTES: u32 = 12;
 
-/// Maximum length of a block. Writers keep blocks below 64 KiB; process lists and plugin payloads may have a few
-/// megabytes.
+/// Maximum length of a block. Writers keep blocks below 64 KiB; process lists and plugin payloads
+/// may have a few megabytes.
 const BLOCK_BYTES_MAX: u32 = 1 << 28;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];

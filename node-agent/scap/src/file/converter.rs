@@ -1,5 +1,5 @@
-//! Converts events of older `.scap` files to their current form: an enter and an exit event become one event, and
-//! parameters that were added later get a default.
+//! Converts events of older `.scap` files to their current form: an enter and an exit event become
+//! one event, and parameters that were added later get a default.
 
 use rustc_hash::FxHashMap;
 use serde_json::json;
@@ -50,8 +50,8 @@ impl Converter {
                 return true;
             }
             let Some(conversion) = tables::conversion(event.code, count) else {
-                // An enter event with an unknown form is useless; an exit event may still have useful
-                // parameters.
+                // An enter event with an unknown form is useless; an exit event may still have
+                // useful parameters.
                 return !is_enter;
             };
 
@@ -123,7 +123,8 @@ impl Converter {
         }
     }
 
-    /// Removes the enter event of an exit event, so that a later exit event does not use its parameters.
+    /// Removes the enter event of an exit event, so that a later exit event does not use its
+    /// parameters.
     fn take_entry(&mut self, event: &CapturedEvent) -> Option<&Values> {
         self.entries
             .get(&event.tid)

@@ -6,8 +6,8 @@ use super::block::Block;
 use super::cursor::Cursor;
 use super::{Metadata, ScapError, Values, tables};
 
-/// The codes of the events whose stored length is too large by [`EXCESS`] bytes, due to a bug of the
-/// programs that wrote them.
+/// The codes of the events whose stored length is too large by [`EXCESS`] bytes, due to a bug of
+/// the programs that wrote them.
 const MISCOUNTED: [u16; 3] = [280, 284, 286];
 const EXCESS: usize = 3;
 
@@ -30,9 +30,11 @@ pub struct CapturedEvent {
     pub code: u16,
     /// The event only updates state; the filter of the program that wrote the file has excluded it.
     pub state_only: bool,
-    /// State of the host, if another capture starts with this event. A file may contain several captures.
+    /// State of the host, if another capture starts with this event. A file may contain several
+    /// captures.
     pub new_capture: Option<Arc<Metadata>>,
-    /// Values of the parameters. Parameters at the end may be missing; an empty value means that there is none.
+    /// Values of the parameters. Parameters at the end may be missing; an empty value means that
+    /// there is none.
     pub values: Values,
 }
 

@@ -1,7 +1,8 @@
-//! Reads `.scap` files, the capture format of Falco and sysdig: host state, then events in their current form.
+//! Reads `.scap` files, the capture format of Falco and sysdig: host state, then events in their
+//! current form.
 //!
-//! Files may be truncated, corrupt or malicious: every length is checked before it is used, and every error contains
-//! the offset.
+//! Files may be truncated, corrupt or malicious: every length is checked before it is used, and
+//! every error contains the offset.
 
 mod block;
 mod conversion;

@@ -110,7 +110,8 @@ impl Reader {
         Ok(self.read_event(&mut event)?.then_some(event))
     }
 
-    /// Replaces `event` by the next one, and reuses its memory. Returns false at the end of the file.
+    /// Replaces `event` by the next one, and reuses its memory. Returns false at the end of the
+    /// file.
     pub fn read_event(&mut self, event: &mut CapturedEvent) -> Result<bool, ScapError> {
         while let Some(block) = self.blocks.next()? {
             let layout = match content(block.kind) {

@@ -6,7 +6,8 @@ use std::ops::Range;
 /// time. Only a few events are larger.
 const CAPACITY_MAX: usize = 4096;
 
-/// The encoded values of the parameters of an event, in memory that can be reused for another event.
+/// The encoded values of the parameters of an event, in memory that can be reused for another
+/// event.
 #[derive(Debug, Clone, Default)]
 pub struct Values {
     bytes: Vec<u8>,
@@ -30,8 +31,8 @@ impl Values {
         self.ranges.len()
     }
 
-    /// Replaces all values by consecutive parts of `bytes`. The lengths must add up to the length of
-    /// `bytes`.
+    /// Replaces all values by consecutive parts of `bytes`. The lengths must add up to the length
+    /// of `bytes`.
     pub(super) fn replace(&mut self, bytes: &[u8], lengths: impl Iterator<Item = usize>) {
         if self.bytes.capacity().max(self.ranges.capacity()) > CAPACITY_MAX {
             *self = Self::default();

@@ -1,4 +1,5 @@
-//! Users and groups in a `.scap` file: those of the host, and those that events report for containers.
+//! Users and groups in a `.scap` file: those of the host, and those that events report for
+//! containers.
 
 use std::sync::Arc;
 

@@ -10,7 +10,8 @@ use tiercel_detection::event::{Container, Mount};
 
 use super::call::split_zero_terminated;
 
-/// Limit of the cache of parsed cgroups, which is emptied when it is full. A host has about one entry for each service.
+/// Limit of the cache of parsed cgroups, which is emptied when it is full. A host has about one
+/// entry for each service.
 const PARSED_MAX: usize = 1024;
 
 /// The cgroups of a thread.
@@ -23,7 +24,8 @@ pub(super) struct Cgroups {
 }
 
 impl Cgroups {
-    /// Parses zero-terminated texts of the form `subsystem=path`, and converts old names of subsystems.
+    /// Parses zero-terminated texts of the form `subsystem=path`, and converts old names of
+    /// subsystems.
     fn parse(bytes: &[u8]) -> Self {
         let lines: Vec<String> = split_zero_terminated(bytes)
             .iter()
@@ -109,7 +111,8 @@ fn trimmed(document: &[u8]) -> &[u8] {
     document.strip_suffix(b"\0").unwrap_or(document)
 }
 
-/// Returns the container that a cgroup belongs to. Only its ID is known until an event describes it.
+/// Returns the container that a cgroup belongs to. Only its ID is known until an event describes
+/// it.
 fn by_cgroup(path: &str) -> Option<Arc<Container>> {
     let id = match membership(path) {
         Membership::Container { id, .. } => short_id(&id).into(),
@@ -121,8 +124,9 @@ fn by_cgroup(path: &str) -> Option<Arc<Container>> {
     }))
 }
 
-/// Returns the short ID of a containerd container as determined by Falco: the text after the first directory whose name
-/// is a valid namespace. Systemd units are excluded, unless a line feed follows their name, as in some older files.
+/// Returns the short ID of a containerd container as determined by Falco: the text after the first
+/// directory whose name is a valid namespace. Systemd units are excluded, unless a line feed
+/// follows their name, as in some older files.
 fn name_in_path(path: &str) -> Option<Text> {
     const SHORT_ID_BYTES: usize = 12;
     if [".service", ".slice", ".scope"]
@@ -145,14 +149,16 @@ fn name_in_path(path: &str) -> Option<Text> {
     }
 }
 
-/// Returns whether the text consists of letters and digits, with single dots, dashes and underscores in between.
+/// Returns whether the text consists of letters and digits, with single dots, dashes and
+/// underscores in between.
 fn is_namespace(text: &str) -> bool {
     let plain =
         |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
     text.split(['.', '_', '-']).all(plain)
 }
 
-/// Parses the description of a container. Missing fields are empty, not unknown, because Falco has queried the runtime.
+/// Parses the description of a container. Missing fields are empty, not unknown, because Falco has
+/// queried the runtime.
 fn parse(value: &Value) -> Option<Container> {
     let text = |key: &str| Text::from(value[key].as_str().unwrap_or_default());
     let id = text("id");

@@ -1,4 +1,5 @@
-//! Properties of event types that follow from names. They are computed once, because every event needs them.
+//! Properties of event types that follow from names. They are computed once, because every event
+//! needs them.
 
 use std::sync::LazyLock;
 
@@ -20,7 +21,8 @@ pub(super) struct EventType {
     pub(super) needs_thread: bool,
     /// The first parameter is the return value of the system call.
     pub(super) has_result: bool,
-    /// The parameters that can contain the file descriptor of the event, in the order of precedence.
+    /// The parameters that can contain the file descriptor of the event, in the order of
+    /// precedence.
     pub(super) fd_positions: Vec<usize>,
 }
 

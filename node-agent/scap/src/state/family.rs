@@ -1,4 +1,5 @@
-//! Builds the process of an event and its relatives. They are cached until the state that they were built from changes.
+//! Builds the process of an event and its relatives. They are cached until the state that they were
+//! built from changes.
 
 use std::sync::Arc;
 
@@ -13,12 +14,13 @@ pub(super) struct Family {
     pub(super) process: Arc<Process>,
     /// The ancestors, parent first.
     pub(super) lineage: Arc<[Arc<Process>]>,
-    /// The leaders of the session, of the process group in the PID namespace, and of the process group.
+    /// The leaders of the session, of the process group in the PID namespace, and of the process
+    /// group.
     pub(super) leaders: [Option<Arc<Process>>; 3],
 }
 
-/// The process and the family that were last built for a thread, each with the versions of the state
-/// that it was built from.
+/// The process and the family that were last built for a thread, each with the versions of the
+/// state that it was built from.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     process: Option<([Option<u64>; 3], Arc<Process>)>,

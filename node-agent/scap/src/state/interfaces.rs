@@ -1,4 +1,5 @@
-//! Network interfaces of the captured host. They complete the addresses of sockets without a local address.
+//! Network interfaces of the captured host. They complete the addresses of sockets without a local
+//! address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,5 +1,5 @@
-//! Converts events of `.scap` files into events for the rules. Threads, file descriptors, users and groups are tracked
-//! in the same way as in Falco, so that rules have the same results.
+//! Converts events of `.scap` files into events for the rules. Threads, file descriptors, users and
+//! groups are tracked in the same way as in Falco, so that rules have the same results.
 
 mod accounts;
 mod address;
@@ -60,12 +60,13 @@ pub struct CaptureState {
 #[derive(Debug)]
 struct Needed {
     events: KindSet,
-    /// The kinds of events for which a rule reads the threads or file descriptors of the process. A process can have
-    /// thousands of them.
+    /// The kinds of events for which a rule reads the threads or file descriptors of the process. A
+    /// process can have thousands of them.
     resources: KindSet,
 }
 
-/// Objects that are removed before the next event, because rules still need them for the current one.
+/// Objects that are removed before the next event, because rules still need them for the current
+/// one.
 #[derive(Debug, Default)]
 struct PendingRemoval {
     thread: Option<i64>,
@@ -96,7 +97,8 @@ impl CaptureState {
         }
     }
 
-    /// Limits the events and their fields to what the rules need; the other events still update the state.
+    /// Limits the events and their fields to what the rules need; the other events still update the
+    /// state.
     pub fn set_rules(&mut self, rules: &RuleSet) {
         let is_resource =
             |field: FieldId| field.field().flags.has(FieldFlags::LATE) && !field.is_host_name();
@@ -194,7 +196,8 @@ impl CaptureState {
         (entry.code + 1 == call.event.code || is_execveat).then_some(entry)
     }
 
-    /// Returns the current name of the file descriptor of the event. A new file has none, even if its number had one.
+    /// Returns the current name of the file descriptor of the event. A new file has none, even if
+    /// its number had one.
     fn descriptor_name(&self, call: Call<'_>) -> Option<Text> {
         if !call.row.has_fd() || creates_file(call) {
             return None;
@@ -215,7 +218,8 @@ impl CaptureState {
         }
     }
 
-    /// Returns whether an address belongs to the host, or to the thread's container if that has its own address.
+    /// Returns whether an address belongs to the host, or to the thread's container if that has its
+    /// own address.
     fn is_local(&self, tid: i64, end: Endpoint) -> bool {
         let container = self
             .threads

@@ -1,4 +1,5 @@
-//! Joins paths as Falco does for `.scap` files: without a known directory, the path remains relative.
+//! Joins paths as Falco does for `.scap` files: without a known directory, the path remains
+//! relative.
 
 use std::borrow::Cow;
 
@@ -8,7 +9,8 @@ const PATH_BYTES_MAX: usize = 1024;
 /// Falco's replacement for a longer path.
 const TOO_LONG: &str = "/DIR_TOO_LONG/FILENAME_TOO_LONG";
 
-/// Joins a directory and a relative path, and normalises the result without access to the file system.
+/// Joins a directory and a relative path, and normalises the result without access to the file
+/// system.
 pub(super) fn join<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
     if directory.len() + path.len() + 1 > PATH_BYTES_MAX {
         return TOO_LONG.into();

@@ -17,8 +17,8 @@ pub(super) mod clone {
     pub(in super::super) const NEWPID: u32 = 1 << 6;
     pub(in super::super) const PARENT: u32 = 1 << 8;
     pub(in super::super) const THREAD: u32 = 1 << 13;
-    /// Marks a thread that was added by its own clone event, before the event of its parent. This is
-    /// not a flag of the system call.
+    /// Marks a thread that was added by its own clone event, before the event of its parent. This
+    /// is not a flag of the system call.
     pub(in super::super) const INVERTED: u32 = 1 << 16;
     pub(in super::super) const NEWUSER: u32 = 1 << 20;
     pub(in super::super) const VFORK: u32 = 1 << 27;
@@ -34,8 +34,8 @@ pub(super) struct Thread {
     pub(super) ptid: i64,
     pub(super) vtid: i64,
     pub(super) flags: u32,
-    /// Attributes for the rules; users, groups, container, environment and current directory are set when an event is
-    /// built.
+    /// Attributes for the rules; users, groups, container, environment and current directory are
+    /// set when an event is built.
     pub(super) process: Process,
     pub(super) uid: u32,
     pub(super) gid: u32,
@@ -43,7 +43,8 @@ pub(super) struct Thread {
     pub(super) cwd: String,
     pub(super) cgroups: Cgroups,
     pub(super) descriptors: DescriptorTable,
-    /// The thread has exited. It is removed before the next event, or, if it is a main thread, after its last thread.
+    /// The thread has exited. It is removed before the next event, or, if it is a main thread,
+    /// after its last thread.
     pub(super) has_exited: bool,
     /// The new parent of the thread's children, if its exit event names one.
     pub(super) reaper: Option<i64>,
@@ -200,7 +201,8 @@ impl Thread {
     }
 }
 
-/// Returns the key of a process. `.scap` files contain no start times, so it consists only of the ID.
+/// Returns the key of a process. `.scap` files contain no start times, so it consists only of the
+/// ID.
 pub(super) fn key(pid: i64) -> ProcessKey {
     ProcessKey {
         pid: u32::try_from(pid).unwrap_or(0),

@@ -133,7 +133,8 @@ impl Threads {
         }
     }
 
-    /// Determines the role of connected sockets: server if the local port is a listening one, otherwise client.
+    /// Determines the role of connected sockets: server if the local port is a listening one,
+    /// otherwise client.
     fn assign_roles(&mut self) {
         let tables = self
             .threads
@@ -165,8 +166,8 @@ impl Threads {
             .map(|thread| &mut thread.activity)
     }
 
-    /// Returns a number that increases when a thread is added, removed or changed, except for its activity and its file
-    /// descriptors.
+    /// Returns a number that increases when a thread is added, removed or changed, except for its
+    /// activity and its file descriptors.
     pub(super) fn version(&self) -> u64 {
         self.version
     }
@@ -183,8 +184,9 @@ impl Threads {
         }
     }
 
-    /// Removes a thread. Its children get another parent; the process is removed with its last thread. A main thread is
-    /// kept as long as there are others, because they use its file descriptors.
+    /// Removes a thread. Its children get another parent; the process is removed with its last
+    /// thread. A main thread is kept as long as there are others, because they use its file
+    /// descriptors.
     pub(super) fn remove(&mut self, tid: i64) {
         let Some(thread) = self.get_mut(tid) else {
             return;
@@ -213,8 +215,8 @@ impl Threads {
         }
     }
 
-    /// Moves the children of an exited thread to the new parent in its exit event, or to the one that the kernel would
-    /// select.
+    /// Moves the children of an exited thread to the new parent in its exit event, or to the one
+    /// that the kernel would select.
     fn reparent(&mut self, tid: i64, children: BTreeSet<i64>) {
         let reported = self.get(tid).and_then(|thread| thread.reaper);
         let reported = reported.filter(|reaper| {
@@ -238,8 +240,8 @@ impl Threads {
         }
     }
 
-    /// Returns another thread of the process, or a thread of the next ancestor that is a reaper in the same PID
-    /// namespace.
+    /// Returns another thread of the process, or a thread of the next ancestor that is a reaper in
+    /// the same PID namespace.
     fn new_reaper(&self, tid: i64) -> Option<i64> {
         let thread = self.get(tid)?;
         if let Some(sibling) = self.running_thread(thread.pid) {

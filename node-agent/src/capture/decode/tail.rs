@@ -232,8 +232,8 @@ const IPPROTO_TCP: u16 = 6;
 /// `ANON_INODE_FS_MAGIC` of `linux/magic.h`.
 const ANON_INODE_MAGIC: u32 = 0x0904_1934;
 
-/// Returns the prefix for file systems whose files have no names (`linux/magic.h`); such files are named by inode
-/// number.
+/// Returns the prefix for file systems whose files have no names (`linux/magic.h`); such files are
+/// named by inode number.
 fn pseudo_prefix(filesystem_magic: u32) -> Option<&'static str> {
     match filesystem_magic {
         0x5049_5045 => Some("pipe"),

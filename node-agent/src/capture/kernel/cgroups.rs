@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 
 use crate::capture::kernel_event::Text;
 
-/// Limit of directories that one search reads: far more than a node has, and a few milliseconds of work.
+/// Limit of directories that one search reads: far more than a node has, and a few milliseconds of
+/// work.
 const DIRECTORIES_MAX: usize = 20_000;
 
-/// Limit of cached paths; the cache is cleared when it is exceeded. Only cgroups with dropped events are looked up.
+/// Limit of cached paths; the cache is cleared when it is exceeded. Only cgroups with dropped
+/// events are looked up.
 const NAMES_MAX: usize = 1_024;
 
 /// Resolves cgroup IDs to paths in the unified hierarchy.

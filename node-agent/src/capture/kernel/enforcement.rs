@@ -55,7 +55,8 @@ pub(crate) enum EnforcementError {
     File(PathBuf, io::Error),
 }
 
-/// Attaches all programs or none. Returns the protected files, which must stay open while the programs are attached.
+/// Attaches all programs or none. Returns the protected files, which must stay open while the
+/// programs are attached.
 pub(super) fn enforce(object: &mut Ebpf, paths: &[PathBuf]) -> Result<Vec<File>, EnforcementError> {
     if is_in_pod() || !has_host_pids() {
         return Err(EnforcementError::Container);

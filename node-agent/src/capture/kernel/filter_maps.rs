@@ -70,7 +70,8 @@ impl FilterMaps {
         Ok(narrow(first))
     }
 
-    /// Restores entries that another process has modified since `filters` were written; returns their number.
+    /// Restores entries that another process has modified since `filters` were written; returns
+    /// their number.
     pub(super) fn restore(&mut self, filters: &SyscallFilters) -> Result<usize, BpfMapError> {
         let mut changed = 0;
         let [first, first_trigrams] = self.first_indices();

@@ -13,8 +13,8 @@ const MAP_FREEZE: libc::c_int = 22;
 /// Prefix of the maps that hold constants. aya freezes these maps itself when it loads them.
 const CONSTANTS: &str = ".rodata";
 
-/// Freezes all maps of an object except `writable`. Ring buffers cannot be frozen, because their reader writes its
-/// position into them.
+/// Freezes all maps of an object except `writable`. Ring buffers cannot be frozen, because their
+/// reader writes its position into them.
 ///
 /// # Errors
 /// If the kernel rejects the operation.

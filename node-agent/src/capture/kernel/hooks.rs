@@ -30,7 +30,8 @@ enum Need {
     Containers,
     /// System calls that rules use.
     Syscalls,
-    /// System calls whose paths are read from user memory, where another thread can change them during the call.
+    /// System calls whose paths are read from user memory, where another thread can change them
+    /// during the call.
     Paths,
     /// System calls that connect a socket.
     Connections,
@@ -244,7 +245,8 @@ impl Hooks {
         }
     }
 
-    /// Returns the map through which the self-protection program is called. Only a typed program can call it.
+    /// Returns the map through which the self-protection program is called. Only a typed program
+    /// can call it.
     pub(super) fn take_self_protection_map(&mut self, name: &str) -> Option<Map> {
         let slot = self
             .slots
@@ -414,8 +416,8 @@ fn is_attached(object: &Ebpf, program: &Program, link: &Link, attached: &BTreeSe
     info.is_some_and(|info| attached.contains(&info.id()))
 }
 
-/// Attaches a program whose link was closed by another process. The file descriptor of the old link may already refer
-/// to another file, so it must not be closed here.
+/// Attaches a program whose link was closed by another process. The file descriptor of the old link
+/// may already refer to another file, so it must not be closed here.
 fn reattach(object: &mut Ebpf, program: &Program, link: Link) -> Link {
     let attached = match link {
         Link::Typed(link) => find::<BtfTracePoint>(object, program.typed).and_then(|tracepoint| {

@@ -83,8 +83,8 @@ pub(super) fn reason(error: &ProgramError) -> String {
     format!("{summary}: {last}")
 }
 
-/// Returns the inode number by which the BPF programs recognise the mount namespace of the host; 0 if it is unknown, or
-/// if the host is itself in a nested PID namespace.
+/// Returns the inode number by which the BPF programs recognise the mount namespace of the host; 0
+/// if it is unknown, or if the host is itself in a nested PID namespace.
 pub(super) fn mount_namespace() -> u32 {
     let [pid, mounts, ..] = host_namespaces();
     if format!("pid:[{pid}]") == INITIAL_PID_NAMESPACE {

@@ -14,7 +14,8 @@ pub(super) unsafe trait Plain: Copy + 'static {}
 macro_rules! plain {
     ($($name:ident)*) => {
         $(
-            // SAFETY: `tiercel_ebpf` declares these types as `repr(C)`, with integer fields and explicit padding.
+            // SAFETY: `tiercel_ebpf` declares these types as `repr(C)`, with integer fields and
+            // explicit padding.
             unsafe impl Plain for $name {}
         )*
     };

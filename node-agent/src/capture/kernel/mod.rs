@@ -1,4 +1,5 @@
-//! The event source of a live host: loads and attaches the BPF programs and reads their ring buffers.
+//! The event source of a live host: loads and attaches the BPF programs and reads their ring
+//! buffers.
 
 mod bpf_maps;
 mod bpf_objects;
@@ -45,7 +46,8 @@ use super::{
 const RING_BYTES_MIN: u32 = 128 * 1024;
 /// Maximum ring buffer size in bytes.
 const RING_BYTES_MAX: u32 = 1 << 30;
-/// Events that a cgroup may write above its rate limit: one burst of a build step or a package installation.
+/// Events that a cgroup may write above its rate limit: one burst of a build step or a package
+/// installation.
 const CGROUP_BURST_EVENTS: u64 = 1_000;
 
 /// Maps that the agent writes while the programs run; all other maps are frozen.
@@ -72,10 +74,11 @@ pub struct KernelOptions {
     /// Size of the ring buffer for bulk events in bytes, rounded up to a power of two. The ring
     /// buffers for critical and normal events have half that size each.
     pub ring_buffer_size: u32,
-    /// A ring buffer wakes its reader for its first record, and when it contains this many bytes or an eighth of its
-    /// size; 0 disables wake-ups, so that only the timer reads it.
+    /// A ring buffer wakes its reader for its first record, and when it contains this many bytes or
+    /// an eighth of its size; 0 disables wake-ups, so that only the timer reads it.
     pub wake_bytes: u32,
-    /// Bulk events per second of each cgroup while the bulk ring buffer is three quarters full; 0 disables the limit.
+    /// Bulk events per second of each cgroup while the bulk ring buffer is three quarters full; 0
+    /// disables the limit.
     pub cgroup_rate_limit: u32,
     /// System calls to capture.
     pub syscalls: RequiredSyscalls,
@@ -97,8 +100,8 @@ impl KernelOptions {
     }
 }
 
-/// Default of [`KernelOptions::cgroup_rate_limit`]: far above the rate of one service, far below the capacity of one
-/// core.
+/// Default of [`KernelOptions::cgroup_rate_limit`]: far above the rate of one service, far below
+/// the capacity of one core.
 pub const CGROUP_RATE_LIMIT_DEFAULT: u32 = 10_000;
 
 impl Default for KernelOptions {
@@ -117,7 +120,8 @@ impl Default for KernelOptions {
     }
 }
 
-/// Reads events of the running kernel. Dropping it detaches and frees all BPF objects: nothing is pinned.
+/// Reads events of the running kernel. Dropping it detaches and frees all BPF objects: nothing is
+/// pinned.
 pub struct KernelSource {
     ring_buffers: RingBuffers,
     poll_interval: PollInterval,
@@ -141,7 +145,8 @@ impl std::fmt::Debug for KernelSource {
 }
 
 impl KernelSource {
-    /// Loads and attaches the BPF programs. Hooks that cannot be attached are reported by [`Source::capabilities`].
+    /// Loads and attaches the BPF programs. Hooks that cannot be attached are reported by
+    /// [`Source::capabilities`].
     ///
     /// # Errors
     /// If this host is not supported, or no hook can be attached.
@@ -265,8 +270,8 @@ impl KernelSource {
         self.has_direct_reads
     }
 
-    /// Marks processes that belong to a container although they have the namespaces of the host, so that rules about
-    /// containers apply to them. The BPF programs mark their descendants.
+    /// Marks processes that belong to a container although they have the namespaces of the host, so
+    /// that rules about containers apply to them. The BPF programs mark their descendants.
     ///
     /// # Errors
     /// If the map cannot be written.

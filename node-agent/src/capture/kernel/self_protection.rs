@@ -185,7 +185,8 @@ impl SelfProtection {
         Ok(())
     }
 
-    /// Pins the map with the last signal in the BPF file system, so that the next run of the agent can read it.
+    /// Pins the map with the last signal in the BPF file system, so that the next run of the agent
+    /// can read it.
     pub(crate) fn pin_last_signal(&self, path: &Path) -> Result<(), PinError> {
         self.last_signal.pin(path)
     }
@@ -203,7 +204,8 @@ impl SelfProtection {
         Ok(self.unreported.get(&reason, 0)?)
     }
 
-    /// Returns the process that last executed a program with this process ID, even if it has exited.
+    /// Returns the process that last executed a program with this process ID, even if it has
+    /// exited.
     pub(crate) fn executed(&self, pid: u32) -> Option<Actor> {
         self.executed.get(&pid, 0).ok().map(|executed| executed.0)
     }

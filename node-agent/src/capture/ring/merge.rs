@@ -17,8 +17,8 @@ impl Merge {
         self.pending.push(event);
     }
 
-    /// Moves all events up to `horizon_ns` to `batch` in the order of their timestamps; events of one CPU and class
-    /// keep their order. Returns their number.
+    /// Moves all events up to `horizon_ns` to `batch` in the order of their timestamps; events of
+    /// one CPU and class keep their order. Returns their number.
     pub(super) fn release(&mut self, horizon_ns: u64, batch: &mut Vec<KernelEvent>) -> usize {
         self.pending
             .sort_by_key(|event| (event.boot_ns, event.cpu, event.sequence));

@@ -55,7 +55,8 @@ impl RingBuffers {
         }
     }
 
-    /// Appends the events that are ready in the order of their timestamps, up to the limit of each ring buffer.
+    /// Appends the events that are ready in the order of their timestamps, up to the limit of each
+    /// ring buffer.
     pub(super) fn drain(&mut self, batch: &mut Vec<KernelEvent>) -> ReadResult {
         let mut horizon_ns = boot_ns().saturating_sub(SETTLE_NS);
         let mut progress = Progress::CaughtUp;

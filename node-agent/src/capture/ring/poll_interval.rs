@@ -7,7 +7,8 @@ const BUSY: Duration = Duration::from_millis(1);
 /// Interval on an idle host: 100 wake-ups per second. The first event wakes the reader at once.
 const IDLE: Duration = Duration::from_millis(10);
 
-/// Interval between two reads of the ring buffers: minimal after an event, doubled with each read without events.
+/// Interval between two reads of the ring buffers: minimal after an event, doubled with each read
+/// without events.
 #[derive(Debug)]
 pub(crate) struct PollInterval(Duration);
 

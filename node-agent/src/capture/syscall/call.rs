@@ -15,7 +15,8 @@ pub(super) const ARCHITECTURE: usize = if IS_ARM64 { 1 } else { 0 };
 pub(super) const IS_ARM64: bool = cfg!(target_arch = "aarch64");
 /// Stands in for the number of a call that 64-bit programs do not have on an architecture.
 const ABSENT: u16 = u16::MAX;
-/// First row for the calls that only 32-bit programs have. No number on arm64 leads to these rows (`registers.h`).
+/// First row for the calls that only 32-bit programs have. No number on arm64 leads to these rows
+/// (`registers.h`).
 const FIRST_ROW_OF_ABSENT: u16 = 512;
 
 /// A system call that can be captured.
@@ -172,7 +173,8 @@ const fn critical() -> Shape {
     Shape::new(abi::HANDLER_SCALAR, CLASS_CRITICAL)
 }
 
-/// A system call that changes credentials, namespaces or IDs of the process; its record contains the new state.
+/// A system call that changes credentials, namespaces or IDs of the process; its record contains
+/// the new state.
 const fn identity() -> Shape {
     Shape::new(abi::HANDLER_SCALAR, CLASS_PROCESS).flag(abi::PLAN_TASK)
 }
@@ -272,8 +274,8 @@ impl Call {
     }
 }
 
-/// All system calls that can be captured, sorted by number. The pairs are the numbers for x86-64 and arm64
-/// (`unistd_64.h`), and for i386 and 32-bit Arm (`unistd_32.h`, `unistd-eabi.h`).
+/// All system calls that can be captured, sorted by number. The pairs are the numbers for x86-64
+/// and arm64 (`unistd_64.h`), and for i386 and 32-bit Arm (`unistd_32.h`, `unistd-eabi.h`).
 pub(super) static CALLS: &[Call] = &[
     call(
         [2, ABSENT],

@@ -65,7 +65,8 @@ impl RequiredSyscalls {
         }
     }
 
-    /// Returns the system calls that the rules need, with filters that exclude those that no rule can match.
+    /// Returns the system calls that the rules need, with filters that exclude those that no rule
+    /// can match.
     pub fn for_rules(rules: &RuleSet) -> Self {
         let streams = rules.reads(FieldId::is_about_streams);
         let mut required = rules.required_kinds();
@@ -153,8 +154,8 @@ impl RequiredSyscalls {
             .is_some_and(|word| word & (1 << (number % 64)) != 0)
     }
 
-    /// Returns the content of the BPF map `calls`, indexed by the system call numbers of this architecture.
-    /// `first_filter` is the index of the first filter in the map of filters.
+    /// Returns the content of the BPF map `calls`, indexed by the system call numbers of this
+    /// architecture. `first_filter` is the index of the first filter in the map of filters.
     pub(super) fn rows(&self, first_filter: u16) -> Vec<CallRow> {
         let unused_row = CallRow {
             plan: not_captured(),

@@ -20,7 +20,8 @@ enum Strategy {
     AddOnly,
 }
 
-/// Reads the file and its `config_files`. Returns the merged tree and the files in the order of reading.
+/// Reads the file and its `config_files`. Returns the merged tree and the files in the order of
+/// reading.
 pub(super) fn read(path: &Path) -> anyhow::Result<(Value, Vec<PathBuf>)> {
     let mut tree = parse_file(path)?;
     let mut files = vec![path.to_owned()];
@@ -269,8 +270,8 @@ fn set(target: &mut Value, steps: &[Step], value: Value) {
             let items = target.as_array_mut().expect("the value was just created");
             match step {
                 Step::Index(index) if *index < items.len() => set(&mut items[*index], rest, value),
-                // An index after the end appends one item, so that a large index does not create a huge
-                // list.
+                // An index after the end appends one item, so that a large index does not create a
+                // huge list.
                 Step::Index(_) | Step::Next | Step::Key(_) => {
                     items.push(Value::Null);
                     let item = items.last_mut().expect("an item was just added");

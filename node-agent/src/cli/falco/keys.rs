@@ -45,8 +45,8 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Returns all warnings, including one for each value that was not read. The warnings contain no
-    /// values, because these can be secrets.
+    /// Returns all warnings, including one for each value that was not read. The warnings contain
+    /// no values, because these can be secrets.
     pub(super) fn finish(self, tree: &Value) -> Vec<String> {
         self.check("", tree);
         self.warnings.into_inner()

@@ -12,7 +12,8 @@ use tiercel_detection::field::{ArgumentRule, Class, Field, FieldFlags, FieldId};
 
 use super::arguments::ListFormat;
 
-/// Prints the fields of a source, or of all sources if it is empty. Omits hidden and deprecated fields.
+/// Prints the fields of a source, or of all sources if it is empty. Omits hidden and deprecated
+/// fields.
 pub(super) fn fields(
     out: &mut impl Write,
     source: &str,

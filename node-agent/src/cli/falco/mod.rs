@@ -1,4 +1,5 @@
-//! `falco`: Falco's command line, for users who migrate from Falco. It configures the same agent as `run`.
+//! `falco`: Falco's command line, for users who migrate from Falco. It configures the same agent as
+//! `run`.
 
 mod arguments;
 mod document;
@@ -208,7 +209,8 @@ fn describe(
     Ok(true)
 }
 
-/// Runs the agent, or evaluates files if there is no live source. Returns false if a simulated drop has ended the run.
+/// Runs the agent, or evaluates files if there is no live source. Returns false if a simulated drop
+/// has ended the run.
 fn detect(
     falco: FalcoConfig,
     config: &Config,

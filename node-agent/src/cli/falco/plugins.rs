@@ -123,8 +123,8 @@ impl Plugins {
                 Vec::new()
             };
 
-            // A disabled engine gets an empty list. The exception is containerd: its sockets are among
-            // those of CRI, which must stay.
+            // A disabled engine gets an empty list. The exception is containerd: its sockets are
+            // among those of CRI, which must stay.
             if !sockets.is_empty() || (!is_enabled && name != "containerd") {
                 self.sockets
                     .push((engine, sockets.into_iter().map(PathBuf::from).collect()));

@@ -24,7 +24,8 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time between two simulated drops, measured by the timestamps of events.
 const DROP_INTERVAL_NS: u64 = 1_000_000_000;
 
-/// Evaluates the capture file, and then the audit log. Returns false if a simulated drop has ended the run.
+/// Evaluates the capture file, and then the audit log. Returns false if a simulated drop has ended
+/// the run.
 pub(super) fn run(
     config: &Config,
     rules: RuleSet,

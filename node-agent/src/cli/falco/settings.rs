@@ -164,7 +164,8 @@ fn engine(keys: Keys<'_>) -> anyhow::Result<EngineKind> {
     }
 }
 
-/// Returns the options for loading rules. Rules for audit events are loaded only if the audit plugin is enabled.
+/// Returns the options for loading rules. Rules for audit events are loaded only if the audit
+/// plugin is enabled.
 fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions> {
     let matching = match keys.text("rule_matching").as_deref() {
         None | Some("first") => Matching::First,
@@ -560,7 +561,8 @@ mod tests {
             .collect()
     }
 
-    /// `TIERCEL_FALCO_YAML` names the file of a release of Falco, to be used instead of our list of its keys.
+    /// `TIERCEL_FALCO_YAML` names the file of a release of Falco, to be used instead of our list of
+    /// its keys.
     #[test]
     fn each_changed_key_has_an_effect_or_is_named() {
         const ALWAYS_READ: &str = "append_output[0].suggested_output=true engine.kind=modern_ebpf file_output.enabled=false \

@@ -68,7 +68,8 @@ impl FalcoConfig {
         })
     }
 
-    /// Selects the rules. As in Falco, files in the configuration may be missing, but not those of `-r`.
+    /// Selects the rules. As in Falco, files in the configuration may be missing, but not those of
+    /// `-r`.
     pub(super) fn rules(&self) -> anyhow::Result<RulesConfig> {
         let (files, missing): (Vec<_>, Vec<_>) = if self.arguments.rules.is_empty() {
             let configured = self.settings.rules_files.iter().cloned();

@@ -1,4 +1,5 @@
-//! Metadata from the Kubernetes API server: current labels and owners of pods, and containers whose runtime is not accessible.
+//! Metadata from the Kubernetes API server: current labels and owners of pods, and containers whose
+//! runtime is not accessible.
 
 mod documents;
 mod owners;

@@ -1,7 +1,7 @@
 //! Reads the namespaces and the owners of the pods of this node.
 //!
-//! Each object is requested by its name, once for all its pods, and only its metadata. So the load on the API server depends
-//! on the pods of the node, and not on the size of the cluster.
+//! Each object is requested by its name, once for all its pods, and only its metadata. So the load
+//! on the API server depends on the pods of the node, and not on the size of the cluster.
 
 use std::time::{Duration, Instant};
 
@@ -175,8 +175,8 @@ impl Owners {
         }
     }
 
-    /// Returns the pod's namespace, the pod and its owners, in this order. The last object is marked
-    /// as the workload, unless the chain of owners could not be followed to its end.
+    /// Returns the pod's namespace, the pod and its owners, in this order. The last object is
+    /// marked as the workload, unless the chain of owners could not be followed to its end.
     async fn objects_of(&mut self, pod: &Metadata) -> Vec<KubernetesObject> {
         let mut objects = Vec::new();
         let namespace = self

@@ -14,8 +14,8 @@ pub struct ApiServer {
     /// `https://host[:port]`.
     pub url: Url,
     pub ca: PathBuf,
-    /// Token of a service account that may list and watch pods. It is read before each request, because it is replaced
-    /// hourly.
+    /// Token of a service account that may list and watch pods. It is read before each request,
+    /// because it is replaced hourly.
     pub token: PathBuf,
     /// Name of this node in Kubernetes.
     pub node: String,

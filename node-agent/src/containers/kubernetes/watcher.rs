@@ -18,8 +18,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Duration of one watch request. The next watch continues from the last version of this one.
 const WATCH_SECONDS: u64 = 240;
 
-/// Delays after failures. They are randomised, so that thousands of agents do not connect at the same time when an API
-/// server is back.
+/// Delays after failures. They are randomised, so that thousands of agents do not connect at the
+/// same time when an API server is back.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 

@@ -1,4 +1,5 @@
-//! Client for containerd's own API, for containers that were not created by Kubernetes but by `ctr` or `nerdctl`.
+//! Client for containerd's own API, for containers that were not created by Kubernetes but by `ctr`
+//! or `nerdctl`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Messages of CRI (`runtime.v1`) for container metadata. Unused fields are omitted; decoding skips them.
+//! Messages of CRI (`runtime.v1`) for container metadata. Unused fields are omitted; decoding skips
+//! them.
 
 use std::collections::BTreeMap;
 

@@ -14,7 +14,8 @@ use crate::containers::image::bare_id;
 use crate::containers::sockets::Engine;
 use crate::host_files::host_path;
 
-/// Larger responses are rejected. The description of a container with hundreds of mounts has about 100 KiB.
+/// Larger responses are rejected. The description of a container with hundreds of mounts has about
+/// 100 KiB.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// Requests the metadata of a container from one socket.
@@ -31,7 +32,8 @@ pub(super) async fn inspect(engine: Engine, socket: &Path, id: &str) -> anyhow::
     )))
 }
 
-/// Returns metadata from the files of the Docker daemon while it starts the container; see [`docker_state`].
+/// Returns metadata from the files of the Docker daemon while it starts the container; see
+/// [`docker_state`].
 pub(super) async fn inspect_files(
     socket: &Path,
     id: &str,

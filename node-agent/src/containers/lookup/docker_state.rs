@@ -1,7 +1,8 @@
 //! Reads the files in which the Docker daemon stores a container.
 //!
-//! While a container is being started, the daemon does not respond to requests for it until the first process is
-//! already running. Its files contain the same metadata, except IP addresses, from the beginning.
+//! While a container is being started, the daemon does not respond to requests for it until the
+//! first process is already running. Its files contain the same metadata, except IP addresses, from
+//! the beginning.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +13,8 @@ use tiercel_detection::event::cgroup::is_id;
 use super::docker_documents::{HostSettings, Inspection, MountPoint, Settings};
 use crate::containers::state_files;
 
-/// Reads the files below the root directory of the daemon; `None` if they are missing or not accessible.
+/// Reads the files below the root directory of the daemon; `None` if they are missing or not
+/// accessible.
 pub(super) fn read(root: &Path, id: &str) -> Option<Inspection> {
     if !is_id(id) {
         return None;

@@ -1,5 +1,5 @@
-//! Requests container metadata from the runtimes. This happens on a separate thread with a bounded queue, so that it
-//! does not delay events.
+//! Requests container metadata from the runtimes. This happens on a separate thread with a bounded
+//! queue, so that it does not delay events.
 
 mod containerd;
 mod cri;
@@ -30,14 +30,15 @@ use super::kubernetes::{self, SharedPods};
 use super::sockets::{ContainerOptions, Engine, Socket};
 use crate::health::components;
 
-/// Limit of pending requests. A node runs a few hundred containers, all of which are requested when the agent starts.
+/// Limit of pending requests. A node runs a few hundred containers, all of which are requested when
+/// the agent starts.
 const REQUESTS_MAX: usize = 4_096;
 
 /// Limit of concurrent requests to runtimes, which are under load when many containers start.
 const CONCURRENT_MAX: usize = 8;
 
-/// Delays after failed attempts. The first ones are for runtimes that register a container after creating its cgroup,
-/// the others for runtimes that are being restarted.
+/// Delays after failed attempts. The first ones are for runtimes that register a container after
+/// creating its cgroup, the others for runtimes that are being restarted.
 const RETRY_DELAYS: [Duration; 6] = [
     Duration::from_millis(20),
     Duration::from_millis(80),
@@ -153,7 +154,8 @@ impl Lookups {
         })
     }
 
-    /// Requests the metadata of a container by its full ID. Returns whether there will be an update.
+    /// Requests the metadata of a container by its full ID. Returns whether there will be an
+    /// update.
     pub fn request(&self, id: &Text, engine: &Text) -> bool {
         add(&self.counters.requests);
         let request = LookupRequest {
@@ -228,7 +230,8 @@ fn probe(socket: &Socket) -> anyhow::Result<Runtime> {
     })
 }
 
-/// The main loop of the lookup thread: starts a task for each request, up to [`REQUESTS_MAX`] tasks.
+/// The main loop of the lookup thread: starts a task for each request, up to [`REQUESTS_MAX`]
+/// tasks.
 async fn run(mut requests: mpsc::Receiver<LookupRequest>, context: Arc<LookupContext>) {
     let open = Arc::new(Semaphore::new(REQUESTS_MAX));
     while let Some(request) = requests.recv().await {
@@ -255,7 +258,8 @@ struct LookupContext {
     updates: mpsc::Sender<ContainerUpdate>,
     /// The pods of this node, if the Kubernetes API server is used.
     pods: Option<SharedPods>,
-    /// Held during a query, not between attempts, so that requests for non-existent containers do not delay others.
+    /// Held during a query, not between attempts, so that requests for non-existent containers do
+    /// not delay others.
     concurrent: Semaphore,
 }
 
@@ -282,8 +286,8 @@ impl LookupContext {
                     add(&self.counters.found);
                     return early;
                 }
-                // Without a socket, another attempt is useless, unless the container may be in a pod that the API
-                // server lists later.
+                // Without a socket, another attempt is useless, unless the container may be in a
+                // pod that the API server lists later.
                 (Outcome::Unknown, _) if sockets.is_empty() && !self.may_be_in_pod(request) => {
                     add(&self.counters.unknown);
                     return None;

@@ -253,7 +253,8 @@ fn unknown_container_is_requested_again() {
     );
 }
 
-/// Fake Docker daemon that is starting the container: it responds to `/info`, but not to requests for the container.
+/// Fake Docker daemon that is starting the container: it responds to `/info`, but not to requests
+/// for the container.
 fn busy_docker(path: PathBuf, root: &Path) {
     let info = format!(r#"{{"DockerRootDir": "{}"}}"#, root.display());
     let listener = std::os::unix::net::UnixListener::bind(path).unwrap();

@@ -15,8 +15,8 @@ use super::host::{Account, AccountTables, Host};
 use super::lookup::LookupBudget;
 use super::name_service::NameService;
 
-/// Limit of containers whose users and groups are cached; the oldest is evicted first. Nodes run fewer containers, and
-/// the memory is acceptable even if all of them reach the size limit.
+/// Limit of containers whose users and groups are cached; the oldest is evicted first. Nodes run
+/// fewer containers, and the memory is acceptable even if all of them reach the size limit.
 const CONTAINERS_MAX: usize = 512;
 
 /// Age at which the files of an active container are read again.
@@ -34,7 +34,8 @@ pub(super) enum AccountScope {
     Container {
         /// Full container ID.
         id: Text,
-        /// A process in the root directory of the container; `None` if no such process is known yet.
+        /// A process in the root directory of the container; `None` if no such process is known
+        /// yet.
         through_pid: Option<u32>,
     },
 }
@@ -79,9 +80,10 @@ impl Accounts {
         self.host = Database::from(tables);
     }
 
-    /// Reads the users and groups of a container, unless they are cached or there is no process to read them through.
-    /// Called when a process starts or changes its credentials. Its user may have just been added
-    /// to the files, so a cached container is marked for [`Self::take_reload`].
+    /// Reads the users and groups of a container, unless they are cached or there is no process to
+    /// read them through. Called when a process starts or changes its credentials. Its user may
+    /// have just been added to the files, so a cached container is marked for
+    /// [`Self::take_reload`].
     pub(super) fn load(&mut self, scope: &AccountScope, host: &mut dyn Host) {
         let AccountScope::Container { id, through_pid } = scope else {
             return;
@@ -94,7 +96,8 @@ impl Accounts {
         }
     }
 
-    /// Returns whether the files of a container should be read again now, and if so counts the attempt.
+    /// Returns whether the files of a container should be read again now, and if so counts the
+    /// attempt.
     pub(super) fn take_reload(&mut self, id: &str, lacks_name: bool, now_ns: u64) -> bool {
         let Some(known) = self.containers.get_mut(id) else {
             return false;

@@ -1,4 +1,5 @@
-//! Converts kernel events into events for the rules, and tracks the state of the host that this requires.
+//! Converts kernel events into events for the rules, and tracks the state of the host that this
+//! requires.
 
 mod counters;
 mod names;
@@ -162,8 +163,8 @@ impl Enricher {
         self.options.event_kinds = kinds;
     }
 
-    /// Sets whether rules read host state during evaluation, and the host names in the rules. Called when the rules
-    /// change.
+    /// Sets whether rules read host state during evaluation, and the host names in the rules.
+    /// Called when the rules change.
     pub fn set_host_state_use(
         &mut self,
         reads_host_state: bool,
@@ -207,7 +208,8 @@ impl Enricher {
         self.containers.awaits_metadata(id)
     }
 
-    /// Returns whether the metadata of the event's container or the name of a user or group is still pending.
+    /// Returns whether the metadata of the event's container or the name of a user or group is
+    /// still pending.
     pub fn awaits_metadata(&self, event: &Event) -> bool {
         let container = event.process.container.as_ref();
         container.is_some_and(|container| self.containers.awaits_metadata(&container.full_id))
@@ -225,7 +227,8 @@ impl Enricher {
         }
     }
 
-    /// Processes container metadata received from runtimes. Called regularly, so that it also happens without events.
+    /// Processes container metadata received from runtimes. Called regularly, so that it also
+    /// happens without events.
     pub fn update_containers(&mut self) {
         let updated = self.containers.take_updates(self.host.as_mut());
         self.apply_containers(updated);
@@ -244,8 +247,8 @@ impl Enricher {
         }
     }
 
-    /// Updates the state and returns the event, unless it is filtered. Events are passed in the order of their
-    /// timestamps, except for small deviations between CPUs.
+    /// Updates the state and returns the event, unless it is filtered. Events are passed in the
+    /// order of their timestamps, except for small deviations between CPUs.
     pub fn handle(&mut self, kernel_event: &KernelEvent) -> Option<Event> {
         self.counters.events += 1;
         if matches!(kernel_event.data, KernelEventData::Fork(_)) && kernel_event.pid == KTHREADD_PID
@@ -281,8 +284,8 @@ impl Enricher {
         event
     }
 
-    /// Performs periodic work. Its schedule depends only on the timestamps of events, so that a replay has the same
-    /// result.
+    /// Performs periodic work. Its schedule depends only on the timestamps of events, so that a
+    /// replay has the same result.
     fn refresh(&mut self, now_ns: u64) {
         self.processes.expire(now_ns);
         self.continue_resync(now_ns);
@@ -354,8 +357,8 @@ impl Enricher {
         })
     }
 
-    /// Returns the times of the first and the previous event, and the host state. Timestamps of different CPUs can be
-    /// slightly out of order.
+    /// Returns the times of the first and the previous event, and the host state. Timestamps of
+    /// different CPUs can be slightly out of order.
     fn context(&mut self, time: Timestamp) -> EventContext {
         let (first, previous) = self.event_times.unwrap_or((time, time));
         self.event_times = Some((first, time));

@@ -54,8 +54,8 @@ impl Enricher {
         }
     }
 
-    /// Returns running processes that belong to a container although they have the namespaces of the host, because they
-    /// were started from the container.
+    /// Returns running processes that belong to a container although they have the namespaces of
+    /// the host, because they were started from the container.
     pub fn container_processes_in_host_namespaces(&self) -> Vec<u32> {
         self.processes
             .iter()
@@ -67,8 +67,8 @@ impl Enricher {
             .collect()
     }
 
-    /// Sets whether rules read the environment of processes. If this has changed, the environments of the running
-    /// processes are read or discarded.
+    /// Sets whether rules read the environment of processes. If this has changed, the environments
+    /// of the running processes are read or discarded.
     pub fn set_environment_use(&mut self, is_used: bool) {
         if !self.host.set_environment_use(is_used) {
             return;

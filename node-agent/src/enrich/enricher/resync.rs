@@ -58,7 +58,8 @@ enum Stage {
     /// The list of running processes is newer than the table, so the resynchronisation waits for
     /// the events up to the time of the list.
     Listed(RunningProcesses),
-    /// These processes are looked up one by one. Parents are compared at the end, when all processes are known.
+    /// These processes are looked up one by one. Parents are compared at the end, when all
+    /// processes are known.
     LookUp(VecDeque<ProcessInstance>, RunningProcesses),
 }
 
@@ -66,7 +67,8 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Resync {
     stage: Stage,
-    /// Further events were dropped after the list was created, so another resynchronisation is needed.
+    /// Further events were dropped after the list was created, so another resynchronisation is
+    /// needed.
     repeat: bool,
     /// Time of the latest event.
     now_ns: u64,
@@ -100,7 +102,8 @@ impl Enricher {
         self.resync.complete_until_ns = self.resync.now_ns;
     }
 
-    /// Starts a resynchronisation of the process table. It takes effect when all events up to now have been handled.
+    /// Starts a resynchronisation of the process table. It takes effect when all events up to now
+    /// have been handled.
     pub fn start_resync(&mut self) {
         if !matches!(self.resync.stage, Stage::Idle) {
             self.resync.repeat = true;
@@ -116,8 +119,8 @@ impl Enricher {
         }
     }
 
-    /// Continues a resynchronisation by one step for each event, so that it does not delay the reading of the ring
-    /// buffers.
+    /// Continues a resynchronisation by one step for each event, so that it does not delay the
+    /// reading of the ring buffers.
     pub(super) fn continue_resync(&mut self, now_ns: u64) {
         self.resync.now_ns = now_ns;
         match std::mem::take(&mut self.resync.stage) {
@@ -137,7 +140,8 @@ impl Enricher {
         }
     }
 
-    /// Marks processes as exited if they are in the table, but not in the list of running processes.
+    /// Marks processes as exited if they are in the table, but not in the list of running
+    /// processes.
     fn remove_unlisted(&mut self, running: &RunningProcesses) {
         let listed: FxHashMap<u32, u64> = running
             .processes

@@ -249,8 +249,8 @@ impl Enricher {
             .update(id, |process| process.login_user = login_user);
     }
 
-    /// Updates the current directory after chdir or fchdir. As in Falco, the path of chdir is resolved without the file
-    /// system.
+    /// Updates the current directory after chdir or fchdir. As in Falco, the path of chdir is
+    /// resolved without the file system.
     fn change_directory(&mut self, id: ProcessInstance, call: &PathCall) {
         let directory = match kind_of(call.syscall) {
             Some(kinds::CHDIR) => {
@@ -275,8 +275,8 @@ impl Enricher {
         self.processes.update(id, |process| process.cwd = cwd);
     }
 
-    /// Updates credentials, namespaces and IDs. The command name stays the same, because Falco does not update it
-    /// either.
+    /// Updates credentials, namespaces and IDs. The command name stays the same, because Falco does
+    /// not update it either.
     fn update_identity(&mut self, id: ProcessInstance, task: &TaskIdentity, now_ns: u64) {
         let Some(process) = self.processes.get(id) else {
             return;
@@ -308,8 +308,8 @@ impl Enricher {
         });
     }
 
-    /// Updates the credentials if they differ from the table: one thread has changed only its own, or an event was
-    /// dropped.
+    /// Updates the credentials if they differ from the table: one thread has changed only its own,
+    /// or an event was dropped.
     fn update_credentials(&mut self, id: ProcessInstance, kernel_event: &KernelEvent) {
         let Some(process) = self.processes.get(id) else {
             return;

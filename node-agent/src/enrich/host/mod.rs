@@ -1,8 +1,8 @@
 //! Data that enrichment needs besides the kernel events.
 //!
-//! [`LinuxHost`](super::LinuxHost) reads it from the running host, [`HostRecording`](super::HostRecording) from a
-//! capture file. Enrichment itself reads neither files nor clocks, so the same kernel events and answers always result
-//! in the same events.
+//! [`LinuxHost`](super::LinuxHost) reads it from the running host,
+//! [`HostRecording`](super::HostRecording) from a capture file. Enrichment itself reads neither
+//! files nor clocks, so the same kernel events and answers always result in the same events.
 
 pub(super) mod recording;
 mod scope_filter;
@@ -101,8 +101,8 @@ pub struct RunningProcess {
 pub struct RunningProcesses {
     /// Start of the scan, nanoseconds since boot.
     pub from_ns: u64,
-    /// End of the scan. Processes that ran during the whole scan are in the list; those that started or exited in
-    /// between may be missing.
+    /// End of the scan. Processes that ran during the whole scan are in the list; those that
+    /// started or exited in between may be missing.
     pub until_ns: u64,
     pub processes: Vec<RunningProcess>,
 }
@@ -155,15 +155,15 @@ pub trait Host: Send + std::fmt::Debug {
         None
     }
 
-    /// Reads the users and groups in the root directory of a process; `None` if the process has exited or has no such
-    /// files.
+    /// Reads the users and groups in the root directory of a process; `None` if the process has
+    /// exited or has no such files.
     fn accounts_of(&mut self, pid: u32) -> Option<AccountTables>;
 
     /// Returns the container with this name and cgroup, if the state files of a runtime contain it.
     fn container(&mut self, candidate: &ContainerCandidate) -> Option<RuntimeContainer>;
 
-    /// Requests the metadata of a container from the runtimes, by its full ID and engine. Returns whether there will be
-    /// an update.
+    /// Requests the metadata of a container from the runtimes, by its full ID and engine. Returns
+    /// whether there will be an update.
     fn request_container(&mut self, id: &Text, engine: &Text) -> bool;
 
     /// Requests the metadata of a container again, either because it is missing or, if it
@@ -192,7 +192,8 @@ pub trait Host: Send + std::fmt::Debug {
     /// Files that were created after `until_ns`, a time since boot, are omitted too.
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile>;
 
-    /// Returns the file at a path, with links resolved, as the first of these processes that is still running sees it.
+    /// Returns the file at a path, with links resolved, as the first of these processes that is
+    /// still running sees it.
     fn resolve(&mut self, _pids: &[u32], _path: &str) -> Option<NamedFile> {
         None
     }

@@ -15,8 +15,8 @@ use crate::enrich::lookup::LookupBudget;
 use crate::helper::Lookup;
 use crate::host_files::{host_path, host_proc, host_root_of};
 
-/// Limit for `/etc/passwd` and `/etc/group` of the host; the rest is ignored. Larger user directories are served by
-/// NSS.
+/// Limit for `/etc/passwd` and `/etc/group` of the host; the rest is ignored. Larger user
+/// directories are served by NSS.
 const HOST_ACCOUNT_BYTES_MAX: u64 = 16 << 20;
 
 /// Limit for `/etc/passwd` and `/etc/group` of a container, which controls their content.
@@ -131,7 +131,8 @@ fn of_host(known: Option<Version>) -> Option<(Version, AccountFiles)> {
 fn of_container(pid: u32) -> Option<AccountFiles> {
     let directory = host_proc().join(pid.to_string());
 
-    // The process of the runtime is in the container for a while before it changes its root directory.
+    // The process of the runtime is in the container for a while before it changes its root
+    // directory.
     let etc = device_and_inode(&directory.join("root/etc"))?;
     let etc_of_host = device_and_inode(&host_path(Path::new("/etc")));
     if etc == etc_of_host.unwrap_or_default() {

@@ -1,4 +1,5 @@
-//! The host on which the agent runs: reads `/proc`, `/etc` and the state files of container runtimes.
+//! The host on which the agent runs: reads `/proc`, `/etc` and the state files of container
+//! runtimes.
 //!
 //! Each read that can block is a [`Lookup`].
 
@@ -59,7 +60,8 @@ impl LinuxHost {
         Self::default()
     }
 
-    /// Creates a host that does not read environment variables: they need much memory and often contain secrets.
+    /// Creates a host that does not read environment variables: they need much memory and often
+    /// contain secrets.
     pub fn without_environments() -> Self {
         Self {
             without_environments: true,

@@ -1,4 +1,5 @@
-//! Reads processes from `/proc`: all of them at the start, later those without a captured exec or fork.
+//! Reads processes from `/proc`: all of them at the start, later those without a captured exec or
+//! fork.
 
 use std::fs;
 use std::io::Read as _;
@@ -16,7 +17,8 @@ use crate::enrich::process::ticks_to_boot_ns;
 use crate::helper::Lookup;
 use crate::host_files::{PID_NAMESPACE, host_proc, namespaces};
 
-/// Limit for reading a file in `/proc`. A process controls the length of its command line, which may be gigabytes.
+/// Limit for reading a file in `/proc`. A process controls the length of its command line, which
+/// may be gigabytes.
 const PROC_FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Limit of the environment, the same as in the BPF programs.
@@ -28,8 +30,8 @@ const ARGUMENT_BYTES_MAX: usize = 4096;
 /// `PF_KTHREAD` in the flags of a task.
 const KERNEL_THREAD: u32 = 0x0020_0000;
 
-/// Controllers of cgroup v1 in the kernel's order. If a task is in the root of v2, the first controller in which it is
-/// not in the root determines its cgroup.
+/// Controllers of cgroup v1 in the kernel's order. If a task is in the root of v2, the first
+/// controller in which it is not in the root determines its cgroup.
 const CONTROLLERS: [&str; 14] = [
     "cpuset",
     "cpu",

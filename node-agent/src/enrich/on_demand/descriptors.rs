@@ -52,7 +52,8 @@ pub(super) fn one(directory: &Path, number: u32) -> Option<(FdKind, Text)> {
     Some((kind, name.into()))
 }
 
-/// Returns the target of a file descriptor, without the suffix that the kernel appends for deleted files.
+/// Returns the target of a file descriptor, without the suffix that the kernel appends for deleted
+/// files.
 fn link(directory: &Path, number: u32) -> Option<String> {
     let target = fs::read_link(directory.join("fd").join(number.to_string())).ok()?;
     let target = String::from_utf8_lossy(target.as_os_str().as_bytes()).into_owned();
@@ -77,8 +78,8 @@ fn kind_of(directory: &Path, number: u32, target: &str) -> FdKind {
     }
 }
 
-/// Recognises directories by their open flags, as Falco does. Accessing the file itself could block on a network file
-/// system.
+/// Recognises directories by their open flags, as Falco does. Accessing the file itself could block
+/// on a network file system.
 fn file_kind(directory: &Path, number: u32) -> FdKind {
     let flags = open_flags(directory, number);
     if flags.is_some_and(|flags| flags & nix::libc::O_DIRECTORY != 0) {

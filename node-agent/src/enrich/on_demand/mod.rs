@@ -41,12 +41,13 @@ pub(super) const DESCRIPTOR: Lookup<(Instance, u32), Option<(FdKind, Text)>> = L
 };
 
 thread_local! {
-    /// The number of the last event with a lookup that had no answer. One thread evaluates all rules for an event.
+    /// The number of the last event with a lookup that had no answer. One thread evaluates all
+    /// rules for an event.
     static TIMED_OUT: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Reads host state when a rule needs it. The resources of a process are cached until the next event, because rules and
-/// outputs often read several of them.
+/// Reads host state when a rule needs it. The resources of a process are cached until the next
+/// event, because rules and outputs often read several of them.
 #[derive(Debug, Default)]
 pub struct OnDemandState {
     host_names: HostNames,

@@ -9,7 +9,8 @@ use procfs::net::{TcpNetEntries, TcpState};
 use procfs::{FromBufReadSI as _, current_system_info};
 use tiercel_detection::event::FdKind;
 
-/// Limit for reading a socket table, about 28,000 connections. Sockets beyond the limit have no name.
+/// Limit for reading a socket table, about 28,000 connections. Sockets beyond the limit have no
+/// name.
 const TABLE_BYTES_MAX: u64 = 4 << 20;
 
 /// Maximum length of a protocol name.
@@ -40,8 +41,8 @@ pub(super) fn kind(descriptor: &Path) -> FdKind {
     }
 }
 
-/// Returns the name of a socket: client and server of a connection, the listening address, or the path of a Unix
-/// socket. Empty if it is unknown.
+/// Returns the name of a socket: client and server of a connection, the listening address, or the
+/// path of a Unix socket. Empty if it is unknown.
 pub(super) fn name(directory: &Path, kind: FdKind, inode: &str) -> String {
     #[expect(
         clippy::wildcard_enum_match_arm,

@@ -116,7 +116,8 @@ fn directory(fd: i32, path: &Text) -> (Option<FdKind>, Text) {
     }
 }
 
-/// Returns an absolute path. A relative one refers to the captured directory, or else to the current directory.
+/// Returns an absolute path. A relative one refers to the captured directory, or else to the
+/// current directory.
 pub(super) fn absolute(path: &UserPath, context: &ParameterContext<'_>) -> Text {
     if path::is_clean(&path.given) {
         return path.given.clone();

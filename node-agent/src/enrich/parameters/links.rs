@@ -1,5 +1,5 @@
-//! Resolves the symbolic links in paths for which the kernel provides no file. This happens shortly after the call, so
-//! the results are only further names: the given path is always evaluated too.
+//! Resolves the symbolic links in paths for which the kernel provides no file. This happens shortly
+//! after the call, so the results are only further names: the given path is always evaluated too.
 
 use std::sync::Arc;
 
@@ -153,7 +153,8 @@ fn joined(path: &UserPath) -> String {
     }
 }
 
-/// Replaces the links of /proc to the root and the current directory, which have another meaning for the agent.
+/// Replaces the links of /proc to the root and the current directory, which have another meaning
+/// for the agent.
 fn without_proc(whole: &str, cwd: &str) -> String {
     let names: Vec<&str> = whole
         .split('/')

@@ -1,4 +1,5 @@
-//! Builds the parameters and the file descriptor of events, with one file for each variant of `KernelEventData`.
+//! Builds the parameters and the file descriptor of events, with one file for each variant of
+//! `KernelEventData`.
 
 mod dup;
 mod exec;

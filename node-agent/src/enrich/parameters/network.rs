@@ -62,8 +62,8 @@ pub(in crate::enrich) fn network(
     }
 }
 
-/// Returns whether the kernel continues to connect although the call has returned: after a signal, or because an
-/// io_uring request was cancelled.
+/// Returns whether the kernel continues to connect although the call has returned: after a signal,
+/// or because an io_uring request was cancelled.
 fn continues_connecting(kind: EventKind, call: &Network) -> bool {
     let is_tcp = |socket| sockets::protocol(socket) == L4Protocol::Tcp;
     kind == kinds::CONNECT
@@ -71,8 +71,8 @@ fn continues_connecting(kind: EventKind, call: &Network) -> bool {
         && call.socket.as_ref().is_some_and(is_tcp)
 }
 
-/// Returns whether the address in the event was read from user memory, where another thread may have changed it: the
-/// destination of a datagram, and the address of a failed call.
+/// Returns whether the address in the event was read from user memory, where another thread may
+/// have changed it: the destination of a datagram, and the address of a failed call.
 fn depends_on_user_memory(kind: EventKind, call: &Network) -> bool {
     match kind {
         kinds::CONNECT => call.result < 0 && call.result != IN_PROGRESS,

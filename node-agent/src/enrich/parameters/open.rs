@@ -37,7 +37,8 @@ pub(in crate::enrich) fn open(
     describe(&mut fd, open, context);
 
     let is_certain = open.file.is_some() && !open.uncertain;
-    // The kernel reports no file for an io_uring request without completion, or if the descriptor was closed at once.
+    // The kernel reports no file for an io_uring request without completion, or if the descriptor
+    // was closed at once.
     if open.result >= 0
         && !is_certain
         && let Some(file) = links::opened_file(&given(open), context)

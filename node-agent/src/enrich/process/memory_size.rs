@@ -10,8 +10,8 @@ const BASE_BYTES: usize = 1024;
 /// Overhead of a text in a list: reference, counters and allocator.
 const LISTED_BYTES: usize = 48;
 
-/// Returns the maximum memory size of a process. Texts that several processes share are counted for each of them, so
-/// that the real size of the table never exceeds its limit.
+/// Returns the maximum memory size of a process. Texts that several processes share are counted for
+/// each of them, so that the real size of the table never exceeds its limit.
 pub(super) fn memory_size(process: &Process) -> usize {
     let texts = [
         &process.exe,

@@ -19,15 +19,16 @@ use self::string_interner::StringInterner;
 /// Limit of processes; Falco's default for its thread table.
 pub const PROCESSES_MAX: usize = 262_144;
 
-/// Memory limit of the table: sufficient for [`PROCESSES_MAX`] processes with short command lines. Each process
-/// controls the size of its arguments and environment, of which up to 8 KiB are stored.
+/// Memory limit of the table: sufficient for [`PROCESSES_MAX`] processes with short command lines.
+/// Each process controls the size of its arguments and environment, of which up to 8 KiB are
+/// stored.
 const BYTES_MAX: usize = 256 << 20;
 
 /// Limit of exited processes that are kept for late events.
 const EXITED_MAX: usize = 16_384;
 
-/// Time for which an exited process is kept. Events of different CPUs can be out of order by one read of the ring
-/// buffers, a few milliseconds; the rest is a reserve for hosts that swap.
+/// Time for which an exited process is kept. Events of different CPUs can be out of order by one
+/// read of the ring buffers, a few milliseconds; the rest is a reserve for hosts that swap.
 const EXITED_KEPT_NS: u64 = 5_000_000_000;
 
 /// Limit of ancestors, so that a long chain of processes cannot exhaust memory.
@@ -114,7 +115,8 @@ pub(super) struct ProcessTable {
     exits: VecDeque<(u64, ProcessInstance)>,
     /// Running processes in the order of their insertion; may contain exited ones.
     insertion_order: VecDeque<ProcessInstance>,
-    /// Incremented when a process with children changes; cached ancestors of earlier generations are invalid.
+    /// Incremented when a process with children changes; cached ancestors of earlier generations
+    /// are invalid.
     generation: u64,
     no_ancestors: Lineage,
     interner: StringInterner,
@@ -206,7 +208,8 @@ impl ProcessTable {
         }
     }
 
-    /// Resets the privileges of all processes, because an event that extended them may have been dropped.
+    /// Resets the privileges of all processes, because an event that extended them may have been
+    /// dropped.
     pub(super) fn reset_privileges(&mut self) {
         for entry in self.running.values_mut() {
             entry.privileges = Privileges::UNKNOWN;
@@ -309,7 +312,8 @@ impl ProcessTable {
         }
     }
 
-    /// Marks a process as exited. `reaper` is the new parent of its children, as determined by the kernel.
+    /// Marks a process as exited. `reaper` is the new parent of its children, as determined by the
+    /// kernel.
     pub(super) fn exit(&mut self, id: ProcessInstance, reaper: u32, now_ns: u64) {
         if self.is_running(id) {
             self.remove(id.pid, reaper, now_ns);
@@ -524,7 +528,8 @@ impl Entry {
 mod tests {
     use super::*;
 
-    /// Fills a table with `+N` (new process) and `-N` (exit), and checks which processes it contains.
+    /// Fills a table with `+N` (new process) and `-N` (exit), and checks which processes it
+    /// contains.
     #[track_caller]
     fn check(
         processes_max: usize,

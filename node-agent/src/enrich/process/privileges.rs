@@ -1,4 +1,5 @@
-//! Privileges that a process can have acquired legitimately. If it has more, it has exploited the kernel.
+//! Privileges that a process can have acquired legitimately. If it has more, it has exploited the
+//! kernel.
 
 use crate::capture::kernel_event::TaskIdentity;
 use crate::host_files::USER_NAMESPACE;
@@ -6,7 +7,8 @@ use crate::host_files::USER_NAMESPACE;
 /// `CAP_SETUID` of `linux/capability.h`; with it, a process can become root.
 const CAP_SETUID: u64 = 1 << 7;
 
-/// `PROC_USER_INIT_INO` of `linux/proc_ns.h`. A process can leave the user namespace of the host, but not return to it.
+/// `PROC_USER_INIT_INO` of `linux/proc_ns.h`. A process can leave the user namespace of the host,
+/// but not return to it.
 const USER_NAMESPACE_OF_HOST: u32 = 0xEFFF_FFFD;
 
 /// Upper limit of the privileges of a process, updated at each exec.

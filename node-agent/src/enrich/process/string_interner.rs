@@ -1,4 +1,5 @@
-//! Stores texts that many processes share only once: paths of programs and directories, cgroups, names.
+//! Stores texts that many processes share only once: paths of programs and directories, cgroups,
+//! names.
 
 use rustc_hash::FxHashSet;
 use tiercel_alert::Text;

@@ -1,5 +1,5 @@
-//! Kernel events in, parameters and descriptors out. The expected texts were printed by Falco for the same system
-//! calls.
+//! Kernel events in, parameters and descriptors out. The expected texts were printed by Falco for
+//! the same system calls.
 
 use std::net::IpAddr;
 

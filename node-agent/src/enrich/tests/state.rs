@@ -12,7 +12,8 @@ use crate::enrich::{AccountTables, Enricher, Host, HostChange, Options, ScannedP
 
 /// Runs a script and prints the process and its ancestors for each line that ends with `?`.
 ///
-/// `fork PARENT CHILD`, `exec PID PARENT COMMAND...`, `exit PID REAPER`, `chdir PID PATH`, `setuid PID UID`, `open PID`.
+/// `fork PARENT CHILD`, `exec PID PARENT COMMAND...`, `exit PID REAPER`, `chdir PID PATH`,
+/// `setuid PID UID`, `open PID`.
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let host = TestHost::default();

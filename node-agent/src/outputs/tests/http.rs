@@ -29,7 +29,8 @@ fn posting(url: &str, ca_file: Option<PathBuf>) -> Outputs {
     .unwrap()
 }
 
-/// Starts a server that responds with these statuses; returns its URL and the requests. It asks to wait a second after a 503.
+/// Starts a server that responds with these statuses; returns its URL and the requests. It asks to
+/// wait a second after a 503.
 fn server(statuses: impl IntoIterator<Item = u16> + Send + 'static) -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!(

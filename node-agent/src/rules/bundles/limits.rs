@@ -9,10 +9,12 @@ use crate::rules::usage::Usage;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The usage of a node varies, so the limits are added to this multiple of the usage before the trial.
+/// The usage of a node varies, so the limits are added to this multiple of the usage before the
+/// trial.
 const TOLERANCE: f64 = 2.0;
 
-/// Limit for additional dropped events in a minute. Rules that are too slow drop as many in a second.
+/// Limit for additional dropped events in a minute. Rules that are too slow drop as many in a
+/// second.
 const DROPPED_MAX: f64 = 1_000.0;
 
 /// The usage in the last minute.

@@ -1,4 +1,5 @@
-//! Rule bundles from the cluster: verifies them, runs their trial, and keeps the last accepted one on disk.
+//! Rule bundles from the cluster: verifies them, runs their trial, and keeps the last accepted one
+//! on disk.
 
 mod labels;
 mod limits;
@@ -77,7 +78,8 @@ struct Trial {
 }
 
 impl Bundles {
-    /// Creates the state without a bundle. Must be called inside a tokio runtime if labels are read from Kubernetes.
+    /// Creates the state without a bundle. Must be called inside a tokio runtime if labels are read
+    /// from Kubernetes.
     pub fn new(config: BundlesConfig) -> Self {
         Self {
             labels: labels::watch(&config),
@@ -129,8 +131,8 @@ impl Bundles {
         }
     }
 
-    /// Advances a running trial by `usage`, which is the usage since the previous call. Then switches
-    /// to the bundle that the cluster wants, if it is a new one.
+    /// Advances a running trial by `usage`, which is the usage since the previous call. Then
+    /// switches to the bundle that the cluster wants, if it is a new one.
     pub(super) fn step(
         &mut self,
         usage: Usage,
@@ -209,8 +211,8 @@ impl Bundles {
         Ok(())
     }
 
-    /// Loads a bundle from the cluster, and either accepts it at once or starts its trial. Without a
-    /// bundle, loads the configured rules.
+    /// Loads a bundle from the cluster, and either accepts it at once or starts its trial. Without
+    /// a bundle, loads the configured rules.
     fn load(
         &mut self,
         signed: Option<SignedBundle>,

@@ -19,8 +19,8 @@ pub(super) struct Deadline {
 }
 
 impl Deadline {
-    /// Sets the time limit for each alert. For alerts of earlier runs it starts at `now`: after a long downtime, the agent
-    /// must be able to connect first.
+    /// Sets the time limit for each alert. For alerts of earlier runs it starts at `now`: after a
+    /// long downtime, the agent must be able to connect first.
     pub(super) fn new(after: Duration, now: Instant) -> Self {
         Self {
             after,
@@ -29,8 +29,8 @@ impl Deadline {
         }
     }
 
-    /// Returns the sequence before which all alerts of this run are overdue, together with all alerts of earlier runs.
-    /// `next` is the sequence of the next alert.
+    /// Returns the sequence before which all alerts of this run are overdue, together with all
+    /// alerts of earlier runs. `next` is the sequence of the next alert.
     pub(super) fn overdue(&mut self, next: Sequence, now: Instant) -> Option<Sequence> {
         while let Some((sampled_at, before)) = self.samples.front().copied()
             && now >= sampled_at + self.after
@@ -57,8 +57,8 @@ mod tests {
 
     const AFTER: Duration = Duration::from_secs(60);
 
-    /// Calls the deadline twice per second, as the worker does. `next` returns the next sequence at a time in milliseconds.
-    /// Returns the times at which the result changed, with the result.
+    /// Calls the deadline twice per second, as the worker does. `next` returns the next sequence at
+    /// a time in milliseconds. Returns the times at which the result changed, with the result.
     fn changes(next: impl Fn(u64) -> u64, until_ms: u64) -> Vec<(u64, u64)> {
         let start = Instant::now();
         let mut deadline = Deadline::new(AFTER, start);

@@ -1,5 +1,5 @@
-//! The fallback output: critical alerts that the cluster does not ack in time are also written to a local output, each once.
-//! They stay in the spool, and reach the cluster later under the same ID.
+//! The fallback output: critical alerts that the cluster does not ack in time are also written to a
+//! local output, each once. They stay in the spool, and reach the cluster later under the same ID.
 
 mod deadline;
 #[cfg(test)]
@@ -80,8 +80,8 @@ impl Fallback {
         }
     }
 
-    /// Waits until the output has written all alerts. If the disk of the spool fails, first sends all critical alerts, which
-    /// would otherwise be lost when the process exits.
+    /// Waits until the output has written all alerts. If the disk of the spool fails, first sends
+    /// all critical alerts, which would otherwise be lost when the process exits.
     pub(super) fn finish(&mut self, spool: &mut Spool, now: Instant) {
         if spool.counts().is_degraded {
             self.send(spool.next_fallback_batch(spool.next_critical(), LAST_ALERTS_MAX));

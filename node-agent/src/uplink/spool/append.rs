@@ -11,7 +11,8 @@ use super::eviction::MEMORY_BYTES_MAX;
 use super::segment::Segment;
 use super::{Spool, atomic_file, record};
 
-/// Size at which a segment is closed: a full spool has few files, and evicting one drops only a small part of a lane.
+/// Size at which a segment is closed: a full spool has few files, and evicting one drops only a
+/// small part of a lane.
 const SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// A full lane has at least this many segments, so that evicting one drops only a part of the lane.
@@ -30,10 +31,11 @@ const WRITE_BYTES_MAX: u64 = 64 * 1024;
 pub(super) const DISK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Spool {
-    /// Assigns sequences to the alerts and stores them. This cannot fail: if the disk fails, alerts are kept in memory, and
-    /// if a limit is reached, the oldest alerts of the lane are evicted.
+    /// Assigns sequences to the alerts and stores them. This cannot fail: if the disk fails, alerts
+    /// are kept in memory, and if a limit is reached, the oldest alerts of the lane are evicted.
     pub fn append(&mut self, alerts: &[Alert], now: Instant) {
-        // The checkpoint contains the last assigned sequence, which reveals alerts that are missing at the end of a file.
+        // The checkpoint contains the last assigned sequence, which reveals alerts that are missing
+        // at the end of a file.
         self.has_changed |= !alerts.is_empty();
 
         for lane in Lane::ALL {
@@ -88,7 +90,8 @@ impl Spool {
             .expect("a segment was just added");
         if let Err(error) = head.append(records, end) {
             if head.bytes() == 0 {
-                // The file was created for these records. A full disk allows creating files, but not writing to them.
+                // The file was created for these records. A full disk allows creating files, but
+                // not writing to them.
                 let empty = stream.segments.pop_back();
                 self.settled.extend(empty);
                 self.has_changed = true;

@@ -23,7 +23,8 @@ use super::stream::Stream;
 
 const MAGIC: &[u8; 8] = b"TIERCKP1";
 
-/// Size of the reserve. A checkpoint has some 100 bytes, and a few KiB if it names the rules of dropped alerts.
+/// Size of the reserve. A checkpoint has some 100 bytes, and a few KiB if it names the rules of
+/// dropped alerts.
 const RESERVE_BYTES: usize = 16 * 1024;
 
 /// Size of the magic bytes and the checksum.
@@ -78,7 +79,8 @@ impl Entry {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     pub(super) entries: Vec<Entry>,
-    /// The last critical alert that was written to the fallback output. All earlier ones were written as well.
+    /// The last critical alert that was written to the fallback output. All earlier ones were
+    /// written as well.
     pub(super) fallback: Option<AlertId>,
 }
 
@@ -126,7 +128,8 @@ impl CheckpointFile {
         Checkpoint::default()
     }
 
-    /// Replaces the checkpoint. If that fails, writes it to the reserve, and returns the error nevertheless.
+    /// Replaces the checkpoint. If that fails, writes it to the reserve, and returns the error
+    /// nevertheless.
     pub(super) fn write(
         &mut self,
         checkpoint: &Checkpoint,

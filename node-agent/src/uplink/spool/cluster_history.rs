@@ -1,7 +1,7 @@
 //! The cluster that the agent belongs to, and the earlier clusters that it has replaced.
 //!
-//! A recovered or restored cluster has a new ID. Members of the old one may still be running, and would ack alerts that no
-//! user sees.
+//! A recovered or restored cluster has a new ID. Members of the old one may still be running, and
+//! would ack alerts that no user sees.
 
 use std::fs;
 use std::io;
@@ -13,7 +13,8 @@ use super::atomic_file::{self, Durability};
 #[derive(Debug)]
 pub(super) struct ClusterHistory {
     path: PathBuf,
-    /// The current cluster, then the clusters that it has replaced. Empty before the first connection.
+    /// The current cluster, then the clusters that it has replaced. Empty before the first
+    /// connection.
     clusters: Vec<String>,
 }
 

@@ -30,8 +30,8 @@ impl Spool {
     }
 
     /// Writes the alerts in memory to disk, because the process exits. Alerts that still cannot be
-    /// written are evicted with the reason that the disk failed; otherwise the next run would report
-    /// them as damaged.
+    /// written are evicted with the reason that the disk failed; otherwise the next run would
+    /// report them as damaged.
     pub fn save_memory(&mut self) {
         for lane in Lane::ALL {
             let stream = self.lanes[lane.index()]
@@ -78,7 +78,8 @@ impl Spool {
         true
     }
 
-    /// Returns whether more than half of the lane's limit on disk or in memory is used, so that alerts may be evicted soon.
+    /// Returns whether more than half of the lane's limit on disk or in memory is used, so that
+    /// alerts may be evicted soon.
     pub fn is_half_full(&self, lane: Lane) -> bool {
         self.lane_bytes(lane, Segment::disk_bytes) > self.lane_bytes_max(lane) / 2
             || self.lane_bytes(lane, Segment::memory_bytes) > MEMORY_BYTES_MAX / 2

@@ -1,4 +1,5 @@
-//! Reads the critical alerts for the fallback output. Each alert is returned once, and stays in the spool for the cluster.
+//! Reads the critical alerts for the fallback output. Each alert is returned once, and stays in the
+//! spool for the cluster.
 
 use tiercel_proto::{Lane, Sequence};
 
@@ -14,7 +15,8 @@ impl Spool {
             .next
     }
 
-    /// Returns whether there is an unacked critical alert of an earlier run, or of this run before the sequence `end`.
+    /// Returns whether there is an unacked critical alert of an earlier run, or of this run before
+    /// the sequence `end`.
     pub fn has_unacked_critical(&self, end: Sequence) -> bool {
         let end = self.end_of_critical(end);
         self.lanes[Lane::Critical.index()]
@@ -22,7 +24,8 @@ impl Spool {
             .any(|stream| stream.unacked < end(stream))
     }
 
-    /// Returns the next unacked critical alerts of earlier runs, then those of this run before the sequence `end`.
+    /// Returns the next unacked critical alerts of earlier runs, then those of this run before the
+    /// sequence `end`.
     pub fn next_fallback_batch(&mut self, end: Sequence, alerts_max: usize) -> FallbackBatch {
         let end = self.end_of_critical(end);
         let mut batch = FallbackBatch::default();
@@ -35,7 +38,8 @@ impl Spool {
         batch
     }
 
-    /// Stores that the returned alerts were written, so that the next run does not write them again.
+    /// Stores that the returned alerts were written, so that the next run does not write them
+    /// again.
     pub fn confirm_fallback(&mut self) {
         if let Some(sent) = self.fallback_sent.take() {
             self.fallback_written = Some(sent);

@@ -27,9 +27,10 @@ pub(super) struct Claim {
 impl Claim {
     /// Creates the directory if necessary, locks it, and starts a new generation.
     ///
-    /// The generation is on disk before this returns. So a sequence of an earlier run is never assigned to another alert,
-    /// even if a power failure removes the last alerts of that run. If the disk is full, the agent must start nevertheless:
-    /// this run then uses a random spool ID that no other run has.
+    /// The generation is on disk before this returns. So a sequence of an earlier run is never
+    /// assigned to another alert, even if a power failure removes the last alerts of that run. If
+    /// the disk is full, the agent must start nevertheless: this run then uses a random spool ID
+    /// that no other run has.
     pub(super) fn new(directory: &Path) -> Result<Self, SpoolError> {
         let failed = |operation| SpoolError::io(operation, directory);
         let created = DirBuilder::new()
@@ -114,9 +115,10 @@ fn renew(path: &Path, machine: Option<String>) -> std::io::Result<Identity> {
     Ok(identity)
 }
 
-/// Returns the identity for this run: the next generation of the same spool ID, or a new spool ID if the file is damaged or
-/// from another machine. Two machines with the same ID would assign the same sequences to different alerts, and the cluster
-/// would take one of them for a retransmission. Alerts of earlier runs keep the ID in their file names.
+/// Returns the identity for this run: the next generation of the same spool ID, or a new spool ID
+/// if the file is damaged or from another machine. Two machines with the same ID would assign the
+/// same sequences to different alerts, and the cluster would take one of them for a retransmission.
+/// Alerts of earlier runs keep the ID in their file names.
 fn next(path: &Path, machine: Option<String>) -> Identity {
     let Ok(text) = fs::read_to_string(path) else {
         return Identity::new(machine);

@@ -1,15 +1,17 @@
 //! The spool: stores alerts on disk until a quorum of the cluster has acked them.
 //!
-//! Each run of the agent creates one stream per lane and assigns consecutive sequences from 1. A dropped alert keeps its
-//! sequence: it becomes part of a skipped range with a reason and a count, which is reported to the cluster. So at any time
+//! Each run of the agent creates one stream per lane and assigns consecutive sequences from 1. A
+//! dropped alert keeps its sequence: it becomes part of a skipped range with a reason and a count,
+//! which is reported to the cluster. So at any time
 //!
 //! ```text
 //! recovered + spooled = acked + skipped (by reason) + pending
 //! ```
 //!
-//! If the agent is killed, no alert is lost for which [`Spool::append`] had returned, unless the disk is full: the next run
-//! then reports the number of alerts that were only in memory. A power failure may lose the alerts
-//! since the last [`Spool::sync`] of their lane. Their sequences are not reused, because the next run has a new generation.
+//! If the agent is killed, no alert is lost for which [`Spool::append`] had returned, unless the
+//! disk is full: the next run then reports the number of alerts that were only in memory. A power
+//! failure may lose the alerts since the last [`Spool::sync`] of their lane. Their sequences are
+//! not reused, because the next run has a new generation.
 
 mod append;
 pub(crate) mod atomic_file;
@@ -185,8 +187,8 @@ impl Spool {
         first.is_some_and(|stream| stream.may_read(now))
     }
 
-    /// Returns the next items of the lane, those of earlier runs first. Returns `None` if there are none, or if the disk
-    /// fails.
+    /// Returns the next items of the lane, those of earlier runs first. Returns `None` if there are
+    /// none, or if the disk fails.
     pub fn next_batch(&mut self, lane: Lane, limits: BatchLimits, now: Instant) -> Option<Batch> {
         let first = self.lanes[lane.index()]
             .iter_mut()
@@ -215,8 +217,8 @@ impl Spool {
         self.lanes[lane.index()].iter_mut().for_each(Stream::rewind);
     }
 
-    /// Sets the cluster that receives the alerts. Returns false if the current cluster has replaced this one: it must not
-    /// receive alerts, and its acks are ignored.
+    /// Sets the cluster that receives the alerts. Returns false if the current cluster has replaced
+    /// this one: it must not receive alerts, and its acks are ignored.
     pub fn accept_cluster(&mut self, cluster: &str, ancestors: &[String]) -> bool {
         if self.cluster_history.is_replaced(cluster) {
             return false;
@@ -250,13 +252,15 @@ impl Spool {
         }
     }
 
-    /// Writes the checkpoint if it is out of date, and deletes the segments that are no longer needed.
+    /// Writes the checkpoint if it is out of date, and deletes the segments that are no longer
+    /// needed.
     pub fn checkpoint(&mut self) {
         if !std::mem::take(&mut self.has_changed) {
             return;
         }
 
-        // Before a segment is deleted, the checkpoint must survive a power failure: an older one would expect the segment.
+        // Before a segment is deleted, the checkpoint must survive a power failure: an older one
+        // would expect the segment.
         let durability = if self.settled.is_empty() {
             Durability::Cached
         } else {

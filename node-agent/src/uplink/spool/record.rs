@@ -1,4 +1,5 @@
-//! The format of an alert in a segment, and the search for the next valid record after a damaged one.
+//! The format of an alert in a segment, and the search for the next valid record after a damaged
+//! one.
 //!
 //! ```text
 //! length u32 | crc32 u32 | sequence u64 | payload        (little endian; the checksum covers everything else)
@@ -31,7 +32,8 @@ impl Record<'_> {
 pub(super) enum Parsed<'a> {
     /// A valid record.
     Record(Record<'a>),
-    /// The bytes end within the record. The record has `needed` bytes, if its length field is valid.
+    /// The bytes end within the record. The record has `needed` bytes, if its length field is
+    /// valid.
     Short { needed: usize },
     /// No valid record.
     Damaged,
@@ -77,8 +79,9 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed<'_> {
     }
 }
 
-/// Searches for the next valid record at or after `from` whose sequence is in the range. Returns its offset. A checksum is
-/// computed only where the sequence is plausible, so the search costs about one pass over the bytes.
+/// Searches for the next valid record at or after `from` whose sequence is in the range. Returns
+/// its offset. A checksum is computed only where the sequence is plausible, so the search costs
+/// about one pass over the bytes.
 pub(super) fn find(
     bytes: &[u8],
     from: usize,

@@ -28,7 +28,8 @@ pub(super) struct Recovery {
     pub(super) fallback_written: Option<AlertId>,
 }
 
-/// Reads the directory. Segments that cannot be read become gaps, which are reported to the cluster in their order.
+/// Reads the directory. Segments that cannot be read become gaps, which are reported to the cluster
+/// in their order.
 pub(super) fn recover(
     directory: &Path,
     file: &CheckpointFile,
@@ -86,7 +87,8 @@ impl Recovery {
                 stream.next = entry.next.max(entry.unacked);
                 stream
             }
-            // Without a checkpoint, everything before the oldest segment was acked: a gap would have been stored in it.
+            // Without a checkpoint, everything before the oldest segment was acked: a gap would
+            // have been stored in it.
             None => Stream::new(
                 id,
                 oldest.unwrap_or(Sequence::FIRST),
@@ -118,7 +120,8 @@ impl Recovery {
     }
 
     /// Returns the first sequence of the stream that was not written to the fallback output. The
-    /// fallback writes the streams in their order, so its last alert determines this for all streams.
+    /// fallback writes the streams in their order, so its last alert determines this for all
+    /// streams.
     fn fallback_next(&self, stream: &Stream) -> Sequence {
         let written = self
             .fallback_written
@@ -153,8 +156,8 @@ impl Recovery {
     }
 }
 
-/// Returns whether every alert of the segment was acked or dropped. A segment with dropped alerts remains if the agent was
-/// killed after it wrote the checkpoint and before it deleted the file.
+/// Returns whether every alert of the segment was acked or dropped. A segment with dropped alerts
+/// remains if the agent was killed after it wrote the checkpoint and before it deleted the file.
 fn is_settled(stream: &Stream, segment: &Segment) -> bool {
     segment.end <= stream.unacked
         || stream

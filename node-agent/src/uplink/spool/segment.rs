@@ -1,5 +1,5 @@
-//! A segment is a file of records. Only the newest segment of a stream is appended to, and a segment
-//! is only ever deleted as a whole.
+//! A segment is a file of records. Only the newest segment of a stream is appended to, and a
+//! segment is only ever deleted as a whole.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -13,7 +13,8 @@ use super::record::{self, Parsed};
 
 const EXTENSION: &str = "segment";
 
-/// Smallest size of a file on disk. Counting it prevents a crash loop from filling the disk with tiny files.
+/// Smallest size of a file on disk. Counting it prevents a crash loop from filling the disk with
+/// tiny files.
 const BLOCK_BYTES: u64 = 4096;
 
 /// Identifies a stream: the alerts of one lane in one run of an agent.
@@ -55,8 +56,9 @@ enum Store {
 enum State {
     Synced,
     Unsynced,
-    /// A sync failed. The kernel may have discarded the unwritten pages, and the next sync would succeed without them. So
-    /// nothing more is appended, and records that cannot be read back become a gap.
+    /// A sync failed. The kernel may have discarded the unwritten pages, and the next sync would
+    /// succeed without them. So nothing more is appended, and records that cannot be read back
+    /// become a gap.
     Broken,
 }
 
@@ -102,8 +104,8 @@ impl Segment {
         }
     }
 
-    /// Opens a file of an earlier run and checks all records. Truncates an incomplete record at the end, and returns the
-    /// number of truncated bytes.
+    /// Opens a file of an earlier run and checks all records. Truncates an incomplete record at the
+    /// end, and returns the number of truncated bytes.
     pub(super) fn recover(path: PathBuf, first: Sequence) -> io::Result<(Self, u64)> {
         let bytes = fs::read(&path)?;
         let scan = scan(&bytes, first);
@@ -143,7 +145,8 @@ impl Segment {
                     .as_mut()
                     .expect("the file of the newest segment is open");
                 if let Err(error) = file.write_all(records) {
-                    // Removes records that were written before the error, because they will be stored elsewhere.
+                    // Removes records that were written before the error, because they will be
+                    // stored elsewhere.
                     drop(file.set_len(self.bytes));
                     return Err(error);
                 }
@@ -299,8 +302,8 @@ fn scan(bytes: &[u8], first: Sequence) -> Scan {
             continue;
         }
 
-        // A last record with the right length was written completely and damaged later, so it counts
-        // as one alert. Any other remainder is an incomplete write.
+        // A last record with the right length was written completely and damaged later, so it
+        // counts as one alert. Any other remainder is an incomplete write.
         if record::claimed_length(&bytes[offset..]) == Some(remaining) {
             return Scan {
                 end: end.plus(1),

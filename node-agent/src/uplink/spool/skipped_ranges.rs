@@ -87,7 +87,8 @@ impl SkippedRange {
     }
 }
 
-/// The ranges of one stream. They do not overlap, and adjacent ranges with the same reason are merged.
+/// The ranges of one stream. They do not overlap, and adjacent ranges with the same reason are
+/// merged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct SkippedRanges(BTreeMap<Sequence, SkippedRange>);
 
@@ -104,7 +105,8 @@ impl SkippedRanges {
         self.0.values()
     }
 
-    /// Adds a range and replaces those that it covers. Returns the number of sequences that were not skipped before.
+    /// Adds a range and replaces those that it covers. Returns the number of sequences that were
+    /// not skipped before.
     pub(super) fn insert(&mut self, mut range: SkippedRange) -> u64 {
         let before = self.total();
 

@@ -1,4 +1,5 @@
-//! The alerts of one lane and one run: their segments, what was acked and sent, and what was dropped.
+//! The alerts of one lane and one run: their segments, what was acked and sent, and what was
+//! dropped.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,7 +17,8 @@ use super::skipped_ranges::{RuleCounts, SkipReason, SkippedRange, SkippedRanges}
 /// How often the agent tries to read a segment while the disk fails.
 pub(super) const READ_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time after which the alerts of an unreadable segment are dropped, so that the following ones can be sent.
+/// Time after which the alerts of an unreadable segment are dropped, so that the following ones can
+/// be sent.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Consecutive items of one stream.
@@ -137,7 +139,8 @@ impl Stream {
         self.unsent = self.unacked;
     }
 
-    /// Returns the next items, which may be none if the disk fails, and the number of alerts that turned out to be damaged.
+    /// Returns the next items, which may be none if the disk fails, and the number of alerts that
+    /// turned out to be damaged.
     pub(super) fn next_batch(&mut self, limits: BatchLimits, now: Instant) -> (Batch, u64) {
         let mut batch = Batch {
             stream: self.id,
@@ -255,7 +258,8 @@ impl Stream {
         }
     }
 
-    /// Converts a read error into a gap. A gap ends at the next skipped range, which keeps its reason and its rules.
+    /// Converts a read error into a gap. A gap ends at the next skipped range, which keeps its
+    /// reason and its rules.
     fn or_gap(&self, sequence: Sequence, found: Result<Found, Unreadable>) -> Found {
         let found = found.unwrap_or_else(|Unreadable { error, until }| {
             tracing::error!(%error, stream = %self.id, "failed to read spool segment, its alerts are lost");
@@ -271,8 +275,8 @@ impl Stream {
         }
     }
 
-    /// Schedules another attempt to read a segment. Returns false if that is useless, because the file is missing or
-    /// truncated, or if the timeout has expired.
+    /// Schedules another attempt to read a segment. Returns false if that is useless, because the
+    /// file is missing or truncated, or if the timeout has expired.
     fn schedule_read_retry(&mut self, error: &io::Error, now: Instant) -> bool {
         let since = self.read_retry.map_or(now, |retry| retry.since);
         let is_permanent = matches!(
@@ -321,8 +325,8 @@ impl Stream {
         result
     }
 
-    /// Marks all sequences before `before` as acked. `is_current` says whether this stream belongs to
-    /// the current run.
+    /// Marks all sequences before `before` as acked. `is_current` says whether this stream belongs
+    /// to the current run.
     pub(super) fn ack(&mut self, before: Sequence, is_current: bool) -> AckResult {
         let before = before.min(self.next);
         if before <= self.unacked {
@@ -347,8 +351,9 @@ impl Stream {
         AckResult { alerts, segments }
     }
 
-    /// Moves the start of the stream back to a sequence that was acked before. A cluster that has lost its state accepts
-    /// later alerts only after the missing sequences were reported as skipped.
+    /// Moves the start of the stream back to a sequence that was acked before. A cluster that has
+    /// lost its state accepts later alerts only after the missing sequences were reported as
+    /// skipped.
     pub(super) fn restart_at(&mut self, first: Sequence) {
         if first >= self.unacked {
             return;
@@ -381,8 +386,8 @@ impl Stream {
         Some((segment, dropped))
     }
 
-    /// Returns the index of the oldest segment, preferably one without sent alerts. The newest segment is returned only if
-    /// there is no other.
+    /// Returns the index of the oldest segment, preferably one without sent alerts. The newest
+    /// segment is returned only if there is no other.
     pub(super) fn oldest(&self, eligible: impl Fn(&Segment) -> bool) -> Option<usize> {
         let last = self.segments.len().saturating_sub(1);
         let mut candidates = self

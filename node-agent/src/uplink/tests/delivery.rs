@@ -1,4 +1,5 @@
-//! Sends alerts over a real connection to a fake cluster, and checks that each one is counted exactly once.
+//! Sends alerts over a real connection to a fake cluster, and checks that each one is counted
+//! exactly once.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -109,7 +110,8 @@ async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Restarts the agent without a flush. The threads exit after the last handle was dropped, and release the lock of the spool.
+/// Restarts the agent without a flush. The threads exit after the last handle was dropped, and
+/// release the lock of the spool.
 async fn restart(agent: UplinkHandle, setup: &Setup, aggregators: &[&str]) -> UplinkHandle {
     drop(agent);
     let config = setup.config(aggregators);

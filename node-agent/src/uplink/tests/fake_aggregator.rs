@@ -1,4 +1,5 @@
-//! An aggregator with real mutual TLS that counts alerts as the cluster does, and can simulate failures.
+//! An aggregator with real mutual TLS that counts alerts as the cluster does, and can simulate
+//! failures.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -190,7 +191,8 @@ const LIMITS: Limits = Limits {
     buffered_bytes_max: 64 << 20,
 };
 
-/// A member of the cluster. When it is dropped, its connections are closed like those of a killed process.
+/// A member of the cluster. When it is dropped, its connections are closed like those of a killed
+/// process.
 pub(super) struct FakeAggregator {
     pub(super) address: String,
     runtime: Option<Runtime>,
@@ -327,7 +329,8 @@ async fn serve(
     }
 }
 
-/// Hashes the number of the batch. Rejecting every second one could always hit the same batch of the agent's window.
+/// Hashes the number of the batch. Rejecting every second one could always hit the same batch of
+/// the agent's window.
 fn is_rejected(batch: u64) -> bool {
     batch.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 63 == 1
 }

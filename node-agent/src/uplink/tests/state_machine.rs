@@ -1,4 +1,5 @@
-//! Each line of a script is `TIME EVENT`. The expected text contains the resulting commands with their times.
+//! Each line of a script is `TIME EVENT`. The expected text contains the resulting commands with
+//! their times.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,8 @@ use tiercel_proto::{Generation, Lane, Sequence, SpoolId};
 use crate::uplink::spool::StreamId;
 use crate::uplink::state_machine::{Command, Input, Jitter, StateMachine};
 
-/// The uplink with a fake spool, which always has alerts in the `unsent` lanes and sends batches of ten.
+/// The uplink with a fake spool, which always has alerts in the `unsent` lanes and sends batches of
+/// ten.
 struct Setup {
     uplink: StateMachine,
     start: Instant,

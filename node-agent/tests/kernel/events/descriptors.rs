@@ -1,4 +1,5 @@
-//! Rules see the descriptors as they were at the event, although the process has exited before they are evaluated.
+//! Rules see the descriptors as they were at the event, although the process has exited before they
+//! are evaluated.
 
 use std::net::TcpListener;
 

@@ -8,7 +8,8 @@ use tiercel_agent::capture::kernel_event::Open;
 use crate::harness::{Captured, call_name, capture};
 use crate::numbers::check_calls;
 
-/// Formats an open: system call, path as given, directory of a relative path, and the opened file or the error.
+/// Formats an open: system call, path as given, directory of a relative path, and the opened file
+/// or the error.
 fn line(captured: &Captured, open: &Open) -> String {
     let mut line = format!(
         "{} {}",

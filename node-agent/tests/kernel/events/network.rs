@@ -32,7 +32,8 @@ fn address(captured: &Captured, ports: &[&str], address: Option<&Address>) -> St
     }
 }
 
-/// Formats a system call with symbolic ports: L is the listener, C the client, U and V are datagram sockets.
+/// Formats a system call with symbolic ports: L is the listener, C the client, U and V are datagram
+/// sockets.
 fn line(captured: &Captured, ports: &[&str], call: &Network) -> String {
     let outcome = if call.result < 0 {
         call.result.to_string()
@@ -156,7 +157,8 @@ fn disturbed_connects_are_reported() {
             text.push('\n');
         }
     }
-    // Two immediate connects, one with a replaced descriptor, one interrupted by a signal, and a TCP fast open.
+    // Two immediate connects, one with a replaced descriptor, one interrupted by a signal, and a
+    // TCP fast open.
     expect![[r#"
         connect SUCCESS SERVER true
         connect SUCCESS OTHER true

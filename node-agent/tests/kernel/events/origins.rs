@@ -1,4 +1,5 @@
-//! Files in a root file system other than that of the host are recognised under other names, also by patterns.
+//! Files in a root file system other than that of the host are recognised under other names, also
+//! by patterns.
 
 use crate::harness::outputs_of_script;
 

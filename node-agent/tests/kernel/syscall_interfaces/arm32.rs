@@ -6,7 +6,8 @@ use std::path::Path;
 
 use crate::workload::{at, call, text};
 
-/// Address of the data to which arguments point. The headers and the code are in the 64 KiB before it.
+/// Address of the data to which arguments point. The headers and the code are in the 64 KiB before
+/// it.
 pub(super) const DATA_ADDRESS: u32 = 0x1001_0000;
 const FILE_ADDRESS: u32 = 0x1000_0000;
 

@@ -1,4 +1,5 @@
-//! 32-bit system calls: on x86-64 those of a 64-bit process, on arm64 those of a 32-bit program that replaces it.
+//! 32-bit system calls: on x86-64 those of a 64-bit process, on arm64 those of a 32-bit program
+//! that replaces it.
 
 use super::interface::{Argument, Interface, Step};
 
@@ -105,8 +106,8 @@ fn enter(number: i64, words: [u32; 6]) -> i64 {
     let mut result = number;
     let [first, second, third, fourth, fifth, sixth] = words.map(u64::from);
     let sixth_word = sixth;
-    // SAFETY: a 32-bit system call; all pointers refer to the arena. rbx and rbp, which the compiler reserves, are
-    // restored; the other registers that the kernel changes are listed.
+    // SAFETY: a 32-bit system call; all pointers refer to the arena. rbx and rbp, which the
+    // compiler reserves, are restored; the other registers that the kernel changes are listed.
     unsafe {
         std::arch::asm!(
             "push rbp", "push rbx", "mov rbx, r12", "mov rbp, r13", "int 0x80", "pop rbx", "pop rbp",

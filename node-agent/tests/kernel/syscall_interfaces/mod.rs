@@ -59,7 +59,8 @@ pub(crate) fn capture_events(scenario: &str) -> Option<(Captured, Vec<(Entry, Ev
     Some((captured, events))
 }
 
-/// Replaces values that differ between runs: directories, ports, inodes, kernel addresses and process IDs.
+/// Replaces values that differ between runs: directories, ports, inodes, kernel addresses and
+/// process IDs.
 fn normalize(text: &str, captured: &Captured) -> String {
     // Only whole numbers: soon after boot, process IDs are short and may be part of other numbers.
     let pid = format!(r"\b{}\b", captured.pid);
@@ -159,9 +160,11 @@ fn events_are_equal_through_every_interface() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Returns whether the event is that of a call which only 32-bit programs have, with the effect of the native one.
+/// Returns whether the event is that of a call which only 32-bit programs have, with the effect of
+/// the native one.
 fn is_older_form(name: &str, text: &str, native: &str) -> bool {
-    // The descriptor of the other native calls is their directory, which the older forms do not have.
+    // The descriptor of the other native calls is their directory, which the older forms do not
+    // have.
     let returns_descriptor = ["open", "creat", "dup2"].contains(&name);
     let effect = |text: &str, name: &str| {
         let (result, rest) = text
@@ -186,7 +189,8 @@ fn is_older_form(name: &str, text: &str, native: &str) -> bool {
         && effect(text, name).is_some_and(|it| Some(it) == effect(native, native_name(name)))
 }
 
-/// On arm64 such an exec ends with its 64-bit number, which for 32-bit programs is that of `fcntl64`.
+/// On arm64 such an exec ends with its 64-bit number, which for 32-bit programs is that of
+/// `fcntl64`.
 #[cfg(target_arch = "aarch64")]
 #[test]
 fn exec_of_a_32_bit_program_is_no_call_of_this_program() {

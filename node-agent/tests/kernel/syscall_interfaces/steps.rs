@@ -326,7 +326,8 @@ fn is_required(step: &Step) -> bool {
 const OVERFLOW_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
 const OVERFLOW_POLLS_MAX: u32 = 12_000;
 
-/// Requests without a completion, with several completions, with a forged completion or without a descriptor.
+/// Requests without a completion, with several completions, with a forged completion or without a
+/// descriptor.
 pub(crate) fn evade(directory: &Path) {
     for name in ["silent", "secret"] {
         fs::write(directory.join(name), name).unwrap();
@@ -373,7 +374,8 @@ pub(crate) fn evade(directory: &Path) {
     ring.push(&opcode::Close::new(Fd(next)).build());
     ring.run(2);
 
-    // A forged completion says that the request failed while a kernel thread still creates the file.
+    // A forged completion says that the request failed while a kernel thread still creates the
+    // file.
     let forged = path_of(&mut ring, "forged");
     let completion = ring.post_completion(-libc::ENOENT, 7);
     if ring.supports(&completion) {

@@ -129,7 +129,8 @@ impl Kafka {
         Ok(values)
     }
 
-    /// Produces messages one after the other on each connection, and returns how many were stored per second.
+    /// Produces messages one after the other on each connection, and returns how many were stored
+    /// per second.
     ///
     /// # Errors
     /// Fails if the broker rejects a message.

@@ -26,7 +26,8 @@ const AS_POSTGRES: [&str; 4] = [
 /// Time limit of each step, such as the recovery after a kill.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
-/// Database server on loopback without passwords, whose superuser is `tiercel`; stopped when dropped.
+/// Database server on loopback without passwords, whose superuser is `tiercel`; stopped when
+/// dropped.
 #[derive(Debug)]
 pub struct Postgresql {
     programs: PathBuf,

@@ -1,7 +1,8 @@
 //! Scripts of attack steps, and the assignment of alerts to steps.
 //!
-//! After each step the script opens a file named after it in a marker directory. A rule of the harness, loaded before
-//! all others, reports these opens and thereby divides the stream of alerts by step.
+//! After each step the script opens a file named after it in a marker directory. A rule of the
+//! harness, loaded before all others, reports these opens and thereby divides the stream of alerts
+//! by step.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -42,8 +43,8 @@ const MARK_RULE: &str = r"
 /// Marker after the last step.
 const LAST_MARK: &str = "end";
 
-/// The pause between a step and its marker, so that the agent has processed all events of the step. A
-/// script can choose another pause with the variable `SETTLE`.
+/// The pause between a step and its marker, so that the agent has processed all events of the step.
+/// A script can choose another pause with the variable `SETTLE`.
 const SETTLE_SECONDS: &str = "0.3";
 
 /// ID of the container, as Docker creates them.
@@ -98,7 +99,8 @@ pub struct AttackTest {
 }
 
 impl AttackTest {
-    /// Starts an agent with rule files and additional rules. `matching` is the value of `rules.matching`.
+    /// Starts an agent with rule files and additional rules. `matching` is the value of
+    /// `rules.matching`.
     ///
     /// # Errors
     /// Fails if the agent is not ready in time.
@@ -195,8 +197,8 @@ pub fn print_errors(output: &Output) {
     }
 }
 
-/// `named PROGRAM NAME ARGUMENT...` runs a program under another name, so that a rule about `nmap` matches without a
-/// scan.
+/// `named PROGRAM NAME ARGUMENT...` runs a program under another name, so that a rule about `nmap`
+/// matches without a scan.
 const NAMED: &str =
     r#"named() { local name=$2; cp -f "$(type -P "$1")" "$T/$name"; shift 2; "$T/$name" "$@"; }"#;
 

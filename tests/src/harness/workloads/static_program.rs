@@ -1,4 +1,5 @@
-//! Static programs that only make system calls. Without loader and libraries, the number of calls is known exactly.
+//! Static programs that only make system calls. Without loader and libraries, the number of calls
+//! is known exactly.
 //!
 //! They are x86-64 machine code in an ELF file with one segment.
 
@@ -13,7 +14,8 @@ use nix::libc;
 const BASE: u64 = 0x40_0000;
 /// Size of ELF header and one program header.
 const HEADER_BYTES: u64 = 64 + 56;
-/// Prefix and opcode of `mov register, immediate` for the arguments of a system call: rdi, rsi, rdx, r10, r8, r9.
+/// Prefix and opcode of `mov register, immediate` for the arguments of a system call: rdi, rsi,
+/// rdx, r10, r8, r9.
 const MOVE_ARGUMENT: [[u8; 2]; 6] = [
     [0x48, 0xbf],
     [0x48, 0xbe],
@@ -140,7 +142,8 @@ impl Code {
     }
 }
 
-/// Returns the ELF header and the program header of the segment, which is readable, writable and executable.
+/// Returns the ELF header and the program header of the segment, which is readable, writable and
+/// executable.
 fn header(entry: u64, bytes: u64) -> Vec<u8> {
     let mut header = vec![0x7f, b'E', b'L', b'F', 2, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     // An executable for x86-64, version 1.

@@ -22,7 +22,8 @@ pub fn open_loop(count: u64, path: &str) -> StaticProgram {
     program
 }
 
-/// Forks, executes an empty program and waits for it to exit. The empty program is written to `path`.
+/// Forks, executes an empty program and waits for it to exit. The empty program is written to
+/// `path`.
 ///
 /// # Errors
 /// Fails if the program cannot be written.
@@ -40,8 +41,8 @@ pub fn exec_loop(count: u64, path: &Path) -> anyhow::Result<StaticProgram> {
     Ok(program)
 }
 
-/// Connects to its own listener over loopback, accepts, and closes both ends. The client resets each
-/// connection, which frees its port immediately.
+/// Connects to its own listener over loopback, accepts, and closes both ends. The client resets
+/// each connection, which frees its port immediately.
 ///
 /// # Errors
 /// Fails if no port is free.
@@ -88,7 +89,8 @@ pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
     Ok(program)
 }
 
-/// Starts idle processes that run until standard input is closed, and writes a byte after all have started.
+/// Starts idle processes that run until standard input is closed, and writes a byte after all have
+/// started.
 pub fn idle_processes(count: u64) -> StaticProgram {
     let mut program = StaticProgram::default();
     let buffer = program.bytes(&[0; 8]);

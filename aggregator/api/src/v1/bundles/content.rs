@@ -16,7 +16,8 @@ static BUILTIN: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../detection/rule
 /// Time for comparing two files. After it, the difference is correct but longer than necessary.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Loads the rules and runs their examples, as agents will. Returns their numbers and the warnings, or all errors.
+/// Loads the rules and runs their examples, as agents will. Returns their numbers and the warnings,
+/// or all errors.
 pub(super) fn check(bundle: &Bundle) -> Result<RuleBundleAdded, Vec<String>> {
     let mut names = BTreeSet::new();
     if let Some(file) = bundle.files.iter().find(|file| !names.insert(&file.name)) {

@@ -29,7 +29,8 @@ const KIND_MAX: usize = 20;
 const VALUE_BYTES_MAX: usize = 512;
 const NAMES_MAX: usize = 3;
 
-/// What has appeared on its hosts this long before an incident is still new: its first steps may have been no warnings.
+/// What has appeared on its hosts this long before an incident is still new: its first steps may
+/// have been no warnings.
 const NEW_MS: u64 = 3_600_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, JsonSchema)]
@@ -122,7 +123,8 @@ pub(super) async fn find(
         .map(|(kind, value, _)| condition(*kind, value))
         .collect();
     if api.backend.is_remote() {
-        // Otherwise the database would send the values of all alerts. A condition that is too long only makes it slower.
+        // Otherwise the database would send the values of all alerts. A condition that is too long
+        // only makes it slower.
         filter
             .conditions
             .extend(SearchCondition::parse(&conditions.join(" or ")).ok());

@@ -141,7 +141,8 @@ fn processes(processes: &[rest::Process]) -> Vec<String> {
     processes.iter().map(line).collect()
 }
 
-/// Attackers choose the text of alerts: it must not become markup, a new line, or a command for a terminal.
+/// Attackers choose the text of alerts: it must not become markup, a new line, or a command for a
+/// terminal.
 fn text(text: &str) -> String {
     escape_markdown(&text.replace(char::is_control, "\u{fffd}"))
 }

@@ -36,7 +36,8 @@ pub(crate) struct ListQuery {
     cursor: Option<String>,
 }
 
-/// Lists incidents. Parameters of a search select those with a matching alert, and the alerts that are counted.
+/// Lists incidents. Parameters of a search select those with a matching alert, and the alerts that
+/// are counted.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -82,7 +83,8 @@ pub(crate) async fn list(
     }))
 }
 
-/// Shows an incident with its timeline and its processes. The ID of a running record with one finding is accepted too.
+/// Shows an incident with its timeline and its processes. The ID of a running record with one
+/// finding is accepted too.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -101,7 +103,8 @@ pub(crate) struct ArtifactsQuery {
     kind: Option<artifacts::Kind>,
 }
 
-/// Says for each program, file and address of an incident whether it is new, and where else it occurs.
+/// Says for each program, file and address of an incident whether it is new, and where else it
+/// occurs.
 pub(crate) async fn list_artifacts(
     State(api): State<Arc<Api>>,
     principal: Principal,

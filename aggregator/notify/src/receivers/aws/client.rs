@@ -31,10 +31,11 @@ const OWN_HEADERS: [&str; 4] = [
 
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 pub(super) struct AwsOptions {
-    /// Region. Default: the region in an ARN or queue URL, or the environment variable `AWS_REGION`.
+    /// Region. Default: the region in an ARN or queue URL, or the environment variable
+    /// `AWS_REGION`.
     pub(super) region: Option<String>,
-    /// File with credentials, in the format of `~/.aws/credentials`. Default: the credentials that the AWS command line
-    /// uses, such as those of the environment, the pod or the instance.
+    /// File with credentials, in the format of `~/.aws/credentials`. Default: the credentials that
+    /// the AWS command line uses, such as those of the environment, the pod or the instance.
     pub(super) credentials_file: Option<PathBuf>,
     /// ARN of a role to assume with these credentials.
     pub(super) role_arn: Option<String>,
@@ -110,7 +111,8 @@ impl AwsOptions {
         ))
     }
 
-    /// Builds the client of a service. `url` in the options replaces the URL of AWS. `bucket` becomes part of the host name.
+    /// Builds the client of a service. `url` in the options replaces the URL of AWS. `bucket`
+    /// becomes part of the host name.
     pub(super) fn client(
         self,
         service: &'static str,

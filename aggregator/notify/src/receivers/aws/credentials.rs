@@ -68,8 +68,8 @@ impl CredentialSource {
         }
     }
 
-    /// Returns the credentials. Temporary credentials are kept until two minutes before they expire.
-    /// Permanent keys are read again each time.
+    /// Returns the credentials. Temporary credentials are kept until two minutes before they
+    /// expire. Permanent keys are read again each time.
     pub(super) async fn get(&self) -> anyhow::Result<Credential> {
         let mut cached = self.cached.lock().await;
         if let Some(credential) = cached

@@ -49,8 +49,8 @@ impl ReceiverConfig for KinesisConfig {
 }
 
 impl Service for DataStream {
-    // https://docs.aws.amazon.com/kinesis/latest/APIReference/API_PutRecords.html. A single record can have 1 MiB with its
-    // key, which is also what a shard accepts in a second.
+    // https://docs.aws.amazon.com/kinesis/latest/APIReference/API_PutRecords.html. A single record
+    // can have 1 MiB with its key, which is also what a shard accepts in a second.
     const ITEMS_MAX: usize = 500;
     const BYTES_MAX: usize = 1_000_000;
 

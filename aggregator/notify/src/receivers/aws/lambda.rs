@@ -13,14 +13,15 @@ use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service, documents, request_size};
 use crate::{Batching, DeliveryError};
 
-/// Invokes an AWS Lambda function and waits for its result. The event is an array of alerts or, with `mode: notify`, a
-/// notification. If the function fails, it is invoked again.
+/// Invokes an AWS Lambda function and waits for its result. The event is an array of alerts or,
+/// with `mode: notify`, a notification. If the function fails, it is invoked again.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LambdaConfig {
     /// Name or ARN of the function.
     function_name: String,
-    /// The most alerts in one event, up to 1000. With 1, the event is the alert instead of an array. Default: 1000.
+    /// The most alerts in one event, up to 1000. With 1, the event is the alert instead of an
+    /// array. Default: 1000.
     batch_size: Option<NonZeroUsize>,
     #[serde(flatten)]
     aws: AwsOptions,
@@ -65,7 +66,8 @@ impl ReceiverConfig for LambdaConfig {
 }
 
 impl Service for Function {
-    // The limit is 6 MB (https://docs.aws.amazon.com/lambda/latest/dg/gettingstarted-limits.html), with room for commas and UUIDs.
+    // The limit is 6 MB (https://docs.aws.amazon.com/lambda/latest/dg/gettingstarted-limits.html),
+    // with room for commas and UUIDs.
     const BYTES_MAX: usize = 5_000_000;
 
     fn target(&self) -> String {

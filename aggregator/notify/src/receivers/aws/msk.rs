@@ -1,4 +1,5 @@
-//! Tokens for the IAM access control of Amazon MSK: a presigned URL, as in https://github.com/aws/aws-msk-iam-sasl-signer-go.
+//! Tokens for the IAM access control of Amazon MSK: a presigned URL, as in
+//! https://github.com/aws/aws-msk-iam-sasl-signer-go.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Alerts as Detection Findings (https://schema.ocsf.io/1.1.0/classes/detection_finding) in a Parquet file.
+//! Alerts as Detection Findings (https://schema.ocsf.io/1.1.0/classes/detection_finding) in a
+//! Parquet file.
 
 use std::sync::Arc;
 
@@ -112,8 +113,8 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
     file.into_inner()
 }
 
-/// Writes the next column. A column of a map needs `repetitions`, which has 0 for the first entry of
-/// each row and 1 for further entries. Every row must have at least one entry.
+/// Writes the next column. A column of a map needs `repetitions`, which has 0 for the first entry
+/// of each row and 1 for further entries. Every row must have at least one entry.
 fn write<T: DataType>(
     rows: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
     values: &[T::T],

@@ -19,8 +19,8 @@ use crate::receivers::batches::{
 };
 use crate::{Batching, DeliveryError};
 
-/// Stores alerts as objects in Amazon S3 or, with `url`, a compatible store. Each object contains a batch as compressed
-/// JSON lines. Encryption, storage class and ACL are set with `headers`.
+/// Stores alerts as objects in Amazon S3 or, with `url`, a compatible store. Each object contains a
+/// batch as compressed JSON lines. Encryption, storage class and ACL are set with `headers`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct S3Config {
@@ -29,7 +29,8 @@ pub(crate) struct S3Config {
     /// Start of the keys. They continue with date, hour and the ID of the first alert.
     #[serde(default)]
     prefix: String,
-    /// Whether the bucket is in the path instead of the host name. Default: true with `url`, otherwise false.
+    /// Whether the bucket is in the path instead of the host name. Default: true with `url`,
+    /// otherwise false.
     force_path_style: Option<bool>,
     /// An object is written when it has this many alerts, or fewer that are very large. Default: 10000.
     batch_size: Option<NonZeroUsize>,

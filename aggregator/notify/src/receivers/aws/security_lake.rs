@@ -1,4 +1,5 @@
-//! Objects of a custom source of Security Lake (https://docs.aws.amazon.com/security-lake/latest/userguide/custom-sources.html).
+//! Objects of a custom source of Security Lake
+//! (https://docs.aws.amazon.com/security-lake/latest/userguide/custom-sources.html).
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -21,8 +22,8 @@ use crate::{Batching, DeliveryError};
 /// The shortest interval between objects that AWS recommends.
 const INTERVAL_DEFAULT: Duration = Duration::from_mins(5);
 
-/// Stores alerts in Amazon Security Lake, as Parquet. Create a custom source with the event class Detection Finding (2004)
-/// of OCSF; its page shows bucket, prefix, role and external ID.
+/// Stores alerts in Amazon Security Lake, as Parquet. Create a custom source with the event class
+/// Detection Finding (2004) of OCSF; its page shows bucket, prefix, role and external ID.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SecurityLakeConfig {
@@ -95,7 +96,8 @@ impl Service for Source {
         items: &'a [Item],
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async move {
-            // Security Lake expects a separate object for each day, with its events in order of time.
+            // Security Lake expects a separate object for each day, with its events in order of
+            // time.
             let mut days: BTreeMap<String, Vec<&Item>> = BTreeMap::new();
             for item in items {
                 let day =

@@ -20,8 +20,8 @@ use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service};
 pub(crate) struct SnsConfig {
     /// ARN of the topic.
     topic_arn: String,
-    /// `json` (default) is the document. `text` is the output of the rule, with message attributes for filter policies:
-    /// `priority`, `rule`, `source`, `tags`, `hostname` and the output fields.
+    /// `json` (default) is the document. `text` is the output of the rule, with message attributes
+    /// for filter policies: `priority`, `rule`, `source`, `tags`, `hostname` and the output fields.
     #[serde(default)]
     format: Format,
     #[serde(flatten)]
@@ -208,7 +208,8 @@ impl Service for Topic {
     }
 }
 
-/// Returns the text of the first XML element with a name. Responses of AWS contain neither attributes nor comments.
+/// Returns the text of the first XML element with a name. Responses of AWS contain neither
+/// attributes nor comments.
 pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     Some(rest.split_once(&format!("</{name}>"))?.0)

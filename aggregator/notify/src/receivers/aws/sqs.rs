@@ -72,8 +72,8 @@ impl ReceiverConfig for SqsConfig {
 }
 
 impl Service for Queue {
-    // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessageBatch.html. Compatible services
-    // still have the former limit of 256 KiB.
+    // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessageBatch.html.
+    // Compatible services still have the former limit of 256 KiB.
     const ITEMS_MAX: usize = 10;
     const BYTES_MAX: usize = 262_144;
 

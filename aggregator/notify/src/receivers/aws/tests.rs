@@ -112,7 +112,8 @@ impl Aws {
         testing::archive_of(kind, &options)
     }
 
-    /// Stores alerts with a service that does not exist yet, and again after `create`; then checks what `read` returns.
+    /// Stores alerts with a service that does not exist yet, and again after `create`; then checks
+    /// what `read` returns.
     async fn check(
         &self,
         (kind, options, detects_duplicates): (&str, Value, bool),
@@ -601,7 +602,8 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
     assert!(error.contains("returned 403 Forbidden"), "{error}");
 }
 
-/// Serves the credentials of a container and of an instance. Each has a new ID, and `/soon` expires in a minute.
+/// Serves the credentials of a container and of an instance. Each has a new ID, and `/soon` expires
+/// in a minute.
 fn serve_metadata() -> String {
     testing::serve(0, |request, _| {
         let has = |name, value: &str| {

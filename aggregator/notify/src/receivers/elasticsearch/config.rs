@@ -21,11 +21,13 @@ pub(crate) struct ElasticsearchConfig {
     data_stream: Option<String>,
     /// Ingest pipeline.
     pipeline: Option<String>,
-    /// File that contains the API key as Elasticsearch encodes it (`encoded`). It is read again for each request.
+    /// File that contains the API key as Elasticsearch encodes it (`encoded`). It is read again for
+    /// each request.
     api_key_file: Option<PathBuf>,
-    /// Whether to create an index template if the server has neither a template nor an index for these alerts. Without it,
-    /// fields such as `container.image` and `container.image.tag` exclude each other. Requires the privileges
-    /// `manage_index_templates` and `view_index_metadata`. Default: true.
+    /// Whether to create an index template if the server has neither a template nor an index for
+    /// these alerts. Without it, fields such as `container.image` and `container.image.tag` exclude
+    /// each other. Requires the privileges `manage_index_templates` and `view_index_metadata`.
+    /// Default: true.
     create_index_template: Option<bool>,
 }
 

@@ -92,8 +92,9 @@ impl Index {
         is_wider || (is_narrower && !template.starts_with("tiercel-"))
     }
 
-    /// Returns the index template. `object_type` is the type of an object whose fields are all keywords: their names
-    /// contain dots, which would otherwise be objects, and the type of a value can differ between rules.
+    /// Returns the index template. `object_type` is the type of an object whose fields are all
+    /// keywords: their names contain dots, which would otherwise be objects, and the type of a
+    /// value can differ between rules.
     pub(super) fn template(&self, object_type: &str) -> Value {
         let mut output_fields = json!({"type": object_type});
         if object_type == "flattened" {

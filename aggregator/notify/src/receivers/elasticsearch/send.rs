@@ -22,18 +22,19 @@ use tokio::sync::OnceCell;
 use super::index::Index;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// The most bulk requests for one batch. If the service is still busy after them, the whole batch is
-/// sent again after a longer pause.
+/// The most bulk requests for one batch. If the service is still busy after them, the whole batch
+/// is sent again after a longer pause.
 const REQUESTS_MAX: u32 = 4;
 
 /// Pause before the second request; it doubles with each further one.
 const BUSY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Types for `output_fields` in Elasticsearch and OpenSearch. Each rejects a template with the type of the other.
+/// Types for `output_fields` in Elasticsearch and OpenSearch. Each rejects a template with the type
+/// of the other.
 const OBJECT_TYPES: [&str; 2] = ["flattened", "flat_object"];
 
-/// OpenSearch rejects the whole alert if name and value of an output field exceed the 32,766 bytes of a term of Lucene. An
-/// attacker could keep alerts out of the archive with a long command line.
+/// OpenSearch rejects the whole alert if name and value of an output field exceed the 32,766 bytes
+/// of a term of Lucene. An attacker could keep alerts out of the archive with a long command line.
 const FIELD_BYTES_MAX: usize = 30_000;
 
 /// Stores alerts with the bulk API.
@@ -130,8 +131,8 @@ impl ElasticsearchArchive {
     }
 
     /// Creates the index template, unless the server has a template or an index for these alerts.
-    /// In that case ours would make the next index lose aliases, settings and fields that dashboards
-    /// use.
+    /// In that case ours would make the next index lose aliases, settings and fields that
+    /// dashboards use.
     async fn create_template(&self) -> Result<(), RequestError> {
         if let Some(existing) = self.find_existing().await? {
             tracing::info!(
@@ -335,8 +336,8 @@ impl ItemResult {
         matches!(self.status, 200..=299 | 409)
     }
 
-    /// Whether the alert can be stored when the service is less busy, or after an operator has corrected privileges, a
-    /// missing index or pipeline, or a full disk.
+    /// Whether the alert can be stored when the service is less busy, or after an operator has
+    /// corrected privileges, a missing index or pipeline, or a full disk.
     fn is_retryable(&self) -> bool {
         let reason = self
             .error

@@ -1,4 +1,5 @@
-//! Against OpenSearch, and for errors against a server that checks requests as the API describes them.
+//! Against OpenSearch, and for errors against a server that checks requests as the API describes
+//! them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -300,7 +301,8 @@ async fn opensearch_stores_each_alert_once_with_server() {
         return;
     };
     let url = format!("http://127.0.0.1:{port}");
-    // Names that are a prefix of another one, values of different types, and one that is too long for a term of Lucene.
+    // Names that are a prefix of another one, values of different types, and one that is too long
+    // for a term of Lucene.
     let values = [
         FieldValue::Unsigned(1),
         FieldValue::Missing,
@@ -348,7 +350,8 @@ async fn opensearch_stores_each_alert_once_with_server() {
         );
     }
 
-    // What an operator has, and the index of a receiver. The last two overlap only with our own templates.
+    // What an operator has, and the index of a receiver. The last two overlap only with our own
+    // templates.
     let own = |pattern| json!({"index_patterns": [pattern], "priority": 1, "template": {"aliases": {"mine": {}}}});
     let client = tiercel_http_client::HttpOptions {
         url: Some(url.clone()),

@@ -16,7 +16,8 @@ use crate::options::{BuiltReceiver, Context, Mode, NoOptions, ReceiverConfig};
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FileConfig {
-    /// The file is created with mode 0600 if it does not exist. It can be renamed at any time, for example by logrotate.
+    /// The file is created with mode 0600 if it does not exist. It can be renamed at any time, for
+    /// example by logrotate.
     path: PathBuf,
 }
 
@@ -25,7 +26,8 @@ impl ReceiverConfig for FileConfig {
     const EXAMPLE: &'static str = "path: /var/log/tiercel/alerts.jsonl";
     type Shared = NoOptions;
 
-    // An audit trail should be complete. People who read notifications in a file choose `mode: notify`.
+    // An audit trail should be complete. People who read notifications in a file choose
+    // `mode: notify`.
     const MODES: &'static [Mode] = &[Mode::Archive, Mode::Notify];
 
     fn build(self, _: NoOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
@@ -41,7 +43,8 @@ impl ReceiverConfig for FileConfig {
     }
 }
 
-/// Checks that the file can be appended to. Does not create it: `check` may run as another user than the aggregator.
+/// Checks that the file can be appended to. Does not create it: `check` may run as another user
+/// than the aggregator.
 fn check(path: &Path) -> Result<(), String> {
     let opened = OpenOptions::new().read(true).append(true).open(path);
     match opened {

@@ -117,7 +117,8 @@ fn open(path: &Path) -> io::Result<File> {
         .mode(FILE_MODE)
         .open(path)?;
     if is_new {
-        // Otherwise a power cut may remove the name of the file, although its content is on the disk.
+        // Otherwise a power cut may remove the name of the file, although its content is on the
+        // disk.
         File::open(directory_of(path))?.sync_all()?;
     }
     Ok(file)

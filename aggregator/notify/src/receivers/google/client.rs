@@ -19,14 +19,16 @@ use crate::DeliveryError;
 use crate::receivers::batches::retryable;
 use crate::receivers::cloud::{Environment, Ring};
 
-/// Server of the tokens of virtual machines and pods (https://cloud.google.com/compute/docs/metadata/overview). Requests
-/// to this address need no DNS and use no proxy.
+/// Server of the tokens of virtual machines and pods
+/// (https://cloud.google.com/compute/docs/metadata/overview). Requests to this address need no DNS
+/// and use no proxy.
 pub(super) const METADATA_HOST: &str = "169.254.169.254";
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub(super) struct GoogleOptions {
-    /// Key file of a service account, or credential configuration of workload identity federation. Default: the
-    /// environment variable `GOOGLE_APPLICATION_CREDENTIALS`, or the service account of the virtual machine or pod.
+    /// Key file of a service account, or credential configuration of workload identity federation.
+    /// Default: the environment variable `GOOGLE_APPLICATION_CREDENTIALS`, or the service account
+    /// of the virtual machine or pod.
     pub(super) credentials_file: Option<PathBuf>,
 }
 

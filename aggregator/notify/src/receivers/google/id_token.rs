@@ -29,7 +29,8 @@ const KEPT: Duration = Duration::from_mins(3);
 pub(crate) struct IdTokenOptions {
     /// Default: the URL without its query.
     audience: Option<String>,
-    /// As for `gcp_storage`. With workload identity federation, it must name a service account to impersonate.
+    /// As for `gcp_storage`. With workload identity federation, it must name a service account to
+    /// impersonate.
     credentials_file: Option<PathBuf>,
 }
 

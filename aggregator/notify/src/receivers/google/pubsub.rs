@@ -51,7 +51,8 @@ impl ReceiverConfig for PubSubConfig {
 }
 
 impl Service for Topic {
-    // The limit for a request is 10 MB in base64 (https://cloud.google.com/pubsub/quotas#resource_limits).
+    // The limit for a request is 10 MB in base64
+    // (https://cloud.google.com/pubsub/quotas#resource_limits).
     const ITEMS_MAX: usize = 1_000;
     const BYTES_MAX: usize = 7_000_000;
 

@@ -16,8 +16,8 @@ use crate::receivers::batches::{
 };
 use crate::{Batching, DeliveryError};
 
-/// Stores alerts as objects in Google Cloud Storage. Each object contains a batch as compressed JSON lines. The service
-/// account needs the role Storage Object User.
+/// Stores alerts as objects in Google Cloud Storage. Each object contains a batch as compressed
+/// JSON lines. The service account needs the role Storage Object User.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StorageConfig {

@@ -16,9 +16,10 @@ use crate::receivers::aws::MskOptions;
 use crate::receivers::broker::{BrokerArchive, BrokerOptions, Brokers};
 use crate::receivers::oauth::OAuthOptions;
 
-/// Produces alerts to a topic of Kafka 0.11 or later, or of a compatible broker. All in-sync replicas confirm them. If
-/// the user may read the topic and is its only producer, alerts are not produced again after a failure. Azure
-/// Event Hubs: port 9093 of the namespace, `tls: true`, username `$ConnectionString` and the connection string as password.
+/// Produces alerts to a topic of Kafka 0.11 or later, or of a compatible broker. All in-sync
+/// replicas confirm them. If the user may read the topic and is its only producer, alerts are not
+/// produced again after a failure. Azure Event Hubs: port 9093 of the namespace, `tls: true`,
+/// username `$ConnectionString` and the connection string as password.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct KafkaConfig {
@@ -26,21 +27,25 @@ pub(crate) struct KafkaConfig {
     brokers: Vec<String>,
     /// Topic. It must exist. Default: `falco`.
     topic: Option<String>,
-    /// Template for the key of a message; alerts with the same key are in the same partition. Default: the alert ID
-    /// (`{{ tiercel.alert_id }}`), by which consumers and log compaction recognise duplicates.
+    /// Template for the key of a message; alerts with the same key are in the same partition.
+    /// Default: the alert ID (`{{ tiercel.alert_id }}`), by which consumers and log compaction
+    /// recognise duplicates.
     key: Option<String>,
     /// `none` (default), `gzip` or `snappy`.
     #[serde(default)]
     compression: Compression,
-    /// With `username`: `PLAIN` (default), `SCRAM-SHA-256` or `SCRAM-SHA-512`. Otherwise `OAUTHBEARER` or `AWS_MSK_IAM`.
+    /// With `username`: `PLAIN` (default), `SCRAM-SHA-256` or `SCRAM-SHA-512`. Otherwise
+    /// `OAUTHBEARER` or `AWS_MSK_IAM`.
     sasl_mechanism: Option<SaslMechanism>,
-    /// For `OAUTHBEARER`: `token_url`, `client_id`, `client_secret_file`, and optionally `scopes` and `ca_file`.
+    /// For `OAUTHBEARER`: `token_url`, `client_id`, `client_secret_file`, and optionally `scopes`
+    /// and `ca_file`.
     oauth2: Option<OAuthOptions>,
-    /// For `OAUTHBEARER`, such as `logicalCluster` and `identityPoolId` of Confluent Cloud. Default: none.
+    /// For `OAUTHBEARER`, such as `logicalCluster` and `identityPoolId` of Confluent Cloud.
+    /// Default: none.
     #[serde(default)]
     sasl_extensions: BTreeMap<String, String>,
-    /// For `AWS_MSK_IAM`: `region`, `credentials_file`, `role_arn` and `external_id`, as for `s3`. Default: the region of the
-    /// first broker, and the credentials of the environment.
+    /// For `AWS_MSK_IAM`: `region`, `credentials_file`, `role_arn` and `external_id`, as for `s3`.
+    /// Default: the region of the first broker, and the credentials of the environment.
     aws: Option<MskOptions>,
 }
 

@@ -58,7 +58,8 @@ impl Broker for Kafka {
             .iter()
             .map(ToString::to_string)
             .collect();
-        // Without retries of its own, the client reports the cause at once. Pending alerts are retried anyway.
+        // Without retries of its own, the client reports the cause at once. Pending alerts are
+        // retried anyway.
         let backoff = BackoffConfig {
             deadline: Some(Duration::ZERO),
             ..BackoffConfig::default()
@@ -137,7 +138,8 @@ impl Broker for Kafka {
 }
 
 impl Kafka {
-    /// Produces messages to one partition, in order. Returns the messages that are too large for it.
+    /// Produces messages to one partition, in order. Returns the messages that are too large for
+    /// it.
     async fn produce(
         &self,
         partition: &PartitionClient,
@@ -174,15 +176,16 @@ impl Kafka {
     }
 }
 
-/// Removes the messages that are at the end of the partition already. The idempotent producer of Kafka cannot do this,
-/// because the next leader is another producer.
+/// Removes the messages that are at the end of the partition already. The idempotent producer of
+/// Kafka cannot do this, because the next leader is another producer.
 async fn remove_stored(partition: &PartitionClient, messages: &mut Vec<Message>) {
     if messages.is_empty() {
         return;
     }
     match last_values(partition, messages.len()).await {
         Ok(stored) => messages.retain(|message| !stored.contains(message.document.as_bytes())),
-        // The user may not read the topic, or another producer uses an unknown compression. A duplicate is better than a loss.
+        // The user may not read the topic, or another producer uses an unknown compression. A
+        // duplicate is better than a loss.
         Err(error) => tracing::debug!(%error, "failed to read the end of a partition"),
     }
 }

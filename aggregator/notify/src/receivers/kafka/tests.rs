@@ -130,7 +130,8 @@ async fn connections_to_all_brokers_use_tls_with_server() {
     store(&*archive("kafka", &options), [1]).await.unwrap();
 }
 
-/// Rejects the login of one client (https://kafka.apache.org/protocol#sasl_handshake), and returns its first message.
+/// Rejects the login of one client (https://kafka.apache.org/protocol#sasl_handshake), and returns
+/// its first message.
 async fn reject_login(listener: TcpListener) -> Vec<u8> {
     let (mut client, _) = listener.accept().await.unwrap();
     let responses: [&[u8]; 3] = [

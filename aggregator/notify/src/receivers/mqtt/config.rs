@@ -9,8 +9,8 @@ use crate::message::Template;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::broker::{BrokerArchive, BrokerOptions};
 
-/// Publishes alerts to a broker for MQTT 5 with QoS 1. Earlier versions do not report rejected messages. Brokers drop alerts
-/// while no client is subscribed, unless it has a persistent session.
+/// Publishes alerts to a broker for MQTT 5 with QoS 1. Earlier versions do not report rejected
+/// messages. Brokers drop alerts while no client is subscribed, unless it has a persistent session.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MqttConfig {

@@ -11,17 +11,18 @@ use crate::message::Template;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::broker::{BrokerArchive, BrokerOptions};
 
-/// Publishes alerts to a stream of NATS JetStream. The ID of a message is the alert ID, so the stream stores an alert that is
-/// sent again within its `duplicate_window` only once.
+/// Publishes alerts to a stream of NATS JetStream. The ID of a message is the alert ID, so the
+/// stream stores an alert that is sent again within its `duplicate_window` only once.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NatsConfig {
     /// Hosts and ports of some servers; the others are discovered.
     servers: Vec<String>,
-    /// Template for the subject. A stream with this subject must exist. Default: `falco.{{ priority }}.{{ rule }}`, for
-    /// example `falco.warning.read_sensitive_file`.
+    /// Template for the subject. A stream with this subject must exist. Default:
+    /// `falco.{{ priority }}.{{ rule }}`, for example `falco.warning.read_sensitive_file`.
     subject: Option<String>,
-    /// `false` publishes without JetStream: alerts are lost while there is no subscriber. Default: true.
+    /// `false` publishes without JetStream: alerts are lost while there is no subscriber. Default:
+    /// true.
     jetstream: Option<bool>,
     /// File with the JWT and the NKey of the user (`.creds`). It is read again for each connection.
     credentials_file: Option<PathBuf>,

@@ -13,9 +13,10 @@ use crate::receivers::batches::BatchReceiver;
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Keeps the latest alert of each finding in the PolicyReport `falco-policy-report` of its namespace, or else in the
-/// ClusterPolicyReport `falco-cluster-policy-report` (`wgpolicyk8s.io/v1alpha2`, whose CRDs must be installed). Without `url`,
-/// it uses the cluster and the service account of its pod, which must be allowed to get, create and update both.
+/// Keeps the latest alert of each finding in the PolicyReport `falco-policy-report` of its
+/// namespace, or else in the ClusterPolicyReport `falco-cluster-policy-report`
+/// (`wgpolicyk8s.io/v1alpha2`, whose CRDs must be installed). Without `url`, it uses the cluster
+/// and the service account of its pod, which must be allowed to get, create and update both.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PolicyReportConfig {

@@ -107,7 +107,8 @@ impl Service for Reports {
         self.client.target()
     }
 
-    /// Alerts wait for further ones, because each write of a report puts up to a megabyte into etcd.
+    /// Alerts wait for further ones, because each write of a report puts up to a megabyte into
+    /// etcd.
     fn batching(&self) -> Batching {
         Batching {
             interval: Duration::from_secs(10),

@@ -23,8 +23,9 @@ pub(crate) struct PostgresqlConfig {
     password_file: Option<PathBuf>,
     /// Database. Default: `falco`.
     database: Option<String>,
-    /// Table, such as `alerts` or `security.alerts`; it is created if it does not exist. The time is part of its primary
-    /// key, so that it can be a hypertable of TimescaleDB. Default: `falco_alerts`.
+    /// Table, such as `alerts` or `security.alerts`; it is created if it does not exist. The time
+    /// is part of its primary key, so that it can be a hypertable of TimescaleDB. Default:
+    /// `falco_alerts`.
     table: Option<String>,
     /// Whether connections use TLS. Default: false.
     #[serde(default)]

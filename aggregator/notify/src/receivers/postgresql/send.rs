@@ -63,7 +63,8 @@ impl PostgresqlArchive {
             .connect_raw(stream, NoTls)
             .await?;
 
-        // This task ends when the client is dropped. The client reports the errors of the connection.
+        // This task ends when the client is dropped. The client reports the errors of the
+        // connection.
         tokio::spawn(connection);
         Ok(client)
     }

@@ -9,8 +9,8 @@ use crate::message::Template;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::broker::{BrokerArchive, BrokerOptions};
 
-/// Publishes alerts to RabbitMQ or another broker for AMQP 0-9-1, as persistent messages with publisher confirms. The
-/// `message_id` is the alert ID, by which consumers recognise duplicates.
+/// Publishes alerts to RabbitMQ or another broker for AMQP 0-9-1, as persistent messages with
+/// publisher confirms. The `message_id` is the alert ID, by which consumers recognise duplicates.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RabbitmqConfig {
@@ -18,11 +18,13 @@ pub(crate) struct RabbitmqConfig {
     address: String,
     /// Virtual host. Default: `/`.
     vhost: Option<String>,
-    /// Exchange. Default: the default exchange, which sends messages to the queue with the name `routing_key`.
+    /// Exchange. Default: the default exchange, which sends messages to the queue with the name
+    /// `routing_key`.
     exchange: Option<String>,
     /// Template for the routing key, such as `falco.{{ priority }}.{{ rule }}`. Default: `falco`.
     routing_key: Option<String>,
-    /// Whether alerts that no queue receives are sent again until a queue is bound. `false` drops them. Default: true.
+    /// Whether alerts that no queue receives are sent again until a queue is bound. `false` drops
+    /// them. Default: true.
     mandatory: Option<bool>,
 }
 

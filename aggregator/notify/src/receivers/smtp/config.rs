@@ -28,19 +28,21 @@ pub(crate) struct SmtpConfig {
     pub(super) from: String,
     /// Recipients. All of them get the same mail.
     pub(super) to: Vec<String>,
-    /// Host name with which Tiercel greets the server; some relays accept only known names. Default: its IP address.
+    /// Host name with which Tiercel greets the server; some relays accept only known names.
+    /// Default: its IP address.
     pub(super) hello: Option<String>,
     /// User name, if the server requires authentication.
     pub(super) auth_username: Option<String>,
     /// File that contains the password. It is read again for each connection.
     pub(super) auth_password_file: Option<PathBuf>,
-    /// Logs in with XOAUTH2 instead of a password, as Microsoft 365 requires: `token_url`, `client_id`, `client_secret_file`,
-    /// and optionally `scopes`, `refresh_token_file` and `ca_file`.
+    /// Logs in with XOAUTH2 instead of a password, as Microsoft 365 requires: `token_url`,
+    /// `client_id`, `client_secret_file`, and optionally `scopes`, `refresh_token_file` and
+    /// `ca_file`.
     pub(super) oauth2: Option<OAuthOptions>,
     /// How connections are encrypted. Default: `implicit` for port 465, `starttls` for other ports.
     pub(super) tls: Option<Encryption>,
-    /// Template for the subject. Default: priority, rule and host, which are the same for all notifications of a finding, so
-    /// that mail programs show them as one conversation.
+    /// Template for the subject. Default: priority, rule and host, which are the same for all
+    /// notifications of a finding, so that mail programs show them as one conversation.
     pub(super) subject: Option<String>,
 }
 

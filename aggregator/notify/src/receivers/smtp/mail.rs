@@ -25,8 +25,9 @@ pub(super) struct MailTemplates {
 }
 
 impl MailTemplates {
-    /// Renders the mail. All attempts have the same `Message-ID`, and all notifications of a finding or group refer to the
-    /// same message, which does not exist: this is sufficient for mail programs to connect them.
+    /// Renders the mail. All attempts have the same `Message-ID`, and all notifications of a
+    /// finding or group refer to the same message, which does not exist: this is sufficient for
+    /// mail programs to connect them.
     pub(super) fn render(&self, notification: &Notification) -> lettre::Message {
         let message = Message::new(notification, self.external_url.as_deref());
         let subject = self

@@ -84,14 +84,16 @@ impl SmtpNotifier {
         let reply = session.command(&format!("MAIL FROM:<{sender}>")).await;
         check(reply, false, &format!("sender {sender}"))?;
 
-        // One recipient that does not exist, or whose mailbox is full, must not prevent the mail to the others.
+        // One recipient that does not exist, or whose mailbox is full, must not prevent the mail to
+        // the others.
         let mut rejected = Vec::new();
         for recipient in envelope.to() {
             let reply = session.command(&format!("RCPT TO:<{recipient}>")).await;
             rejected.extend(check(reply, false, &format!("recipient {recipient}")).err());
         }
 
-        // If all recipients are rejected, the mail is retried if any of the rejections is temporary.
+        // If all recipients are rejected, the mail is retried if any of the rejections is
+        // temporary.
         if rejected.len() == envelope.to().len() {
             let is_retryable =
                 |error: &DeliveryError| matches!(error, DeliveryError::Retryable { .. });

@@ -1,5 +1,6 @@
-//! The commands of SMTP (RFC 5321). The client library builds the mail, but it verifies certificates in another way than our
-//! other receivers, and does not say whether a mail may have arrived.
+//! The commands of SMTP (RFC 5321). The client library builds the mail, but it verifies
+//! certificates in another way than our other receivers, and does not say whether a mail may have
+//! arrived.
 
 use std::fmt;
 use std::fs;

@@ -11,8 +11,8 @@ use uuid::Uuid;
 use super::send::SplunkArchive;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 
-/// Stores alerts in Splunk through the HTTP Event Collector. If indexer acknowledgement is enabled for the token, alerts
-/// are sent again until Splunk has indexed them.
+/// Stores alerts in Splunk through the HTTP Event Collector. If indexer acknowledgement is enabled
+/// for the token, alerts are sent again until Splunk has indexed them.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SplunkConfig {

@@ -1,4 +1,5 @@
-//! Posts a batch and waits until it is indexed: <https://docs.splunk.com/Documentation/Splunk/latest/Data/AboutHECIDXAck>.
+//! Posts a batch and waits until it is indexed:
+//! <https://docs.splunk.com/Documentation/Splunk/latest/Data/AboutHECIDXAck>.
 
 use std::time::Duration;
 

@@ -18,8 +18,8 @@ pub(crate) struct StatsdConfig {
     address: String,
     /// Name of the counter. Default: `falco.alerts`.
     metric: Option<String>,
-    /// Whether rule, priority, source and host are tags, as in DogStatsD. Default: false; priority and rule are parts of the
-    /// name, such as `falco.alerts.warning.read_sensitive_file`.
+    /// Whether rule, priority, source and host are tags, as in DogStatsD. Default: false; priority
+    /// and rule are parts of the name, such as `falco.alerts.warning.read_sensitive_file`.
     #[serde(default)]
     tags: bool,
 }

@@ -2,7 +2,8 @@
 
 use tiercel_alert::{Alert, FieldValue, Priority};
 
-/// Output fields that have a key in the dictionary of CEF. The others keep their name, with `_` for other characters.
+/// Output fields that have a key in the dictionary of CEF. The others keep their name, with `_` for
+/// other characters.
 const KEYS: [(&str, &str); 6] = [
     ("fd.cip", "src"),
     ("fd.sip", "dst"),

@@ -62,8 +62,8 @@ impl Syslog {
         }
     }
 
-    /// Syslog has no acknowledgements. Therefore each batch has its own connection: the server closes it after it has read
-    /// everything, and resets it if it stops before.
+    /// Syslog has no acknowledgements. Therefore each batch has its own connection: the server
+    /// closes it after it has read everything, and resets it if it stops before.
     async fn send_stream(&self, messages: &[String]) -> Result<(), DeliveryError> {
         let connect = async { self.server.encrypt(self.server.connect().await?).await };
         let mut stream = connect

@@ -16,7 +16,8 @@ use crate::receivers::endpoint::Endpoint;
 use crate::testing::{Server, certify, free_port};
 use crate::{Archive, DeliveryError, Notifier, examples};
 
-/// Starts rsyslog with UDP, TCP or TLS. It writes facility, severity, host, program and text of each message.
+/// Starts rsyslog with UDP, TCP or TLS. It writes facility, severity, host, program and text of
+/// each message.
 fn start(directory: &TempDir, port: u16, protocol: Protocol) -> Option<Server> {
     let path = directory.path().display();
     let input = match protocol {

@@ -23,7 +23,8 @@ pub(crate) struct AlertWebhook {
 impl Service for AlertWebhook {
     /// This is below the default limit of nginx for a body.
     const BYTES_MAX: usize = 900 << 10;
-    /// A new webhook gets no earlier alerts: a response engine would act on the attacks of last month.
+    /// A new webhook gets no earlier alerts: a response engine would act on the attacks of last
+    /// month.
     const GETS_EARLIER_ALERTS: bool = false;
 
     fn target(&self) -> String {

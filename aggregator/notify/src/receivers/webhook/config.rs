@@ -27,29 +27,32 @@ const OWN_HEADERS: [&str; 6] = [
     "x-possible-duplicate",
 ];
 
-/// Posts JSON to a URL. For programs such as response engines, set `mode: archive`: they then get every alert in order, from
-/// the time at which the receiver is added.
+/// Posts JSON to a URL. For programs such as response engines, set `mode: archive`: they then get
+/// every alert in order, from the time at which the receiver is added.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct WebhookConfig {
-    /// File with the secret that signs requests, as in Standard Webhooks. For a rotation, it can contain the new and the
-    /// old secret on two lines.
+    /// File with the secret that signs requests, as in Standard Webhooks. For a rotation, it can
+    /// contain the new and the old secret on two lines.
     pub(super) secret_file: Option<PathBuf>,
-    /// Template for the JSON body, for example `{"text": {{ text }}}`. Default: the alert as Falco prints it, with an object
-    /// `tiercel`. The keys of this document are variables, and without `mode: archive` also `title`, `text`, `fields`, `color`,
-    /// `link`, `links`, `alert` (the document) and `alerts` (those of the findings of a group).
+    /// Template for the JSON body, for example `{"text": {{ text }}}`. Default: the alert as Falco
+    /// prints it, with an object `tiercel`. The keys of this document are variables, and without
+    /// `mode: archive` also `title`, `text`, `fields`, `color`, `link`, `links`, `alert` (the
+    /// document) and `alerts` (those of the findings of a group).
     pub(super) body: Option<String>,
     /// Template for the variable `title` of `body`.
     pub(super) title: Option<String>,
     /// Template for the variable `text` of `body`.
     pub(super) text: Option<String>,
-    /// Format in which the service reads texts. The variables `title`, `text`, `fields`, `output`, `output_fields` and
-    /// `hostname` of `body` are escaped for it, so that a command line cannot add links; `alert` and `alerts` are not. Default:
-    /// `plain`.
+    /// Format in which the service reads texts. The variables `title`, `text`, `fields`, `output`,
+    /// `output_fields` and `hostname` of `body` are escaped for it, so that a command line cannot
+    /// add links; `alert` and `alerts` are not. Default: `plain`.
     pub(super) markup: Option<Markup>,
-    /// With `mode: archive`: the most alerts in one request, up to 1000. Above 1, the body is an array. Default: 1.
+    /// With `mode: archive`: the most alerts in one request, up to 1000. Above 1, the body is an
+    /// array. Default: 1.
     pub(super) batch_size: Option<NonZeroUsize>,
-    /// Sends an ID token of Google, as Cloud Run and Cloud Run functions require. Can have `audience` and `credentials_file`.
+    /// Sends an ID token of Google, as Cloud Run and Cloud Run functions require. Can have
+    /// `audience` and `credentials_file`.
     pub(super) google_id_token: Option<IdTokenOptions>,
 }
 

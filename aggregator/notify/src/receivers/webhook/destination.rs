@@ -43,7 +43,8 @@ impl Destination {
         self.check_response(&text, error_template)
     }
 
-    /// Parses the body of a response with status 2xx, and fails if it shows that the request failed.
+    /// Parses the body of a response with status 2xx, and fails if it shows that the request
+    /// failed.
     fn check_response(
         &self,
         text: &str,

@@ -1,5 +1,5 @@
-//! The headers of a request. They follow Standard Webhooks (https://www.standardwebhooks.com), with the
-//! attempt in addition.
+//! The headers of a request. They follow Standard Webhooks (https://www.standardwebhooks.com), with
+//! the attempt in addition.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

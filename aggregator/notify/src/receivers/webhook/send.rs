@@ -27,8 +27,8 @@ pub(crate) struct Webhook<B> {
 #[derive(Debug)]
 pub(crate) struct Notifications {
     pub(crate) signer: Option<Signer>,
-    /// The templates for the body. If there are none, or if they fail, the body is the JSON document
-    /// of the notification.
+    /// The templates for the body. If there are none, or if they fail, the body is the JSON
+    /// document of the notification.
     pub(crate) templates: Option<MessageTemplates>,
     pub(crate) updates: Option<Updates>,
     pub(crate) webhook_key: Option<hmac::Key>,

@@ -17,8 +17,8 @@ const REFERENCE_BYTES_MAX: usize = 256;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct UpdateOptions {
-    /// What the service gets as an update: `alert` if the finding repeats, and the changes `open`, `acknowledged` and
-    /// `resolved`.
+    /// What the service gets as an update: `alert` if the finding repeats, and the changes `open`,
+    /// `acknowledged` and `resolved`.
     on: Vec<String>,
     /// The URL for updates, relative to the URL for new messages. By default they are the same.
     #[serde(default)]
@@ -26,7 +26,8 @@ pub(crate) struct UpdateOptions {
     /// What identifies the message, with JSON pointers into the response to the first request.
     #[serde(default)]
     reference: BTreeMap<String, String>,
-    /// Whether messages have threads. What people have to notice is then a reply to the first message.
+    /// Whether messages have threads. What people have to notice is then a reply to the first
+    /// message.
     #[serde(default)]
     threads: bool,
 }

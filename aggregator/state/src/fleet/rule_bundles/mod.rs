@@ -14,14 +14,15 @@ use tiercel_proto::v1::SignedBundle;
 use super::agents::AGENTS_MAX;
 use crate::{AgentState, Agents, Author, Change, Matchers, UnixMillis, UserActionError};
 
-/// Limit for stored bundles, together at most 11 MiB. Beyond it, the oldest bundle that its pool does
-/// not need is evicted.
+/// Limit for stored bundles, together at most 11 MiB. Beyond it, the oldest bundle that its pool
+/// does not need is evicted.
 const BUNDLES_MAX: usize = 64;
 
 /// Bundles that each pool needs: a new one, the current one, and one for a rollback.
 const NEEDED_PER_POOL: usize = 3;
 
-/// Time in which a released bundle reaches the agents, and their results reach the cluster: three heartbeats.
+/// Time in which a released bundle reaches the agents, and their results reach the cluster: three
+/// heartbeats.
 const DELIVERY_MS: u64 = 30_000;
 
 /// A signed bundle, with the values in it that decisions need.
@@ -123,8 +124,8 @@ impl Bundle {
 }
 
 impl Rollout {
-    /// Whether the bundle is withdrawn if it fails on a node. This time is limited: otherwise an attacker on one node could
-    /// remove established rules from all others.
+    /// Whether the bundle is withdrawn if it fails on a node. This time is limited: otherwise an
+    /// attacker on one node could remove established rules from all others.
     pub fn is_on_trial(&self, now: UnixMillis) -> bool {
         let trial_ms = self.bundle.trial_ms;
         match self.stage {
@@ -172,8 +173,9 @@ impl RuleBundles {
 
     /// Returns the bundle that a node must use: the latest one of its pool.
     ///
-    /// If several pools select the node, the pool with the most matchers wins, then the first in the
-    /// alphabet. Versions play no part in that, so a new version never moves nodes to another pool.
+    /// If several pools select the node, the pool with the most matchers wins, then the first in
+    /// the alphabet. Versions play no part in that, so a new version never moves nodes to another
+    /// pool.
     pub fn assigned_to(&self, labels: &Labels) -> Option<&Rollout> {
         self.iter()
             .filter(|rollout| rollout.is_for(labels))
@@ -192,7 +194,8 @@ impl RuleBundles {
         self.reports.get(agent).cloned().unwrap_or_default()
     }
 
-    /// Returns the reports of the agents that are connected or offline. A bundle may be the reason why an agent is offline.
+    /// Returns the reports of the agents that are connected or offline. A bundle may be the reason
+    /// why an agent is offline.
     pub fn reports(&self, agents: &Agents) -> impl Iterator<Item = (&Text, &BundleReport)> {
         self.reports.iter().filter(|(name, _)| {
             agents
@@ -345,7 +348,8 @@ impl RuleBundles {
         count
     }
 
-    /// Stores the report of an agent, and withdraws or releases its bundle if the result decides that.
+    /// Stores the report of an agent, and withdraws or releases its bundle if the result decides
+    /// that.
     fn set_report(
         &mut self,
         agent: &Text,

@@ -4,7 +4,8 @@ use super::*;
 use crate::tests::ada;
 use crate::{AuthorKind, Command, Reply, State, UserAction};
 
-/// Returns the command of a line such as `push VERSION [SELECTOR [CANARY]]` or `passed AGENT VERSION`.
+/// Returns the command of a line such as `push VERSION [SELECTOR [CANARY]]` or
+/// `passed AGENT VERSION`.
 pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
     let number = |position: usize| words[position].parse().unwrap();
     let matchers = |position: usize| {
@@ -59,8 +60,8 @@ pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
     }
 }
 
-/// Runs lines that begin with their time in seconds. `node LABEL... => VERSION` checks the bundle of a node, and
-/// `=> ERROR` after a command that it is rejected.
+/// Runs lines that begin with their time in seconds. `node LABEL... => VERSION` checks the bundle
+/// of a node, and `=> ERROR` after a command that it is rejected.
 #[track_caller]
 fn check(script: &str) -> State {
     let mut state = State::default();

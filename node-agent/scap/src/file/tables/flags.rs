@@ -1,4 +1,5 @@
-//! Names of flags and enumeration values that occur only in `.scap` files, in the order in which Falco prints them.
+//! Names of flags and enumeration values that occur only in `.scap` files, in the order in which
+//! Falco prints them.
 
 use tiercel_detection::event::FlagTable;
 

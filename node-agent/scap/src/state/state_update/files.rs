@@ -25,8 +25,8 @@ const DUPLICATE_CLOSE_ON_EXEC: u32 = 26;
 const NO_PATH: &str = "<NA>";
 /// Falco's name for the directory of an unknown file descriptor.
 pub(super) const UNKNOWN_DIRECTORY: &str = "<UNKNOWN>";
-/// The mask of the open flags that are added when the call returns, such as the layer of an overlay.
-/// They are not arguments of the call, so the enter event lacks them.
+/// The mask of the open flags that are added when the call returns, such as the layer of an
+/// overlay. They are not arguments of the call, so the enter event lacks them.
 const ADDED_FLAGS: u32 = !(0x4000 - 1);
 
 pub(super) fn handle_open(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
@@ -55,8 +55,8 @@ pub(super) fn handle_open(state: &mut CaptureState, call: Call<'_>, entry: Optio
     add(state, call, fd, descriptor);
 }
 
-/// The arguments of an open. The arguments in the enter event take precedence over those in the exit
-/// event, because another thread may have changed the path after the kernel has read it.
+/// The arguments of an open. The arguments in the enter event take precedence over those in the
+/// exit event, because another thread may have changed the path after the kernel has read it.
 struct OpenRequest<'a> {
     name: Cow<'a, str>,
     flags: u32,

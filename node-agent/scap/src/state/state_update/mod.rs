@@ -109,7 +109,8 @@ fn add_created(state: &mut CaptureState, call: Call<'_>, kind: FdKind) {
     }
 }
 
-/// Adds a file descriptor to the thread of the event, and makes it the file descriptor of the event.
+/// Adds a file descriptor to the thread of the event, and makes it the file descriptor of the
+/// event.
 fn add(state: &mut CaptureState, call: Call<'_>, fd: i64, descriptor: Descriptor) {
     if fd < 0 {
         return;

@@ -164,8 +164,8 @@ pub(super) fn handle_connect(
     }
 }
 
-/// Sets the peer of a socket to the address that the enter event of `connect` has requested. This is
-/// for exit events in which the connection was not recorded.
+/// Sets the peer of a socket to the address that the enter event of `connect` has requested. This
+/// is for exit events in which the connection was not recorded.
 fn set_requested_peer(socket: &mut Descriptor, entry: Option<&CapturedEvent>) {
     let address = entry.and_then(|entry| address::address(entry.values.get(1)?));
     if let Some(Address::Ip(destination)) = address {
@@ -238,7 +238,8 @@ pub(super) enum Direction {
     Out,
 }
 
-/// Updates a socket after a data transfer. If it is not connected, the transfer may have changed its peer.
+/// Updates a socket after a data transfer. If it is not connected, the transfer may have changed
+/// its peer.
 pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, direction: Direction) {
     if !call.has_succeeded() {
         return;
@@ -303,8 +304,9 @@ fn set_ends(socket: &mut Descriptor, source: Endpoint, destination: Endpoint, v6
         return false;
     }
     if let (Ends::Bound(_), IpAddr::V6(peer)) = (socket.ends, destination.address) {
-        // This imitates Falco, which stores the port of a bound socket at the same position in memory
-        // as the peer address of other sockets. So the start of the address overwrites the port.
+        // This imitates Falco, which stores the port of a bound socket at the same position in
+        // memory as the peer address of other sockets. So the start of the address overwrites the
+        // port.
         let [low, high, ..] = peer.octets();
         socket.ends = Ends::Bound(Endpoint {
             port: u16::from_le_bytes([low, high]),

@@ -28,8 +28,8 @@ pub(super) fn handle_clone(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-/// Handles the return of clone in the parent: adds the child, unless that is left to the child's own
-/// event.
+/// Handles the return of clone in the parent: adds the child, unless that is left to the child's
+/// own event.
 fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) {
     let tid = call.event.tid;
     let flags = call.word("flags").unwrap_or(0);
@@ -108,8 +108,8 @@ fn link_caller(state: &mut CaptureState, call: Call<'_>) {
     );
 }
 
-/// Handles the return of clone in the child: adds the child, unless the event of its parent has just
-/// done so.
+/// Handles the return of clone in the child: adds the child, unless the event of its parent has
+/// just done so.
 fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
     if let Some(known) = state.threads.get(tid)
@@ -172,8 +172,8 @@ fn inherit(parent: &Thread, known: bool, tid: i64) -> Thread {
     }
 }
 
-/// Adds a thread. Threads use the file descriptors and the current directory of their main thread, processes get
-/// copies.
+/// Adds a thread. Threads use the file descriptors and the current directory of their main thread,
+/// processes get copies.
 fn add_thread(state: &mut CaptureState, call: Call<'_>, mut new: Thread, known: bool) {
     set_program(&mut new, call, &mut state.containers);
     new.process.started_at = Timestamp(call.event.time_ns);
@@ -226,7 +226,8 @@ fn set_program(thread: &mut Thread, call: Call<'_>, containers: &mut Containers)
     thread.gid = call.word("gid").unwrap_or(thread.gid);
 }
 
-/// Sets the memory and the page faults of a thread. An event has either all of these values or none.
+/// Sets the memory and the page faults of a thread. An event has either all of these values or
+/// none.
 fn set_resources(activity: &mut Activity, call: Call<'_>) {
     if call.bytes("vm_swap").is_some() {
         activity.memory_kib =
@@ -383,7 +384,8 @@ fn thread_on_success<'a>(state: &'a mut CaptureState, call: Call<'_>) -> Option<
 }
 
 pub(super) fn handle_setuid(state: &mut CaptureState, call: Call<'_>) {
-    // As in Falco, an ID of -1 results in an unknown user, although the system call leaves it unchanged.
+    // As in Falco, an ID of -1 results in an unknown user, although the system call leaves it
+    // unchanged.
     let id = call.word("euid").or_else(|| call.word("uid"));
     if let (Some(thread), Some(id)) = (thread_on_success(state, call), id) {
         thread.uid = id;
@@ -431,8 +433,8 @@ pub(super) fn handle_switch(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-/// Updates the memory of the process. It is stored in the main thread, whichever thread has allocated
-/// it.
+/// Updates the memory of the process. It is stored in the main thread, whichever thread has
+/// allocated it.
 pub(super) fn handle_memory_change(state: &mut CaptureState, call: Call<'_>) {
     let thread = state.threads.get(call.event.tid);
     let main = thread

@@ -1,4 +1,5 @@
-//! Converts the filter of an event type into the lookup tables by which the BPF programs filter a system call.
+//! Converts the filter of an event type into the lookup tables by which the BPF programs filter a
+//! system call.
 //!
 //! A filter is a list of alternatives, and a system call passes if it meets all tests of at least
 //! one alternative. Each alternative owns some bits of a mask. For each value of the system call, a
@@ -59,8 +60,8 @@ pub(super) struct FilterBuilder<'a> {
     by_path: u32,
 }
 
-/// Returns the filter of a system call, with the trigrams of its paths if it tests any; `None` if it would filter
-/// nothing. `tracks_sockets` tells whether later events need the state of sockets.
+/// Returns the filter of a system call, with the trigrams of its paths if it tests any; `None` if
+/// it would filter nothing. `tracks_sockets` tells whether later events need the state of sockets.
 pub(super) fn compile(
     call: &Call,
     filter: &KindFilter,
@@ -405,10 +406,11 @@ impl<'a> FilterBuilder<'a> {
     }
 }
 
-/// Returns whether successful calls change the state of sockets or tasks, on which later events depend.
+/// Returns whether successful calls change the state of sockets or tasks, on which later events
+/// depend.
 ///
-/// A new socket has no state yet. The state of a closed socket with the same inode number need not be removed here:
-/// inode numbers repeat only after four billion sockets.
+/// A new socket has no state yet. The state of a closed socket with the same inode number need not
+/// be removed here: inode numbers repeat only after four billion sockets.
 fn updates_state(call: &Call, tracks_sockets: bool) -> bool {
     tracks_sockets && call.handler() == HANDLER_NETWORK && call.kind != kinds::SOCKET
         || call.has_flag(PLAN_TASK)

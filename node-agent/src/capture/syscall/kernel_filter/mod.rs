@@ -1,9 +1,10 @@
 //! Kernel filters: they exclude system calls that no rule can match, before an event is captured.
 //!
-//! Detection derives filters of event types from the rules ([`tiercel_detection::kernel_filter`]). This module converts them
-//! into lookup tables for the BPF programs (`value_filter.h`, `path_filter.h`): one entry for each value of a system call, with
-//! bits for each alternative of the condition. A system call is excluded only if it cannot match any rule and does
-//! not change state that the agent tracks.
+//! Detection derives filters of event types from the rules ([`tiercel_detection::kernel_filter`]).
+//! This module converts them into lookup tables for the BPF programs (`value_filter.h`,
+//! `path_filter.h`): one entry for each value of a system call, with bits for each alternative of
+//! the condition. A system call is excluded only if it cannot match any rule and does not change
+//! state that the agent tracks.
 
 mod compile;
 mod trigrams;
@@ -28,12 +29,14 @@ pub(crate) struct SyscallFilters {
 }
 
 impl SyscallFilters {
-    /// Builds the filters of the given system calls. If the maps are full, a system call has no filter.
+    /// Builds the filters of the given system calls. If the maps are full, a system call has no
+    /// filter.
     pub(crate) fn new<'a>(calls: impl Iterator<Item = &'a Call>, rules: &RuleSet) -> Self {
         let of_kinds = rules.value_filters();
         let calls: Vec<&Call> = calls.collect();
 
-        // The event of `connect` depends on earlier calls on the socket if a rule tests whether its name has changed.
+        // The event of `connect` depends on earlier calls on the socket if a rule tests whether its
+        // name has changed.
         let tracks_sockets = calls.iter().any(|call| compile::uses_socket_state(call))
             || rules.reads(|field| field == FieldId::FdNameChanged);
 

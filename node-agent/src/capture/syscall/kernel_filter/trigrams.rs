@@ -1,4 +1,5 @@
-//! Trigrams of the path patterns in rules: a BPF program can test many patterns in one pass over a path.
+//! Trigrams of the path patterns in rules: a BPF program can test many patterns in one pass over a
+//! path.
 
 use std::sync::LazyLock;
 
@@ -23,12 +24,12 @@ static BYTE_COUNTS: LazyLock<[usize; 256]> = LazyLock::new(|| {
     })
 });
 
-/// Three bytes within one path component and its slashes. BPF programs read the components from the leaf to the root,
-/// so a trigram cannot span two of them.
+/// Three bytes within one path component and its slashes. BPF programs read the components from the
+/// leaf to the root, so a trigram cannot span two of them.
 type Trigram = [u8; 3];
 
-/// Returns two trigrams for each pattern; every path that matches the pattern contains them. `None` if a pattern is
-/// too short, or is not a text comparison.
+/// Returns two trigrams for each pattern; every path that matches the pattern contains them. `None`
+/// if a pattern is too short, or is not a text comparison.
 pub(super) fn of_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>> {
     if patterns.has_top_level() {
         return None;
@@ -102,7 +103,8 @@ fn hash([first, second, third]: Trigram) -> usize {
 mod tests {
     use super::*;
 
-    /// The official rules search for it, and it has no second trigram that would make up for a collision.
+    /// The official rules search for it, and it has no second trigram that would make up for a
+    /// collision.
     #[test]
     fn parent_directory_collides_with_no_common_trigram() {
         let mut table = PathTrigrams {

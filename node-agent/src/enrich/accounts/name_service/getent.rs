@@ -1,7 +1,7 @@
 //! Runs `getent` in a worker that has the root directory of the host.
 //!
-//! NSS modules are libraries of the host. The agent does not load them: they can hang or crash, and do not fit the C library
-//! of a container.
+//! NSS modules are libraries of the host. The agent does not load them: they can hang or crash, and
+//! do not fit the C library of a container.
 
 use std::io;
 use std::process::Stdio;
@@ -25,7 +25,8 @@ pub(in crate::enrich) const GETENT: Lookup<(String, u32), Result<String, String>
     run,
 };
 
-/// Returns the account with this ID, if there is one. Replaces the worker if it has exited or does not answer.
+/// Returns the account with this ID, if there is one. Replaces the worker if it has exited or does
+/// not answer.
 pub(super) fn look_up(
     worker: &mut io::Result<Worker>,
     account: AccountId,

@@ -1,7 +1,8 @@
-//! Users and groups of the host that are not in its files: those of LDAP, SSSD, OS Login and other sources of NSS.
+//! Users and groups of the host that are not in its files: those of LDAP, SSSD, OS Login and other
+//! sources of NSS.
 //!
-//! A lookup can take seconds, so callers only read a cache. A thread fills it with the answers of `getent`.
-//! Overflow policy: IDs above the limits stay without a name and are counted.
+//! A lookup can take seconds, so callers only read a cache. A thread fills it with the answers of
+//! `getent`. Overflow policy: IDs above the limits stay without a name and are counted.
 
 pub(in crate::enrich) mod getent;
 

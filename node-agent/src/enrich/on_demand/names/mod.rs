@@ -131,7 +131,8 @@ impl Shared {
     }
 }
 
-/// Resolves a host name with the resolver of the system: `/etc/hosts`, then the servers in `/etc/resolv.conf`.
+/// Resolves a host name with the resolver of the system: `/etc/hosts`, then the servers in
+/// `/etc/resolv.conf`.
 fn resolve(name: &str) -> Option<Vec<IpAddr>> {
     match (name, 0).to_socket_addrs() {
         Ok(found) => Some(found.map(|address| address.ip().to_canonical()).collect()),

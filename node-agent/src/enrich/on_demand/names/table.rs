@@ -19,7 +19,8 @@ const REFRESH_MIN: Duration = Duration::from_secs(10);
 /// addresses stay the same, as in Falco.
 const REFRESH_MAX: Duration = Duration::from_secs(320);
 
-/// Addresses are removed and no longer resolved if no event has used them for this time; the same as in Falco.
+/// Addresses are removed and no longer resolved if no event has used them for this time; the same
+/// as in Falco.
 const EXPIRED_AFTER: Duration = Duration::from_secs(3600);
 
 /// Limit of host names. For more of them, rules should use a list of addresses.
@@ -117,7 +118,8 @@ impl NameTable {
         }
     }
 
-    /// Sets the result for a name; a failed resolution keeps the previous addresses. Returns whether they have changed.
+    /// Sets the result for a name; a failed resolution keeps the previous addresses. Returns
+    /// whether they have changed.
     pub(super) fn update(
         &mut self,
         name: &Text,

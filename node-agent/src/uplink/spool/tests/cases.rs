@@ -520,7 +520,8 @@ fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
     let disk = SmallDisk::mount(simulation.directory.path());
     simulation.open();
     let mut lost = 0;
-    // The disk remains full, so the second run has to report the loss of the first one if that has not been sent.
+    // The disk remains full, so the second run has to report the loss of the first one if that has
+    // not been sent.
     for (priority, count) in [
         (Priority::Warning, 100),
         (Priority::Critical, 40),

@@ -1,5 +1,5 @@
-//! Tests of the spool with a model of the cluster. After any failure of the agent or its files, each alert is counted once
-//! under its ID, or reported as skipped.
+//! Tests of the spool with a model of the cluster. After any failure of the agent or its files,
+//! each alert is counted once under its ID, or reported as skipped.
 
 mod cases;
 mod kill;
