@@ -177,8 +177,8 @@ impl Accounts {
     /// Chooses the connection that makes room. It belongs to the client that occupies the most.
     ///
     /// Behind a proxy, an attacker and an operator are the same client. So among the connections of
-    /// that client, the small ones are spared, and of the others the oldest is chosen: a request
-    /// that only occupies memory grows old, while one that is served is soon gone.
+    /// that client, those far below the average are spared, and of the others the oldest is chosen:
+    /// a request that only occupies memory grows old, while one that is served is soon gone.
     fn victim(&self) -> Option<AccountKey> {
         let total = |connections: &BTreeMap<u64, Entry>| -> usize {
             connections.values().map(|entry| entry.bytes).sum()
@@ -187,9 +187,8 @@ impl Accounts {
 
         let busy = connections.values().filter(|entry| entry.bytes > 0).count();
         let average = total(connections).checked_div(busy)?;
-        let (connection, _) = connections
-            .iter()
-            .find(|(_, entry)| entry.bytes >= average)?;
+        let is_small = |entry: &Entry| entry.bytes <= average / 2;
+        let (connection, _) = connections.iter().find(|(_, entry)| !is_small(entry))?;
 
         Some(AccountKey {
             client: *client,
@@ -281,6 +280,19 @@ mod tests {
         assert_eq!(
             connections.each_mut().map(Connection::eviction),
             [None, None, Some(Excess::BufferedBytes), None, None]
+        );
+    }
+
+    #[test]
+    fn old_connections_make_room_for_a_larger_one() {
+        let ledger = Ledger::new(&LIMITS);
+        let mut connections =
+            [300, 300, 300, 500].map(|bytes| Connection::open(&ledger, from("192.0.2.1"), bytes));
+
+        let evicted = Some(Excess::BufferedBytes);
+        assert_eq!(
+            connections.each_mut().map(Connection::eviction),
+            [evicted, evicted, None, None]
         );
     }
 
