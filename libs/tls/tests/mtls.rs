@@ -282,6 +282,8 @@ async fn ca_for_agents_cannot_issue_other_certificates() {
             .connect(&impostor.address, None)
             .await
             .unwrap_err();
+        let line = impostor.rejection().await;
+        assert!(line.contains("peer rejected our certificate"), "{line}");
     }
     let reason = "certificate of spiffe://tiercel/client/viewer/x was issued by a CA that is limited to role agent";
     check_rejected(

@@ -642,8 +642,10 @@ async fn collector_accepts_logs_and_traces_with_server() {
         .unwrap_err();
 }
 
+/// Tests `clickhouse` against the real server.
+///
 /// The server of Debian does not know all types of the documented table, which the tests of the
-/// history use. Tests `clickhouse` against the real server.
+/// history use.
 #[tokio::test]
 async fn clickhouse_replaces_repeated_alerts_with_server() {
     let directory = tempfile::tempdir().unwrap();
@@ -1064,7 +1066,7 @@ async fn group_has_the_labels_that_its_findings_share() {
 #[tokio::test]
 async fn label_that_fails_is_left_out_and_reported() {
     let (url, seen) = serve();
-    let labels = "labels: {team: '{{ rule.unknown() if tiercel.alert_id is endingwith(\"/7\") }}'}";
+    let labels = "labels: {team: '{{ rule.unknown() if tiercel.alert_id is endingwith(\"-7\") }}'}";
     let loki = archive("loki", &format!("url: '{url}', {labels}"));
     testing::store(&*loki, [6]).await.unwrap();
     assert_eq!(loki.take_warning(), None);

@@ -28,8 +28,9 @@ fn stored(directory: &Path, port: u16) -> Vec<String> {
         .output()
         .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
-    let ids = text.lines().filter(|line| line.starts_with("abab"));
-    ids.map(|id| id.rsplit('/').next().unwrap().to_owned())
+    text.lines()
+        .filter_map(|line| line.parse::<AlertId>().ok())
+        .map(|id| id.sequence.to_string())
         .collect()
 }
 
