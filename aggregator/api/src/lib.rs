@@ -1,7 +1,20 @@
-//! REST API and web UI over TLS, or behind a proxy that ends it.
+//! The REST API and the web UI of an aggregator, served over TLS or behind a proxy that ends TLS.
 //!
-//! Requests need a login, a client certificate or a bearer token. Static files of the web UI need
-//! none of them.
+//! The aggregator fills an [`Api`] with what the handlers need, and passes it to [`serve`] or
+//! [`serve_proxies`]. Handlers reach the cluster only through the traits [`ClusterView`] and
+//! [`Operations`], so tests can run them without Raft. They read alerts from the history, and
+//! everything else from the replicated state. A failure is an [`ApiError`] with a hint for the user.
+//!
+//! Requests need a login, a client certificate or a bearer token. The static files of the web UI
+//! are public.
+//!
+//! Start reading at `routes.rs`, which lists each endpoint with its permission and its handler.
+//!
+//! - `v1` has the handlers of our own API, and `compat` has those that imitate other products.
+//! - `resources` has the code that several handlers share, such as searches and findings.
+//! - `auth` finds out who sends a request, and what that sender may do.
+//! - `server` has the HTTP plumbing: extractors, query parameters, static files and OpenAPI.
+//! - `node` defines what the API needs from the rest of the aggregator.
 
 mod auth;
 mod compat;
@@ -67,9 +80,9 @@ pub struct Api {
 }
 
 impl Api {
-    /// Adds those of the alerts that exist and match the filter. The history of this node comes
-    /// first: it works without the database, which gets the alerts later. Call it where blocking is
-    /// permitted.
+    /// Adds the alerts with these IDs to `found`, if they exist and match the filter. The history of
+    /// this node is searched first, because it works without the database and has new alerts
+    /// earlier. This function blocks.
     fn find_alerts(
         &self,
         ids: &[AlertId],
@@ -79,6 +92,7 @@ impl Api {
         if ids.is_empty() {
             return Ok(());
         }
+
         found.extend(self.history.backend().find(ids, filter)?);
         let is_missing = |id: &AlertId| found.iter().all(|alert| alert.alert_id != *id);
         let missing: Vec<AlertId> = ids.iter().copied().filter(is_missing).collect();

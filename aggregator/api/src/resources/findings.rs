@@ -30,13 +30,22 @@ pub(crate) enum Order {
 }
 
 /// A finding with its fingerprint and status.
-pub(crate) type Entry = (Fingerprint, Arc<TrackedFinding>, Option<FindingStatus>);
+pub(crate) struct Entry {
+    pub(crate) fingerprint: Fingerprint,
+    pub(crate) finding: Arc<TrackedFinding>,
+    /// A finding with a low priority has no status until a person decides about it.
+    pub(crate) status: Option<FindingStatus>,
+}
 
-/// Marks the findings that a new silence matches, so that they are not open until their next alert.
+/// Marks the findings that a new silence matches as silenced. Otherwise they would stay open until
+/// their next alert arrives.
 pub(crate) async fn silence(api: &Arc<Api>, author: &Author, silence: &Silence) {
     if let Err(error) = try_silence(api, author, silence).await {
-        let silence = silence.id;
-        tracing::warn!(%error, %silence, "failed to mark findings as silenced, they are open until their next alert");
+        tracing::warn!(
+            %error,
+            silence = %silence.id,
+            "failed to mark findings as silenced, they are open until their next alert"
+        );
     }
 }
 
@@ -53,6 +62,7 @@ async fn try_silence(api: &Arc<Api>, author: &Author, silence: &Silence) -> Resu
         history.fingerprints(query)
     })
     .await?;
+
     api.view.read(&mut |state| {
         found.retain(|fingerprint| state.tracked_finding(*fingerprint).is_some())
     });
@@ -61,6 +71,7 @@ async fn try_silence(api: &Arc<Api>, author: &Author, silence: &Silence) -> Resu
     if fingerprints.is_empty() {
         return Ok(());
     }
+
     let action = UserAction::SilenceFindings {
         silence: silence.id,
         fingerprints,
@@ -71,74 +82,97 @@ async fn try_silence(api: &Arc<Api>, author: &Author, silence: &Silence) -> Resu
 /// Positions of the latest alerts of findings.
 pub(crate) type Latest = HashMap<Fingerprint, Cursor>;
 
-/// Replaces the numbers, times and hosts of findings by those of their alerts within a search, and
-/// removes findings without such an alert. Returns the latest alerts of those that have changed,
-/// and whether all alerts were counted.
+/// Narrows findings to a search. Removes the findings without a matching alert, and replaces the
+/// counts, times and hosts of the others by those of their matching alerts.
+///
+/// Returns the position of the latest matching alert of each finding that was counted again, and
+/// whether all alerts were counted.
 pub(crate) async fn count_within(
     api: &Api,
     query: &Query,
-    findings: &mut Vec<Entry>,
+    entries: &mut Vec<Entry>,
 ) -> Result<(Latest, bool), ApiError> {
-    let is_in_range = |at| {
-        query.since.is_none_or(|since| at >= since) && query.until.is_none_or(|until| at < until)
-    };
-    let has_condition = !query.filter.conditions.is_empty() || query.after.is_some();
-    let is_whole = |finding: &TrackedFinding| {
-        !has_condition && is_in_range(finding.first_at) && is_in_range(finding.last_at)
-    };
-    findings.retain(|(_, it, _)| {
-        query.since.is_none_or(|since| it.last_at >= since)
-            && query.until.is_none_or(|until| it.first_at < until)
+    entries.retain(|Entry { finding, .. }| {
+        query.since.is_none_or(|since| finding.last_at >= since)
+            && query.until.is_none_or(|until| finding.first_at < until)
     });
+
     let mut latest = Latest::new();
-    if findings.iter().all(|(_, finding, _)| is_whole(finding)) {
+    if entries
+        .iter()
+        .all(|entry| matches_entirely(query, &entry.finding))
+    {
         return Ok((latest, true));
     }
+
     let now = api.view.now();
-    let (mut counted, complete) =
-        search::run(api, query.clone(), move |it, query| it.findings(query, now)).await?;
-    findings.retain_mut(|(fingerprint, finding, _)| {
-        let counted = counted.remove(fingerprint).filter(|_| !is_whole(finding));
-        let Some(FindingCounts { counts, newest, .. }) = counted else {
-            return is_whole(finding);
+    let (mut counted, complete) = search::run(api, query.clone(), move |history, query| {
+        history.findings(query, now)
+    })
+    .await?;
+
+    entries.retain_mut(|entry| {
+        if matches_entirely(query, &entry.finding) {
+            return true;
+        }
+        let Some(FindingCounts { counts, newest, .. }) = counted.remove(&entry.fingerprint) else {
+            return false;
         };
-        *finding = Arc::new(finding.with_counts(counts));
-        latest.insert(*fingerprint, newest);
+        entry.finding = Arc::new(entry.finding.with_counts(counts));
+        latest.insert(entry.fingerprint, newest);
         true
     });
     Ok((latest, complete))
 }
 
-/// Returns the findings whose status is wanted.
+/// Returns whether it is certain without a search that all alerts of a finding match the query.
+fn matches_entirely(query: &Query, finding: &TrackedFinding) -> bool {
+    let has_condition = !query.filter.conditions.is_empty() || query.after.is_some();
+    let is_in_period = |at: UnixMillis| {
+        query.since.is_none_or(|since| at >= since) && query.until.is_none_or(|until| at < until)
+    };
+    !has_condition && is_in_period(finding.first_at) && is_in_period(finding.last_at)
+}
+
+/// Returns the findings of the replicated state that `is_wanted` accepts.
 pub(crate) fn select(
     api: &Api,
     is_wanted: impl Fn(Fingerprint, Option<FindingStatus>) -> bool,
 ) -> Vec<Entry> {
-    let (now, mut found) = (api.view.now(), Vec::new());
+    let now = api.view.now();
+    let mut found = Vec::new();
     api.view.read(&mut |state| {
-        let entries = state
-            .tracked_findings()
-            .map(|(key, finding)| (key, finding, state.status_of(finding, now)));
-        let wanted = entries.filter(|(key, _, status)| is_wanted(*key, *status));
-        found.extend(wanted.map(|(key, finding, status)| (key, Arc::clone(finding), status)));
+        for (fingerprint, finding) in state.tracked_findings() {
+            let status = state.status_of(finding, now);
+            if is_wanted(fingerprint, status) {
+                found.push(Entry {
+                    fingerprint,
+                    finding: Arc::clone(finding),
+                    status,
+                });
+            }
+        }
     });
     found
 }
 
-/// Reads the latest alerts of findings, as far as the history has them. Call it where blocking is
-/// permitted.
+/// Reads the latest alert of each finding, if the history has it. For the findings in `latest`, the
+/// alert at that position is read instead. This function blocks.
 pub(crate) fn read_latest<'a>(
     api: &Api,
     findings: impl Iterator<Item = &'a Entry>,
     latest: &Latest,
 ) -> HashMap<Fingerprint, HistoryAlert> {
-    let (mut ids, mut positions, mut found) = (Vec::new(), Vec::new(), Vec::new());
-    for (fingerprint, finding, _) in findings {
-        match latest.get(fingerprint) {
+    let mut ids = Vec::new();
+    let mut positions = Vec::new();
+    for entry in findings {
+        match latest.get(&entry.fingerprint) {
             Some(position) => positions.push(*position),
-            None => ids.push(finding.latest),
+            None => ids.push(entry.finding.latest),
         }
     }
+
+    let mut found = Vec::new();
     let result = api
         .find_alerts(&ids, &Filter::default(), &mut found)
         .and_then(|()| api.backend.alerts_at(&positions));
@@ -148,6 +182,7 @@ pub(crate) fn read_latest<'a>(
             tracing::warn!(error = %Chain(&error), "failed to read the latest alerts of findings")
         }
     }
+
     found
         .into_iter()
         .map(|alert| (alert.fingerprint, alert))
@@ -158,9 +193,12 @@ pub(crate) fn read_latest<'a>(
 pub(crate) fn undelivered(api: &Api) -> HashMap<Fingerprint, BTreeSet<String>> {
     let mut found: HashMap<Fingerprint, BTreeSet<String>> = HashMap::new();
     api.view.read(&mut |state| {
-        state.undelivered().for_each(|(key, receiver)| {
-            found.entry(key).or_default().extend([receiver.to_string()])
-        });
+        for (fingerprint, receiver) in state.undelivered() {
+            found
+                .entry(fingerprint)
+                .or_default()
+                .insert(receiver.to_string());
+        }
     });
     found
 }
@@ -209,79 +247,80 @@ pub(crate) fn new_status(
     }
 }
 
-/// Fails if the status would end the notifications about alerts that the filter of a user hides:
-/// the finding of a workload can have alerts on any host.
+/// Fails if a user resolves a finding as expected although the user's filter hides some of its
+/// alerts. The resolution would end the notifications about the hidden alerts too. This can happen
+/// because the finding of a workload can have alerts on any host.
 pub(crate) async fn check_reach(
     api: &Api,
     filter: Filter,
     fingerprints: &[Fingerprint],
     status: &NewStatus,
 ) -> Result<(), ApiError> {
-    let is_expected = matches!(status, NewStatus::Resolved { classification, .. } if *classification != Classification::TruePositive);
+    let is_expected = matches!(
+        status,
+        NewStatus::Resolved { classification, .. } if *classification != Classification::TruePositive
+    );
     if !is_expected || filter.conditions.is_empty() {
         return Ok(());
     }
+
     let now = api.view.now();
-    let counted = search::run(
-        api,
-        Query {
-            filter,
-            ..Query::default()
-        },
-        move |history, query| {
-            Ok([
-                history.findings(
-                    &Query {
-                        filter: Filter::default(),
-                        ..query.clone()
-                    },
-                    now,
-                )?,
-                history.findings(query, now)?,
-            ])
-        },
-    );
-    let [(all, _), (visible, _)] = counted.await?;
-    let alerts = |counts: &HashMap<Fingerprint, FindingCounts>, fingerprint| {
-        counts.get(fingerprint).map(|it| it.alerts)
+    let query = Query {
+        filter,
+        ..Query::default()
     };
-    let Some(shared) = fingerprints
-        .iter()
-        .find(|it| alerts(&visible, it) < alerts(&all, it))
-    else {
-        return Ok(());
-    };
-    let message = format!("finding {} also has alerts outside of your scope", shared);
-    Err(ApiError::Rejected {
-        message,
-        hint: "a user who sees all of them can resolve it as expected".to_owned(),
+    let (all, visible) = search::run(api, query, move |history, query| {
+        let unfiltered = Query {
+            filter: Filter::default(),
+            ..query.clone()
+        };
+        let (all, _) = history.findings(&unfiltered, now)?;
+        let (visible, _) = history.findings(query, now)?;
+        Ok((all, visible))
     })
+    .await?;
+
+    for fingerprint in fingerprints {
+        let all_alerts = all.get(fingerprint).map(|counts| counts.alerts);
+        let visible_alerts = visible.get(fingerprint).map(|counts| counts.alerts);
+        if visible_alerts < all_alerts {
+            return Err(ApiError::Rejected {
+                message: format!("finding {fingerprint} also has alerts outside of your scope"),
+                hint: "a user who sees all of them can resolve it as expected".to_owned(),
+            });
+        }
+    }
+    Ok(())
 }
 
-/// Leaves out the findings of a group that somebody has resolved: a decision about the group must
-/// not replace that.
+/// Returns the findings that are not resolved. A decision about a group or an incident must not
+/// replace the resolution of one of its findings.
 pub(crate) fn unresolved(api: &Api, mut fingerprints: Vec<Fingerprint>) -> Vec<Fingerprint> {
     let is_resolved =
         |finding: &Arc<TrackedFinding>| matches!(finding.decision, Some(Decision::Resolved(_)));
     api.view.read(&mut |state| {
-        fingerprints.retain(|it| !state.tracked_finding(*it).is_some_and(is_resolved))
+        fingerprints
+            .retain(|fingerprint| !state.tracked_finding(*fingerprint).is_some_and(is_resolved))
     });
     fingerprints
 }
 
-/// Returns a finding without its latest alert.
-pub(crate) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) -> rest::Finding {
-    let texts = |texts: &[tiercel_alert::Text]| texts.iter().map(ToString::to_string).collect();
-    let (decided, classification) = match &finding.decision {
-        Some(Decision::Acknowledged(it)) => (Some((&it.owner, &it.note, it.since)), None),
-        Some(Decision::Resolved(it)) => (
-            Some((&it.owner, &it.note, it.since)),
-            Some(it.classification),
-        ),
-        None => (None, None),
+/// Converts a finding for a response, without its latest alert.
+pub(crate) fn describe(entry: &Entry, now: UnixMillis) -> rest::Finding {
+    let finding = &entry.finding;
+    let decision = finding.decision.as_ref();
+    let acknowledgement = finding.acknowledgement(now);
+    let (note, classification) = match decision {
+        Some(Decision::Acknowledged(acknowledged)) => (acknowledged.note.to_string(), None),
+        Some(Decision::Resolved(resolved)) => {
+            (resolved.note.to_string(), Some(resolved.classification))
+        }
+        None => (String::new(), None),
     };
+    let texts = |texts: &[tiercel_alert::Text]| texts.iter().map(ToString::to_string).collect();
+
     rest::Finding {
-        fingerprint: fingerprint.to_string(),
+        fingerprint: entry.fingerprint.to_string(),
         rule: finding.rule.to_string(),
         priority: to_rest::priority(finding.priority),
         resource: finding.resource.to_string(),
@@ -292,18 +331,16 @@ pub(crate) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) 
         trend: finding.trend(now).into(),
         notified: texts(&finding.notified),
         undelivered: Vec::new(),
-        status: status.map(to_rest::finding_status),
-        owner: decided.map(|(owner, ..)| owner.to_string()),
-        note: decided
-            .map(|(_, note, _)| note.to_string())
-            .unwrap_or_default(),
-        status_since: decided.map(|(.., since)| rfc3339(since)),
-        acknowledged_until: finding.acknowledgement(now).map(|it| rfc3339(it.ends_at())),
-        suppressed_alerts: finding.acknowledgement(now).map(|it| it.alerts),
+        status: entry.status.map(to_rest::finding_status),
+        owner: decision.map(|decision| decision.owner().to_string()),
+        note,
+        status_since: decision.map(|decision| rfc3339(decision.since())),
+        acknowledged_until: acknowledgement.map(|active| rfc3339(active.ends_at())),
+        suppressed_alerts: acknowledgement.map(|active| active.alerts),
         classification: classification.map(to_rest::classification),
         silence: finding
             .silence
-            .filter(|_| *status == Some(FindingStatus::Silenced))
+            .filter(|_| entry.status == Some(FindingStatus::Silenced))
             .map(|id| id.to_string()),
         process_tree: None,
         latest_id: finding.latest.to_string(),
@@ -322,24 +359,33 @@ pub(crate) fn parse_fingerprint(text: &str) -> Result<Fingerprint, ApiError> {
     })
 }
 
-pub(crate) fn sort_by(findings: &mut [Entry], order: Order) {
+pub(crate) fn sort_by(entries: &mut [Entry], order: Order) {
     match order {
-        Order::Priority => {
-            findings.sort_by_cached_key(|(key, it, _)| (it.priority, Reverse(it.last_at), *key))
+        Order::Priority => entries.sort_by_cached_key(|entry| {
+            let finding = &entry.finding;
+            (
+                finding.priority,
+                Reverse(finding.last_at),
+                entry.fingerprint,
+            )
+        }),
+        Order::LastSeen => {
+            entries.sort_by_cached_key(|entry| (Reverse(entry.finding.last_at), entry.fingerprint))
         }
-        Order::LastSeen => findings.sort_by_cached_key(|(key, it, _)| (Reverse(it.last_at), *key)),
         Order::FirstSeen => {
-            findings.sort_by_cached_key(|(key, it, _)| (Reverse(it.first_at), *key))
+            entries.sort_by_cached_key(|entry| (Reverse(entry.finding.first_at), entry.fingerprint))
         }
-        Order::Alerts => findings.sort_by_cached_key(|(key, it, _)| (Reverse(it.alerts), *key)),
+        Order::Alerts => {
+            entries.sort_by_cached_key(|entry| (Reverse(entry.finding.alerts), entry.fingerprint))
+        }
     }
 }
 
 /// Default time without alerts after which an acknowledgement expires.
 const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3_600);
 
-/// Limit for that time. A finding is removed after it, so such an acknowledgement lasts until
-/// somebody changes it.
+/// The longest idle timeout of an acknowledgement. A finding without alerts is removed after this
+/// time, so an acknowledgement with this timeout lasts until somebody changes the status.
 pub(crate) const UNTIL_RESOLVED_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Parses the time without alerts after which an acknowledgement expires.

@@ -15,166 +15,212 @@ use super::search;
 use crate::resources::to_rest;
 use crate::{Api, ApiError};
 
-/// Limit for the findings that one decision changes, as for those that a request names.
+/// Limit for the findings that one decision about an incident changes.
 const CHANGED_MAX: usize = 1_000;
 
-pub(crate) fn record(api: &Api, id: AlertId) -> Option<Arc<Incident>> {
-    let mut record = None;
+/// Returns an incident, or a candidate for one, from the replicated state.
+pub(crate) fn get(api: &Api, id: AlertId) -> Option<Arc<Incident>> {
+    let mut incident = None;
     api.view
-        .read(&mut |state| record = state.incident(id).cloned());
-    record
+        .read(&mut |state| incident = state.incident(id).cloned());
+    incident
+}
+
+/// Returns the incident whose ID is given in the path of a request.
+pub(crate) fn by_id(api: &Api, id: &str) -> Result<Arc<Incident>, ApiError> {
+    let parsed = id.parse::<AlertId>().map_err(|error| {
+        ApiError::parameter("id", error, "`tiercelctl incidents list` shows the IDs")
+    })?;
+    get(api, parsed).ok_or_else(|| not_found(id))
+}
+
+pub(crate) fn not_found(id: &str) -> ApiError {
+    ApiError::NotFound {
+        message: format!("no incident {id}"),
+        hint: "an incident needs two findings, and is kept for 30 days; \
+               GET /api/v1/alerts/ID shows its first alert",
+    }
 }
 
 /// Narrows a filter to the alerts of an incident.
 pub(crate) fn with_id(mut filter: Filter, id: AlertId) -> Filter {
-    filter.conditions.push(
-        SearchCondition::parse(&format!("incident = \"{id}\"")).expect("an ID needs no escapes"),
-    );
+    let condition = SearchCondition::parse(&format!("incident = \"{id}\""));
+    filter
+        .conditions
+        .push(condition.expect("an ID needs no escapes"));
     filter
 }
 
-/// Returns the search for those of its alerts that match the filter.
-pub(crate) fn alerts_of(record: &Incident, filter: Filter) -> Query {
+/// Returns the search for the alerts of an incident that match the filter.
+pub(crate) fn alerts_of(incident: &Incident, filter: Filter) -> Query {
     Query {
-        filter: with_id(filter, record.id),
-        since: Some(record.first_at),
-        until: Some(record.ends_at()),
+        filter: with_id(filter, incident.id),
+        since: Some(incident.first_at),
+        until: Some(incident.ends_at()),
         ..Query::default()
     }
 }
 
-/// Returns the incidents with an alert that matches, in the order of the queue and as if they had
-/// only such alerts. Also returns whether all alerts were searched.
+/// Returns the incidents that have an alert that matches the query, the most urgent first. Each
+/// incident looks as if it had only the matching alerts. The flag says whether all alerts were
+/// searched.
 pub(crate) async fn within(
     api: &Api,
     query: &Query,
 ) -> Result<(Vec<Arc<Incident>>, bool), ApiError> {
-    let (mut incidents, mut complete) = (Vec::new(), true);
+    let mut incidents = Vec::new();
     api.view
         .read(&mut |state| incidents.extend(state.incidents().cloned()));
+
+    let mut complete = true;
     let is_narrowed = !query.filter.conditions.is_empty()
         || query.after.is_some()
-        || query.since.or(query.until).is_some();
+        || query.since.is_some()
+        || query.until.is_some();
     if is_narrowed && !incidents.is_empty() {
-        let counted;
-        (counted, complete) = search::run(api, query.clone(), |history, query| {
+        let (counted, is_all_counted) = search::run(api, query.clone(), |history, query| {
             history.incidents(query)
         })
         .await?;
+        complete = is_all_counted;
         incidents = incidents
             .iter()
-            .filter_map(|it| narrow(it, counted.get(&it.id)?).map(Arc::new))
+            .filter_map(|incident| narrow(incident, counted.get(&incident.id)?))
+            .map(Arc::new)
             .collect();
     }
-    incidents.sort_by_cached_key(|it| {
+
+    incidents.sort_by_cached_key(|incident| {
         (
-            it.priority,
-            Reverse(it.tactics.names().count()),
-            Reverse(it.last_at),
-            it.id,
+            incident.priority,
+            Reverse(incident.tactics.names().count()),
+            Reverse(incident.last_at),
+            incident.id,
         )
     });
     Ok((incidents, complete))
 }
 
-/// Returns a record as if it had only the counted alerts; `None` if none of them counts.
-pub(crate) fn narrow(record: &Incident, counts: &IncidentCounts) -> Option<Incident> {
-    let mut record = record.clone();
-    record.findings.retain_mut(|it| {
-        counts
-            .findings
-            .get(&it.fingerprint)
-            .map(|priority| it.priority = *priority)
-            .is_some()
+/// Returns a copy of an incident as if it had only the alerts in `counts`. Returns `None` if none of
+/// its findings has such an alert.
+pub(crate) fn narrow(incident: &Incident, counts: &IncidentCounts) -> Option<Incident> {
+    let mut incident = incident.clone();
+
+    incident.findings.retain_mut(|finding| {
+        let Some(priority) = counts.findings.get(&finding.fingerprint) else {
+            return false;
+        };
+        finding.priority = *priority;
+        true
     });
-    record.has_more_findings &= counts.findings.len() > record.findings.len();
-    record.priority = record
+    incident.has_more_findings &= counts.findings.len() > incident.findings.len();
+    incident.priority = incident
         .findings
         .iter()
         .map(|finding| finding.priority)
         .min()?;
-    record.places = counts
-        .occurrences
+
+    let occurrences = &counts.occurrences;
+    incident.places = occurrences
         .hostnames
         .iter()
         .map(|name| (name.as_str().into(), Text::default()))
         .collect();
-    [record.first_at, record.last_at] = counts.occurrences.times?;
-    (record.alerts, record.tactics) = (counts.occurrences.alerts, counts.tactics);
-    Some(record)
+    [incident.first_at, incident.last_at] = occurrences.times?;
+    incident.alerts = occurrences.alerts;
+    incident.tactics = counts.tactics;
+    Some(incident)
 }
 
-/// Returns those of its findings that the filter permits, the most severe first.
+/// Returns the findings of an incident that have an alert that matches the filter, the most severe
+/// first.
 pub(crate) async fn fingerprints(
     api: &Api,
-    record: &Incident,
+    incident: &Incident,
     filter: Filter,
 ) -> Result<Vec<Fingerprint>, ApiError> {
-    let mut findings = Vec::from_iter(
-        record
-            .findings
-            .iter()
-            .map(|it| (it.priority, it.fingerprint)),
-    );
+    let mut findings: Vec<(Priority, Fingerprint)> = incident
+        .findings
+        .iter()
+        .map(|finding| (finding.priority, finding.fingerprint))
+        .collect();
+
     let is_narrowed = !filter.conditions.is_empty();
-    if is_narrowed || record.has_more_findings {
+    if is_narrowed || incident.has_more_findings {
         let now = api.view.now();
-        let (counted, _) = search::run(api, alerts_of(record, filter), move |it, query| {
-            it.findings(query, now)
+        let query = alerts_of(incident, filter);
+        let (counted, _) = search::run(api, query, move |history, query| {
+            history.findings(query, now)
         })
         .await?;
-        findings.retain(|(_, fingerprint)| !is_narrowed || counted.contains_key(fingerprint));
-        let further = counted.iter().filter(|(key, it)| {
-            record.has_more_findings
-                && it.priority <= Priority::Notice
-                && record
+
+        if is_narrowed {
+            findings.retain(|(_, fingerprint)| counted.contains_key(fingerprint));
+        }
+
+        // A large incident lists only some of its findings. The history has the others.
+        if incident.has_more_findings {
+            for (fingerprint, counts) in counted {
+                let is_listed = incident
                     .findings
                     .iter()
-                    .all(|known| known.fingerprint != **key)
-        });
-        findings.extend(further.map(|(fingerprint, it)| (it.priority, *fingerprint)));
+                    .any(|listed| listed.fingerprint == fingerprint);
+                if !is_listed && counts.priority <= Priority::Notice {
+                    findings.push((counts.priority, fingerprint));
+                }
+            }
+        }
     }
+
     findings.sort_unstable();
+    findings.truncate(CHANGED_MAX);
     Ok(findings
         .into_iter()
-        .take(CHANGED_MAX)
         .map(|(_, fingerprint)| fingerprint)
         .collect())
 }
 
-pub(crate) fn describe(state: &State, record: &Incident, now: UnixMillis) -> rest::Incident {
-    let tracked = || {
-        record
-            .findings
-            .iter()
-            .filter_map(|it| Some((it, state.tracked_finding(it.fingerprint)?)))
-    };
-    let findings = tracked().map(|(it, finding)| rest::IncidentFinding {
-        fingerprint: it.fingerprint.to_string(),
-        rule: finding.rule.to_string(),
-        priority: to_rest::priority(it.priority),
-        status: state.status_of(finding, now).map(to_rest::finding_status),
-    });
-    let decision = tracked()
-        .filter_map(|(_, finding)| finding.decision.as_ref())
-        .max_by_key(|it| it.since());
-    let hostnames: BTreeSet<String> = record
+/// Converts an incident for a response. Its owner is the user who made the latest decision about
+/// one of its findings.
+pub(crate) fn describe(state: &State, incident: &Incident, now: UnixMillis) -> rest::Incident {
+    let mut findings = Vec::new();
+    let mut decisions = Vec::new();
+    for listed in &incident.findings {
+        let Some(finding) = state.tracked_finding(listed.fingerprint) else {
+            continue;
+        };
+        findings.push(rest::IncidentFinding {
+            fingerprint: listed.fingerprint.to_string(),
+            rule: finding.rule.to_string(),
+            priority: to_rest::priority(listed.priority),
+            status: state.status_of(finding, now).map(to_rest::finding_status),
+        });
+        decisions.extend(finding.decision.as_ref());
+    }
+
+    let latest_decision = decisions
+        .into_iter()
+        .max_by_key(|decision: &&Decision| decision.since());
+    let hostnames: BTreeSet<String> = incident
         .places
         .iter()
         .map(|(hostname, _)| hostname.to_string())
         .collect();
+
     rest::Incident {
-        id: record.id.to_string(),
-        name: record.name.to_string(),
-        priority: to_rest::priority(record.priority),
-        status: to_rest::finding_status(state.status_of_incident(&record.findings, now)),
-        owner: decision.map(Decision::owner).map(ToString::to_string),
-        first_seen: rfc3339(record.first_at),
-        last_seen: rfc3339(record.last_at),
-        alerts: record.alerts,
-        tactics: record.tactics.names().map(str::to_owned).collect(),
+        id: incident.id.to_string(),
+        name: incident.name.to_string(),
+        priority: to_rest::priority(incident.priority),
+        status: to_rest::finding_status(state.status_of_incident(&incident.findings, now)),
+        owner: latest_decision
+            .map(Decision::owner)
+            .map(ToString::to_string),
+        first_seen: rfc3339(incident.first_at),
+        last_seen: rfc3339(incident.last_at),
+        alerts: incident.alerts,
+        tactics: incident.tactics.names().map(str::to_owned).collect(),
         hostnames: hostnames.into_iter().collect(),
-        findings: findings.collect(),
-        has_more_findings: record.has_more_findings,
+        findings,
+        has_more_findings: incident.has_more_findings,
     }
 }

@@ -1,7 +1,7 @@
-//! `/api/v1/exceptions`: the narrowest exception for findings that are no attack, tested against
-//! the history.
+//! `/api/v1/exceptions`: derives the narrowest rule exception for findings that are not an attack,
+//! and tests it against the history.
 //!
-//! Users with a scope have no access: the test has to see all alerts.
+//! Users with a scope have no access, because the test has to see all alerts.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -26,12 +26,12 @@ use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Who acts. An exception needs one of them, because a process chooses its name, and an attacker
-/// has parents and users too.
+/// Fields that say who acts. An exception must test one of these fields: a process can choose its
+/// name, and an attacker can have the same parent process and user.
 const SUBJECTS: [&str; 2] = ["proc.exepath", "ka.user.name"];
 
-/// What it does. An exception needs one of them too: with only a user or an image, it could permit
-/// any shell.
+/// Fields that say what is acted on. An exception must test one of these fields too: with only a
+/// user or an image, it could permit any shell.
 const OBJECTS: [&str; 9] = [
     "fd.name",
     "fs.path.written",
@@ -44,7 +44,7 @@ const OBJECTS: [&str; 9] = [
     "ka.target.pod.name",
 ];
 
-/// What else an exception tests.
+/// Further fields that an exception tests if all alerts have the same value.
 const CIRCUMSTANCES: [&str; 6] = [
     "container.image.repository",
     "ka.verb",
@@ -54,16 +54,29 @@ const CIRCUMSTANCES: [&str; 6] = [
     "user.loginname",
 ];
 
-/// Only alerts of correlations have it.
+/// A field that only the alerts of correlations have.
 const STEPS: &str = "correlation.steps";
 
-/// Limit for the findings of an exception: their condition has a limit.
+/// Limit for the findings of an exception, because the length of a search condition is limited.
 const FINDINGS_MAX: usize = 200;
-/// Of a field with more values, the most frequent ones count. At worst the exception is too narrow.
+/// Limit for the values of a field that are examined. Rarer values are ignored, which at worst makes
+/// the exception too narrow.
 const VALUES_MAX: usize = 1_000;
-/// A field with a longer value is left out.
+/// A field with a longer value is left out of the exception.
 const VALUE_BYTES_MAX: usize = 400;
+/// Limit for the conflicting findings that a preview shows.
 const CONFLICTS_MAX: usize = 10;
+/// The number of hexadecimal digits in the ID of an exception.
+const ID_DIGITS: usize = 12;
+
+/// An exception that was derived from the alerts of findings.
+struct Draft {
+    exception: Exception,
+    /// All fields that the alerts have in common, including those that the user has left out.
+    common_fields: Vec<rest::ExceptionField>,
+    /// The findings that the exception is for.
+    fingerprints: Vec<Fingerprint>,
+}
 
 /// Lists the proposed and the accepted exceptions.
 pub(crate) async fn list(
@@ -73,7 +86,12 @@ pub(crate) async fn list(
     consistency.wait(&api).await?;
     let mut exceptions = Vec::new();
     api.view.read(&mut |state| {
-        exceptions.extend(state.exceptions().iter().map(|(id, it)| describe(id, it)))
+        exceptions.extend(
+            state
+                .exceptions()
+                .iter()
+                .map(|(id, exception)| describe(id, exception)),
+        )
     });
     exceptions.sort_by(|left, right| left.proposed_at.cmp(&right.proposed_at));
     Ok(Json(rest::Exceptions { exceptions }))
@@ -84,11 +102,10 @@ pub(crate) async fn preview(
     State(api): State<Arc<Api>>,
     Json(posted): Json<rest::NewException>,
 ) -> Result<Json<rest::ExceptionPreview>, ApiError> {
-    let (exception, fields, own) = derive(&api, &posted).await?;
-    Ok(Json(rest::ExceptionPreview {
-        fields,
-        ..test(&api, &exception, &own).await?
-    }))
+    let draft = derive(&api, &posted).await?;
+    let mut preview = test(&api, &draft.exception, &draft.fingerprints).await?;
+    preview.fields = draft.common_fields;
+    Ok(Json(preview))
 }
 
 /// Proposes an exception for findings that are resolved as expected, if it passes the test.
@@ -104,30 +121,23 @@ pub(crate) async fn propose(
             "why this activity is normal",
         ));
     }
-    let (exception, ..) = derive(&api, &posted).await?;
-    let exception = Exception {
-        reason: bounded_text("reason", posted.reason.clone())?.into(),
-        ..exception
-    };
-    let name = format!("{}\0{}", exception.rule, exception.condition());
-    let id = Uuid::new_v5(&Uuid::nil(), name.as_bytes())
-        .simple()
-        .to_string()[..12]
-        .to_owned();
-    change(
+
+    let mut exception = derive(&api, &posted).await?.exception;
+    exception.reason = bounded_text("reason", posted.reason)?.into();
+    check(&api, &exception).await?;
+
+    let id = id_of(&exception);
+    apply(
         &api,
         &principal,
         &id,
-        Some(&exception),
         ExceptionChange::Propose(exception.clone()),
     )
     .await?;
-    let proposed = Exception {
-        author: principal.author.to_string().into(),
-        proposed_at: api.view.now(),
-        ..exception
-    };
-    Ok(Json(describe(&id, &proposed)))
+
+    exception.author = principal.author.to_string().into();
+    exception.proposed_at = api.view.now();
+    Ok(Json(describe(&id, &exception)))
 }
 
 /// Accepts an exception, if it still passes the test.
@@ -140,14 +150,12 @@ pub(crate) async fn accept(
     let mut exception = None;
     api.view
         .read(&mut |state| exception = state.exceptions().get(id.as_str()).cloned());
-    change(
-        &api,
-        &principal,
-        &id,
-        exception.as_ref(),
-        ExceptionChange::Accept,
-    )
-    .await
+    if let Some(exception) = &exception {
+        check(&api, exception).await?;
+    }
+
+    apply(&api, &principal, &id, ExceptionChange::Accept).await?;
+    Ok(Json(rest::Empty {}))
 }
 
 /// Removes an exception. Rule files that contain it do not change.
@@ -156,55 +164,91 @@ pub(crate) async fn remove(
     principal: Principal,
     Path(id): Path<String>,
 ) -> Result<Json<rest::Empty>, ApiError> {
-    change(&api, &principal, &id, None, ExceptionChange::Remove).await
-}
-
-async fn change(
-    api: &Api,
-    principal: &Principal,
-    id: &str,
-    tested: Option<&Exception>,
-    change: ExceptionChange,
-) -> Result<Json<rest::Empty>, ApiError> {
-    if let Some(exception) = tested
-        && let Some(message) = test(api, exception, &[]).await?.rejection
-    {
-        return Err(ApiError::Rejected {
-            message,
-            hint: "POST /api/v1/exceptions/preview shows what it matches".to_owned(),
-        });
-    }
-    apply_user_action(
-        api,
-        principal,
-        UserAction::ChangeException {
-            id: id.into(),
-            change,
-        },
-    )
-    .await?;
+    apply(&api, &principal, &id, ExceptionChange::Remove).await?;
     Ok(Json(rest::Empty {}))
 }
 
-/// Returns the requested exception, all fields of the narrowest one, and the findings.
-async fn derive(
+/// Computes the ID from the rule and the condition, so that equal exceptions have the same ID.
+fn id_of(exception: &Exception) -> String {
+    let name = format!("{}\0{}", exception.rule, exception.condition());
+    let uuid = Uuid::new_v5(&Uuid::nil(), name.as_bytes());
+    uuid.simple().to_string()[..ID_DIGITS].to_owned()
+}
+
+/// Fails if the exception does not pass the test against the history.
+async fn check(api: &Api, exception: &Exception) -> Result<(), ApiError> {
+    match test(api, exception, &[]).await?.rejection {
+        Some(message) => Err(ApiError::Rejected {
+            message,
+            hint: "POST /api/v1/exceptions/preview shows what it matches".to_owned(),
+        }),
+        None => Ok(()),
+    }
+}
+
+async fn apply(
     api: &Api,
-    request: &rest::NewException,
-) -> Result<(Exception, Vec<rest::ExceptionField>, Vec<Fingerprint>), ApiError> {
-    let own = request
-        .fingerprints
+    principal: &Principal,
+    id: &str,
+    change: ExceptionChange,
+) -> Result<(), ApiError> {
+    let action = UserAction::ChangeException {
+        id: id.into(),
+        change,
+    };
+    apply_user_action(api, principal, action).await
+}
+
+/// Derives an exception from what all alerts of the requested findings have in common.
+async fn derive(api: &Api, request: &rest::NewException) -> Result<Draft, ApiError> {
+    let fingerprints = parse_fingerprints(&request.fingerprints)?;
+    api.operations.catch_up().await?;
+
+    let rest::Facets { alerts, facets, .. } = count_values(api, &fingerprints).await?;
+    let rule = only_rule(&facets[0])?;
+    let is_correlation = facets[1].distinct > 0;
+    let mut fields: Vec<ExceptionField> = facets[2..]
+        .iter()
+        .filter_map(|facet| common_test(facet, alerts))
+        .collect();
+
+    let common_fields = fields.iter().map(describe_field).collect();
+    fields.retain(|field| !request.without.iter().any(|name| **name == *field.name));
+
+    let exception = Exception {
+        rule: rule.into(),
+        is_correlation,
+        fields,
+        reason: "".into(),
+        author: "".into(),
+        proposed_at: UnixMillis(0),
+        accepted_by: None,
+    };
+    Ok(Draft {
+        exception,
+        common_fields,
+        fingerprints,
+    })
+}
+
+fn parse_fingerprints(texts: &[String]) -> Result<Vec<Fingerprint>, ApiError> {
+    let fingerprints = texts
         .iter()
         .map(|text| parse_fingerprint(text))
         .collect::<Result<Vec<_>, _>>()?;
-    if !(1..=FINDINGS_MAX).contains(&own.len()) {
+    if !(1..=FINDINGS_MAX).contains(&fingerprints.len()) {
         return Err(ApiError::parameter(
             "fingerprints",
-            format!("{} are given", own.len()),
+            format!("{} are given", fingerprints.len()),
             format!("1 to {FINDINGS_MAX}"),
         ));
     }
-    api.operations.catch_up().await?;
-    let texts: Vec<String> = own.iter().map(Fingerprint::to_string).collect();
+    Ok(fingerprints)
+}
+
+/// Counts the values of fields in the alerts of these findings. The first facet is the rule, the
+/// second is [`STEPS`], and the other facets are the fields that an exception can test.
+async fn count_values(api: &Api, fingerprints: &[Fingerprint]) -> Result<rest::Facets, ApiError> {
     let fields = ["rule", STEPS]
         .into_iter()
         .chain(SUBJECTS)
@@ -217,80 +261,45 @@ async fn derive(
         top: VALUES_MAX,
         ..FacetQuery::default()
     };
+
+    let texts: Vec<String> = fingerprints.iter().map(Fingerprint::to_string).collect();
     let query = query_of(&format!("fingerprint in ({})", texts.join(",")))?;
-    let rest::Facets { alerts, facets, .. } =
-        search::run(api, query, move |it, query| it.facets(query, &wanted)).await?;
-    let rule = match &*facets[0].values {
-        [rule] => rule.value.as_str().into(),
-        [] => {
-            return Err(ApiError::NotFound {
-                message: "the history has no alert of these findings".to_owned(),
-                hint: "see GET /api/v1/findings",
-            });
-        }
-        _ => {
-            return Err(ApiError::parameter(
-                "fingerprints",
-                "the findings have several rules",
-                "the findings of one rule",
-            ));
-        }
-    };
-    let mut fields: Vec<ExceptionField> = facets[2..]
-        .iter()
-        .filter_map(|facet| common(facet, alerts))
-        .collect();
-    let is_required = |field: &ExceptionField| SUBJECTS.contains(&&*field.name);
-    let narrowest = Vec::from_iter(fields.iter().map(|it| rest::ExceptionField {
-        name: it.name.to_string(),
-        operator: rest::ExceptionOperator::from(&*it.operator),
-        value: it.value.to_string(),
-        required: is_required(it),
-    }));
-    fields.retain(|field| !request.without.iter().any(|name| **name == *field.name));
-    let (reason, author, proposed_at) = ("".into(), "".into(), UnixMillis(0));
-    let exception = Exception {
-        rule,
-        is_correlation: facets[1].distinct > 0,
-        fields,
-        reason,
-        author,
-        proposed_at,
-        accepted_by: None,
-    };
-    Ok((exception, narrowest, own))
+    search::run(api, query, move |history, query| {
+        history.facets(query, &wanted)
+    })
+    .await
 }
 
-/// Returns the test that all of the alerts pass, if there is one.
-fn common(facet: &rest::Facet, alerts: u64) -> Option<ExceptionField> {
-    let values = || facet.values.iter().map(|it| it.value.as_str());
-    let is_in_all = facet.values.len() == VALUES_MAX
-        || facet.values.iter().map(|it| it.alerts).sum::<u64>() == alerts;
-    let first = values().next().filter(|_| is_in_all)?;
-    let (operator, value) = match first
-        .rfind("->")
-        .filter(|_| facet.field == "fd.name" && !first.starts_with('/'))
-    {
-        // The port of the client changes.
-        Some(at) => (
-            "endswith",
-            Some(&first[at..]).filter(|server| values().all(|it| it.ends_with(server)))?,
-        ),
-        None if facet.distinct == 1 => ("=", first),
-        // Files with a date in their names. The beginning of a command would permit any end.
-        None if facet.field.starts_with('f') => {
-            let directory = &first[..=first.rfind('/')?];
-            (
-                "startswith",
-                Some(directory)
-                    .filter(|it| it.len() > 1 && values().all(|value| value.starts_with(it)))?,
-            )
-        }
-        None => return None,
-    };
+/// Returns the rule of the alerts. Fails unless they have exactly one rule.
+fn only_rule(rules: &rest::Facet) -> Result<&str, ApiError> {
+    match &*rules.values {
+        [rule] => Ok(rule.value.as_str()),
+        [] => Err(ApiError::NotFound {
+            message: "the history has no alert of these findings".to_owned(),
+            hint: "see GET /api/v1/findings",
+        }),
+        _ => Err(ApiError::parameter(
+            "fingerprints",
+            "the findings have several rules",
+            "the findings of one rule",
+        )),
+    }
+}
+
+/// Returns a test of the facet's field that all alerts pass, if there is such a test. `alerts` is
+/// the total number of alerts.
+fn common_test(facet: &rest::Facet, alerts: u64) -> Option<ExceptionField> {
+    // If the list of values was cut off, its sum cannot show whether every alert has the field.
+    let is_cut_off = facet.values.len() == VALUES_MAX;
+    let alerts_with_field: u64 = facet.values.iter().map(|counted| counted.alerts).sum();
+    if !is_cut_off && alerts_with_field != alerts {
+        return None;
+    }
+
+    let (operator, value) = common_part(facet)?;
     let is_usable = !matches!(value, "" | "<NA>")
         && value.len() <= VALUE_BYTES_MAX
-        && !value.contains(|it: char| it.is_control() || it == '\u{fffd}');
+        && !value.contains(|c: char| c.is_control() || c == '\u{fffd}');
     is_usable.then(|| ExceptionField {
         name: facet.field.as_str().into(),
         operator: operator.into(),
@@ -298,81 +307,83 @@ fn common(facet: &rest::Facet, alerts: u64) -> Option<ExceptionField> {
     })
 }
 
-/// Searches the history for what the exception would remove. The `own` findings may still be open.
+/// Returns the operator and the operand of a comparison that is true for all values of a facet.
+fn common_part(facet: &rest::Facet) -> Option<(&'static str, &str)> {
+    let mut values = facet.values.iter().map(|counted| counted.value.as_str());
+    let first = values.next()?;
+
+    // The name of a connection is `client->server`. The client's port changes, so only the server
+    // is compared.
+    if facet.field == "fd.name"
+        && !first.starts_with('/')
+        && let Some(arrow) = first.rfind("->")
+    {
+        let server = &first[arrow..];
+        let is_common = values.all(|value| value.ends_with(server));
+        return is_common.then_some(("endswith", server));
+    }
+
+    if facet.distinct == 1 {
+        return Some(("=", first));
+    }
+
+    // Files (`fd.*` and `fs.*`) can have a date in their names, so their directory is compared.
+    // Commands get no such test, because a common beginning would permit any end.
+    if !facet.field.starts_with('f') {
+        return None;
+    }
+    let directory = &first[..=first.rfind('/')?];
+    let is_common = directory != "/" && values.all(|value| value.starts_with(directory));
+    is_common.then_some(("startswith", directory))
+}
+
+/// Searches the history for the alerts that the exception would remove, and rejects the exception
+/// if they could be part of an attack. The `own` findings count as expected unless they are already
+/// resolved.
 async fn test(
     api: &Api,
     exception: &Exception,
     own: &[Fingerprint],
 ) -> Result<rest::ExceptionPreview, ApiError> {
     let rule = exception.rule.to_string();
-    // All of /etc/ or /tmp/ is no object.
-    let is_narrow = |field: &&ExceptionField| {
-        &*field.operator != "startswith" || field.value.matches('/').count() > 2
-    };
-    let has_one_of = |names: &[&str]| {
-        exception
-            .fields
-            .iter()
-            .filter(is_narrow)
-            .any(|it| names.contains(&&*it.name))
-    };
-    if !has_one_of(&SUBJECTS) || !has_one_of(&OBJECTS) {
-        let rejection = "an exception needs the path of the executable (`proc.exepath` in the output of the rule) or the \
-                         Kubernetes user, and a file, an address or a command that all alerts have in common";
+    if !tests_one_of(exception, &SUBJECTS) || !tests_one_of(exception, &OBJECTS) {
+        let rejection = "an exception needs the path of the executable (`proc.exepath` in the \
+                         output of the rule) or the Kubernetes user, and a file, an address or a \
+                         command that all alerts have in common";
         return Ok(rest::ExceptionPreview {
             rule,
             rejection: Some(rejection.to_owned()),
             ..rest::ExceptionPreview::default()
         });
     }
-    let (condition, now) = (
-        format!("rule = {} and {}", quote(&rule), exception.condition()),
-        api.view.now(),
-    );
-    let (matched, is_complete) = search::run(api, query_of(&condition)?, move |it, query| {
-        it.findings(query, now)
+
+    let condition = format!("rule = {} and {}", quote(&rule), exception.condition());
+    let now = api.view.now();
+    let query = query_of(&condition)?;
+    let (matched, is_complete) = search::run(api, query, move |history, query| {
+        history.findings(query, now)
     })
     .await?;
-    let mut suspected = HashSet::new();
-    api.view.read(&mut |state| {
-        let is_attack = |fingerprint| {
-            state
-                .tracked_finding(fingerprint)
-                .is_some_and(|it| it.is_resolved_as_attack())
-        };
-        let incidents = state.incidents().filter(|it| {
-            state.status_of_incident(&it.findings, now) <= FindingStatus::Acknowledged
-                || it.findings.iter().any(|it| is_attack(it.fingerprint))
-        });
-        suspected.extend(
-            incidents
-                .flat_map(|it| &it.findings)
-                .map(|it| it.fingerprint),
-        );
-    });
-    let is_conflict = |(fingerprint, finding, status): &Entry| {
-        let is_assumed = own.contains(fingerprint) && *status != Some(FindingStatus::Resolved);
-        let matters = finding.priority <= Priority::Warning
-            || finding.decision.is_some()
-            || suspected.contains(fingerprint);
-        matters && finding.expectation().is_none() && !is_assumed
-    };
+
+    let suspected = suspected_findings(api, now);
     let mut conflicts = findings::select(api, |fingerprint, _| matched.contains_key(&fingerprint));
-    conflicts.retain(is_conflict);
+    conflicts.retain(|entry| is_conflict(entry, own, &suspected));
     findings::sort_by(&mut conflicts, Order::Priority);
+
     let rejection = match conflicts.first() {
-        Some((_, it, _)) => Some(format!(
+        Some(worst) => Some(format!(
             "it also matches a finding on {} that is not resolved as expected ({} in all)",
-            it.resource,
+            worst.finding.resource,
             conflicts.len()
         )),
-        None => (!is_complete).then(|| "a part of the history could not be searched".to_owned()),
+        None if !is_complete => Some("a part of the history could not be searched".to_owned()),
+        None => None,
     };
     Ok(rest::ExceptionPreview {
         rule,
         fields: Vec::new(),
         condition,
-        alerts: matched.values().map(|it| it.alerts).sum(),
+        alerts: matched.values().map(|counts| counts.alerts).sum(),
         findings: matched.len(),
         conflicts: conflicts
             .iter()
@@ -381,6 +392,47 @@ async fn test(
             .collect(),
         rejection,
     })
+}
+
+/// Returns whether the exception tests one of these fields. A test for a top-level directory such as
+/// `/etc/` or `/tmp/` is too wide to count.
+fn tests_one_of(exception: &Exception, names: &[&str]) -> bool {
+    exception.fields.iter().any(|field| {
+        let is_narrow = &*field.operator != "startswith" || field.value.matches('/').count() > 2;
+        is_narrow && names.contains(&&*field.name)
+    })
+}
+
+/// Returns the findings of all incidents that still need a decision or contain a confirmed attack.
+fn suspected_findings(api: &Api, now: UnixMillis) -> HashSet<Fingerprint> {
+    let mut suspected = HashSet::new();
+    api.view.read(&mut |state| {
+        for incident in state.incidents() {
+            let status = state.status_of_incident(&incident.findings, now);
+            let is_waiting = matches!(status, FindingStatus::Open | FindingStatus::Acknowledged);
+            let has_attack = incident
+                .findings
+                .iter()
+                .filter_map(|listed| state.tracked_finding(listed.fingerprint))
+                .any(|finding| finding.is_resolved_as_attack());
+            if is_waiting || has_attack {
+                suspected.extend(incident.findings.iter().map(|listed| listed.fingerprint));
+            }
+        }
+    });
+    suspected
+}
+
+/// Returns whether an exception must not hide this finding: the finding matters, and nobody has
+/// resolved it as expected.
+fn is_conflict(entry: &Entry, own: &[Fingerprint], suspected: &HashSet<Fingerprint>) -> bool {
+    let finding = &entry.finding;
+    let matters = finding.priority <= Priority::Warning
+        || finding.decision.is_some()
+        || suspected.contains(&entry.fingerprint);
+    let is_assumed_expected =
+        own.contains(&entry.fingerprint) && entry.status != Some(FindingStatus::Resolved);
+    matters && finding.expectation().is_none() && !is_assumed_expected
 }
 
 fn query_of(condition: &str) -> Result<Query, ApiError> {
@@ -395,46 +447,65 @@ fn query_of(condition: &str) -> Result<Query, ApiError> {
     })
 }
 
-fn describe(id: &str, exception: &Exception) -> rest::Exception {
-    let Exception {
-        rule,
-        is_correlation,
-        fields,
-        reason,
-        author,
-        proposed_at,
-        accepted_by,
-    } = exception;
-    let list = |part: fn(&ExceptionField) -> String| json!(Vec::from_iter(fields.iter().map(part)));
-    // JSON is YAML.
-    let text = format!(
-        "# {}\n- {}: {}\n  override: {{exceptions: append}}\n  exceptions:\n    - name: tiercel_{id}\n      fields: {}\n      comps: {}\n      values: [{}]\n",
-        format!("{author}: {reason} ({})", exception.condition())
-            .replace(|it: char| it.is_control() || it.is_whitespace(), " "),
-        if *is_correlation {
-            "correlation"
-        } else {
-            "rule"
-        },
-        json!(rule),
-        list(|it| it.name.to_string()),
-        list(|it| it.operator.to_string()),
-        list(|it| literal(&it.value)),
-    );
-    rest::Exception {
-        id: id.to_owned(),
-        rule: rule.to_string(),
-        condition: exception.condition(),
-        text,
-        reason: reason.to_string(),
-        author: author.to_string(),
-        proposed_at: rfc3339(*proposed_at),
-        accepted_by: accepted_by.as_ref().map(ToString::to_string),
+fn describe_field(field: &ExceptionField) -> rest::ExceptionField {
+    rest::ExceptionField {
+        name: field.name.to_string(),
+        operator: rest::ExceptionOperator::from(&*field.operator),
+        value: field.value.to_string(),
+        required: SUBJECTS.contains(&&*field.name),
     }
 }
 
-/// Returns a value as a string in a condition. Attackers choose it, and rule files replace the
-/// names of lists even within quotes, if they are between two of these delimiters.
+fn describe(id: &str, exception: &Exception) -> rest::Exception {
+    rest::Exception {
+        id: id.to_owned(),
+        rule: exception.rule.to_string(),
+        condition: exception.condition(),
+        text: rule_file_text(id, exception),
+        reason: exception.reason.to_string(),
+        author: exception.author.to_string(),
+        proposed_at: rfc3339(exception.proposed_at),
+        accepted_by: exception.accepted_by.as_ref().map(ToString::to_string),
+    }
+}
+
+/// Returns the YAML that adds the exception to its rule in a rule file.
+fn rule_file_text(id: &str, exception: &Exception) -> String {
+    // The comment must stay on one line.
+    let comment = format!(
+        "{}: {} ({})",
+        exception.author,
+        exception.reason,
+        exception.condition()
+    );
+    let comment = comment.replace(|c: char| c.is_control() || c.is_whitespace(), " ");
+    let kind = if exception.is_correlation {
+        "correlation"
+    } else {
+        "rule"
+    };
+
+    // The values are written as JSON, which is valid YAML.
+    let list = |part: fn(&ExceptionField) -> String| {
+        let parts: Vec<String> = exception.fields.iter().map(part).collect();
+        json!(parts)
+    };
+    let lines = [
+        format!("# {comment}"),
+        format!("- {kind}: {}", json!(exception.rule)),
+        "  override: {exceptions: append}".to_owned(),
+        "  exceptions:".to_owned(),
+        format!("    - name: tiercel_{id}"),
+        format!("      fields: {}", list(|field| field.name.to_string())),
+        format!("      comps: {}", list(|field| field.operator.to_string())),
+        format!("      values: [{}]", list(|field| literal(&field.value))),
+    ];
+    lines.join("\n") + "\n"
+}
+
+/// Quotes a value for a condition. Attackers choose the value, and the loader of rule files expands
+/// the name of a list even within quotes if the name is between two delimiters. So the delimiters
+/// are escaped if the value has two or more.
 fn literal(value: &str) -> String {
     const DELIMITERS: [char; 5] = [' ', '(', ')', ',', '='];
     let escape = |text: String, delimiter: char| {

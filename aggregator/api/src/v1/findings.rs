@@ -1,14 +1,15 @@
 //! `/api/v1/findings`: all alerts with the same fingerprint as one row, with their status.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_alert::Fingerprint;
-use tiercel_history::Query;
+use tiercel_history::{HistoryAlert, Query};
 use tiercel_rest as rest;
-use tiercel_state::UserAction;
+use tiercel_state::{UnixMillis, UserAction};
 use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
@@ -42,8 +43,8 @@ pub(crate) struct ListQuery {
     cursor: Option<String>,
 }
 
-/// Lists findings. Parameters of a search select those with a matching alert, and the alerts that
-/// are counted.
+/// Lists findings. With search parameters, only findings with a matching alert are listed, and only
+/// the matching alerts are counted.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -52,17 +53,14 @@ pub(crate) async fn list(
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Text<rest::Findings>, ApiError> {
     consistency.wait(&api).await?;
-    let ListQuery {
-        status,
-        sort,
-        cursor,
-    } = own;
-    let status = status
+
+    let status = own
+        .status
         .filter(|text| !text.is_empty())
         .map(|text| parse_status(&text))
         .transpose()?;
-    let order = parse_order(sort.as_deref().unwrap_or_default())?;
-    let skipped = query::parse_offset(cursor.as_deref())?;
+    let order = parse_order(own.sort.as_deref().unwrap_or_default())?;
+    let skipped = query::parse_offset(own.cursor.as_deref())?;
     let now = api.view.now();
     let query = query::parse_page(
         pairs,
@@ -70,34 +68,29 @@ pub(crate) async fn list(
         now,
         principal.scope()?,
     )?;
+
     let head = Position::current(&api);
     let reader = api.clone();
     let findings =
         spawn_blocking(move || select(&reader, |_, current| status.is_none() || current == status));
     let mut findings = findings.await.map_err(|_| STOPPING)?;
     let (latest, complete) = count_within(&api, &query, &mut findings).await?;
+
     let page = spawn_blocking(move || {
         sort_by(&mut findings, order);
         let total = findings.len();
         let end = total.min(skipped.saturating_add(query.limit));
         let page = &findings[skipped.min(end)..end];
-        let (latest, mut undelivered) =
-            (read_latest(&api, page.iter(), &latest), undelivered(&api));
-        let with_latest = |entry: &Entry| {
-            let (finding, latest) = (describe(entry, now), latest.get(&entry.0));
-            let finding = rest::Finding {
-                process_tree: latest.and_then(tree_id),
-                undelivered: undelivered.remove(&entry.0).into_iter().flatten().collect(),
-                latest_id: latest.map_or(finding.latest_id, |alert| alert.alert_id.to_string()),
-                ..finding
-            };
-            splice(
-                &finding,
-                "latest",
-                &latest.map_or_else(|| "null".to_owned(), alert_json),
-            )
-        };
-        let findings: Vec<String> = page.iter().map(with_latest).collect();
+
+        let alerts = read_latest(&api, page.iter(), &latest);
+        let mut undelivered = undelivered(&api);
+        let mut findings = Vec::new();
+        for entry in page {
+            let alert = alerts.get(&entry.fingerprint);
+            let receivers = undelivered.remove(&entry.fingerprint).unwrap_or_default();
+            findings.push(finding_json(entry, alert, receivers, now));
+        }
+
         let next_cursor = (end < total).then(|| end.to_string());
         let document = rest::Findings {
             findings: Vec::new(),
@@ -111,53 +104,69 @@ pub(crate) async fn list(
     Ok(Text::new(page.await.map_err(|_| STOPPING)?))
 }
 
+/// Returns a finding as JSON. Its latest alert is inserted as text, so that it remains as stored.
+fn finding_json(
+    entry: &Entry,
+    latest: Option<&HistoryAlert>,
+    undelivered: BTreeSet<String>,
+    now: UnixMillis,
+) -> String {
+    let mut finding = describe(entry, now);
+    finding.undelivered = undelivered.into_iter().collect();
+
+    let Some(alert) = latest else {
+        return splice(&finding, "latest", "null");
+    };
+    finding.process_tree = tree_id(alert);
+    finding.latest_id = alert.alert_id.to_string();
+    splice(&finding, "latest", &alert_json(alert))
+}
+
 /// Acknowledges, resolves or reopens findings.
 pub(crate) async fn set_status(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Json(posted): Json<rest::NewStatus>,
 ) -> Result<Json<rest::Empty>, ApiError> {
-    let rest::NewStatus {
-        fingerprints,
-        status,
-        classification,
-        note,
-        idle_timeout,
-    } = posted;
-    if fingerprints.len() > CHANGED_MAX {
+    if posted.fingerprints.len() > CHANGED_MAX {
         return Err(ApiError::parameter(
             "fingerprints",
             "too many",
             format!("at most {CHANGED_MAX}"),
         ));
     }
-    let fingerprints = fingerprints
+
+    let fingerprints = posted
+        .fingerprints
         .iter()
         .map(|text| parse_fingerprint(text))
         .collect::<Result<Vec<_>, _>>()?;
     check_findings(&api, &principal, &fingerprints).await?;
-    let new_status = new_status(
-        &status,
-        classification,
-        note,
-        idle_timeout_ms(idle_timeout.as_deref())?,
+
+    let idle_timeout_ms = idle_timeout_ms(posted.idle_timeout.as_deref())?;
+    let status = new_status(
+        &posted.status,
+        posted.classification,
+        posted.note,
+        idle_timeout_ms,
     )?;
-    check_reach(&api, principal.filter()?, &fingerprints, &new_status).await?;
-    apply_user_action(
-        &api,
-        &principal,
-        UserAction::SetStatus {
-            fingerprints,
-            status: new_status,
-        },
-    )
-    .await?;
-    tracing::info!(status = status.as_str(), author = %principal.author, "status of findings changed");
+    check_reach(&api, principal.filter()?, &fingerprints, &status).await?;
+
+    let action = UserAction::SetStatus {
+        fingerprints,
+        status,
+    };
+    apply_user_action(&api, &principal, action).await?;
+    tracing::info!(
+        status = posted.status.as_str(),
+        author = %principal.author,
+        "status of findings changed"
+    );
     Ok(Json(rest::Empty {}))
 }
 
-/// Fails unless all findings exist and are visible. The state would change the others, and report
-/// success.
+/// Fails unless all findings exist and the user may see them. The replicated state would skip an
+/// unknown finding, change the other findings, and report success.
 async fn check_findings(
     api: &Api,
     principal: &Principal,
@@ -168,8 +177,9 @@ async fn check_findings(
     api.view.read(&mut |state| {
         unknown = fingerprints
             .iter()
-            .find(|it| state.tracked_finding(**it).is_none())
+            .find(|fingerprint| state.tracked_finding(**fingerprint).is_none())
     });
+
     if !principal.access.scope.is_empty() {
         let query = Query {
             filter: principal.filter()?,
@@ -179,26 +189,27 @@ async fn check_findings(
             search::run(api, query, |history, query| history.fingerprints(query)).await?;
         unknown = fingerprints
             .iter()
-            .find(|it| !visible.contains(it))
+            .find(|fingerprint| !visible.contains(fingerprint))
             .or(unknown);
     }
+
     let Some(unknown) = unknown else {
         return Ok(());
     };
-    let message = format!("no finding {unknown}");
     Err(ApiError::NotFound {
-        message,
+        message: format!("no finding {unknown}"),
         hint: "nothing has changed; list your findings with GET /api/v1/findings",
     })
 }
 
-/// Serializes a document and replaces the value of its key by JSON text.
+/// Serializes a document, with `value` as the value of `key`. `value` is already JSON text.
 fn splice(document: &impl serde::Serialize, key: &str, value: &str) -> String {
     let mut document = serde_json::to_value(document).expect("a document has text keys");
     document
         .as_object_mut()
         .expect("a document is an object")
         .remove(key);
+
     let text = document.to_string();
     let without_end = text.strip_suffix('}').expect("a document is an object");
     format!("{without_end},\"{key}\":{value}}}")

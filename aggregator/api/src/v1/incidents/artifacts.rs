@@ -1,20 +1,23 @@
-//! The programs, files and addresses of an incident, and where else the history has them.
+//! The artifacts of an incident: the programs, files and addresses that its alerts name, and where
+//! else in the history they occur.
+
+use std::net::IpAddr;
 
 use rustc_hash::FxHashMap;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_alert::Alert;
 use tiercel_detection::search::{SearchCondition, quote};
-use tiercel_history::{Filter, Query};
+use tiercel_history::{Filter, Occurrences, Query};
 use tiercel_rest as rest;
-use tiercel_state::rfc3339;
+use tiercel_state::{Incident, rfc3339};
 
 use super::report::Report;
 use crate::resources::search;
 use crate::{Api, ApiError};
 
-/// The fields that name artifacts.
-const FIELDS: [&str; 6] = [
+/// All fields of an alert that can name an artifact.
+const FIELDS: &[&str] = &[
     "proc.exepath",
     "proc.script",
     "fd.name",
@@ -22,15 +25,18 @@ const FIELDS: [&str; 6] = [
     "fs.path.removed",
     "fd.sip",
 ];
+const PROGRAM_FIELDS: &[&str] = &["proc.exepath", "proc.script"];
+const FILE_FIELDS: &[&str] = &["fd.name", "fs.path.written", "fs.path.removed"];
 
 /// Limit for the artifacts of each kind.
 const KIND_MAX: usize = 20;
-/// Longer values are left out: a condition has a limit.
+/// Longer values are left out, because the length of a search condition is limited.
 const VALUE_BYTES_MAX: usize = 512;
+/// Limit for the other hosts, and for the other workloads, that are named for an artifact.
 const NAMES_MAX: usize = 3;
 
-/// What has appeared on its hosts this long before an incident is still new: its first steps may
-/// have been no warnings.
+/// An artifact that occurs only on the hosts of an incident still counts as new if it first appeared
+/// this long before the incident. The first steps of an attack may have caused no warning.
 const NEW_MS: u64 = 3_600_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, JsonSchema)]
@@ -42,159 +48,181 @@ pub(super) enum Kind {
     Address,
 }
 
-/// Returns what the value of one of [`FIELDS`] names.
-fn artifact<'v>(field: &str, value: &'v str) -> Option<(Kind, &'v str)> {
-    match field {
-        "proc.exepath" | "proc.script" => {
-            Some((Kind::Program, value)).filter(|_| value.starts_with('/'))
-        }
-        _ if value.starts_with('/') => Some((Kind::File, value)),
-        "fd.sip" => {
-            Some((Kind::Address, value)).filter(|_| value.parse::<std::net::IpAddr>().is_ok())
-        }
-        "fd.name" => value
-            .rsplit_once('>')
-            .filter(|(client, server)| client.ends_with('-') && server.contains(':'))
-            .map(|(_, server)| (Kind::Address, server)),
-        _ => None,
-    }
+/// A program, file or address that an alert of the incident names.
+#[derive(Clone)]
+struct Artifact {
+    kind: Kind,
+    value: String,
+    /// Whether an alert says that the file was written or removed.
+    is_written: bool,
 }
 
-/// Returns the condition for the alerts that name an artifact.
-fn condition(kind: Kind, value: &str) -> String {
-    let any = |fields: &[&str]| {
-        fields
-            .iter()
-            .map(|field| format!("{field} = {}", quote(value)))
-            .collect::<Vec<_>>()
-            .join(" or ")
-    };
-    match kind {
-        Kind::Program => any(&FIELDS[..2]),
-        Kind::File => any(&FIELDS[2..5]),
-        Kind::Address if value.parse::<std::net::IpAddr>().is_ok() => any(&["fd.sip"]),
-        Kind::Address => format!("fd.name endswith {}", quote(&format!("->{value}"))),
-    }
-}
-
-fn of_alert(alert: &Alert) -> impl Iterator<Item = (Kind, &str, bool)> {
-    FIELDS.into_iter().filter_map(|field| {
-        let (kind, value) = artifact(
-            field,
-            alert
-                .text(field)
-                .filter(|value| value.len() <= VALUE_BYTES_MAX)?,
-        )?;
-        Some((kind, value, field.starts_with("fs.path")))
-    })
-}
-
+/// Returns the artifacts of an incident, and for each artifact where else it occurs in the alerts
+/// that match `filter`. With `only`, artifacts of other kinds are left out.
 pub(super) async fn find(
     api: &Api,
     mut filter: Filter,
     report: &Report,
     only: Option<Kind>,
 ) -> Result<rest::Artifacts, ApiError> {
-    let mut named: Vec<(Kind, String, bool)> = Vec::new();
-    for (kind, value, is_written) in report
-        .entries
-        .iter()
-        .flat_map(|entry| of_alert(&entry.alert))
-    {
-        let has_room = named.iter().filter(|(known, ..)| *known == kind).count() < KIND_MAX;
-        match named
-            .iter_mut()
-            .find(|known| known.0 == kind && known.1 == value)
-        {
-            Some(known) => known.2 |= is_written,
-            None => named.extend(has_room.then(|| (kind, value.to_owned(), is_written))),
-        }
+    let mut artifacts = Vec::new();
+    for entry in &report.entries {
+        add_artifacts(&entry.alert, &mut artifacts);
     }
-    named.retain(|(kind, ..)| only.is_none_or(|only| only == *kind));
-    if named.is_empty() {
+    artifacts.retain(|artifact| only.is_none_or(|kind| kind == artifact.kind));
+    artifacts.sort_by_key(|artifact| artifact.kind);
+    if artifacts.is_empty() {
         return Ok(rest::Artifacts {
             complete: true,
             ..rest::Artifacts::default()
         });
     }
-    named.sort_by_key(|(kind, ..)| *kind);
-    let conditions: Vec<String> = named
-        .iter()
-        .map(|(kind, value, _)| condition(*kind, value))
-        .collect();
+
     if api.backend.is_remote() {
-        // Otherwise the database would send the values of all alerts. A condition that is too long
-        // only makes it slower.
-        filter
-            .conditions
-            .extend(SearchCondition::parse(&conditions.join(" or ")).ok());
+        // Without this condition, the database would send the values of all alerts. If the condition
+        // is too long to parse, the search is slower but still correct.
+        let conditions: Vec<String> = artifacts.iter().map(Artifact::condition).collect();
+        let any_artifact = SearchCondition::parse(&conditions.join(" or "));
+        filter.conditions.extend(any_artifact.ok());
     }
-    let wanted = named.clone();
-    let counted = search::run(
-        api,
-        Query {
-            filter,
-            ..Query::default()
-        },
-        move |history, query| {
-            let numbers: FxHashMap<_, _> = wanted
-                .iter()
-                .enumerate()
-                .map(|(number, (kind, value, _))| ((*kind, &**value), number))
-                .collect();
-            let fields = if only == Some(Kind::Program) {
-                &FIELDS[..2]
-            } else {
-                &FIELDS
-            };
-            history.occurrences(query, fields, &|field, value| {
-                numbers.get(&artifact(field, value)?).copied()
-            })
-        },
-    );
-    let (mut counted, complete) = counted.await?;
-    let describe =
-        |(number, ((kind, value, written), condition)): (usize, ((Kind, String, bool), String))| {
-            let mut found = counted.remove(&number)?;
-            let [first_at, _] = found.times?;
-            found.hostnames.retain(|name| {
-                report
-                    .record
-                    .places
-                    .iter()
-                    .all(|(hostname, _)| **hostname != **name)
-            });
-            found.workloads.remove(&*report.record.name);
-            let margin_ms = if found.hostnames.is_empty() && found.workloads.is_empty() {
-                NEW_MS
-            } else {
-                0
-            };
-            Some(rest::Artifact {
-                kind: match kind {
-                    Kind::Program => rest::ArtifactKind::Program,
-                    Kind::File => rest::ArtifactKind::File,
-                    Kind::Address => rest::ArtifactKind::Address,
-                },
-                value,
-                written,
-                condition,
-                alerts: found.alerts,
-                first_seen: rfc3339(first_at),
-                new: complete && first_at.plus_ms(margin_ms) >= report.record.first_at,
-                other_hosts: found.hostnames.len(),
-                other_hostnames: found.hostnames.into_iter().take(NAMES_MAX).collect(),
-                other_workloads: found.workloads.len(),
-                other_workload_names: found.workloads.into_iter().take(NAMES_MAX).collect(),
-            })
-        };
-    Ok(rest::Artifacts {
-        artifacts: named
-            .into_iter()
-            .zip(conditions)
+    let query = Query {
+        filter,
+        ..Query::default()
+    };
+
+    let wanted = artifacts.clone();
+    let (mut occurrences, complete) = search::run(api, query, move |history, query| {
+        let indexes: FxHashMap<_, _> = wanted
+            .iter()
             .enumerate()
-            .filter_map(describe)
-            .collect(),
+            .map(|(index, artifact)| ((artifact.kind, artifact.value.as_str()), index))
+            .collect();
+        let fields = if only == Some(Kind::Program) {
+            PROGRAM_FIELDS
+        } else {
+            FIELDS
+        };
+        history.occurrences(query, fields, &|field, value| {
+            indexes.get(&classify(field, value)?).copied()
+        })
+    })
+    .await?;
+
+    let mut described = Vec::new();
+    for (index, artifact) in artifacts.into_iter().enumerate() {
+        if let Some(found) = occurrences.remove(&index) {
+            described.extend(artifact.describe(found, &report.incident, complete));
+        }
+    }
+    Ok(rest::Artifacts {
+        artifacts: described,
         complete,
     })
+}
+
+/// Adds the artifacts that an alert names to the list, without duplicates and up to [`KIND_MAX`].
+fn add_artifacts(alert: &Alert, artifacts: &mut Vec<Artifact>) {
+    for &field in FIELDS {
+        let text = alert
+            .text(field)
+            .filter(|text| text.len() <= VALUE_BYTES_MAX);
+        let Some((kind, value)) = text.and_then(|text| classify(field, text)) else {
+            continue;
+        };
+        let is_written = field.starts_with("fs.path");
+
+        let has_room = artifacts.iter().filter(|known| known.kind == kind).count() < KIND_MAX;
+        let same = artifacts
+            .iter_mut()
+            .find(|known| known.kind == kind && known.value == value);
+        if let Some(same) = same {
+            same.is_written |= is_written;
+        } else if has_room {
+            artifacts.push(Artifact {
+                kind,
+                value: value.to_owned(),
+                is_written,
+            });
+        }
+    }
+}
+
+/// Returns the kind and the name of the artifact in the value of a field, if it contains one.
+fn classify<'v>(field: &str, value: &'v str) -> Option<(Kind, &'v str)> {
+    let is_path = value.starts_with('/');
+    match field {
+        "proc.exepath" | "proc.script" => is_path.then_some((Kind::Program, value)),
+        _ if is_path => Some((Kind::File, value)),
+        "fd.sip" => value
+            .parse::<IpAddr>()
+            .is_ok()
+            .then_some((Kind::Address, value)),
+        "fd.name" => {
+            // The name of a connection is `client:port->server:port`.
+            let (client, server) = value.rsplit_once('>')?;
+            let is_connection = client.ends_with('-') && server.contains(':');
+            is_connection.then_some((Kind::Address, server))
+        }
+        _ => None,
+    }
+}
+
+impl Artifact {
+    /// Returns the search condition for the alerts that name this artifact.
+    fn condition(&self) -> String {
+        let value = self.value.as_str();
+        match self.kind {
+            Kind::Program => any_field_equals(PROGRAM_FIELDS, value),
+            Kind::File => any_field_equals(FILE_FIELDS, value),
+            Kind::Address if value.parse::<IpAddr>().is_ok() => {
+                any_field_equals(&["fd.sip"], value)
+            }
+            Kind::Address => format!("fd.name endswith {}", quote(&format!("->{value}"))),
+        }
+    }
+
+    /// Converts the artifact and its occurrences for the response. The artifact can only be called
+    /// new if `is_complete` says that the whole history was searched.
+    fn describe(
+        self,
+        mut found: Occurrences,
+        incident: &Incident,
+        is_complete: bool,
+    ) -> Option<rest::Artifact> {
+        let [first_at, _] = found.times?;
+
+        // Only the hosts and workloads outside of the incident are reported.
+        for (hostname, _) in &incident.places {
+            found.hostnames.remove(&**hostname);
+        }
+        found.workloads.remove(&*incident.name);
+        let is_only_here = found.hostnames.is_empty() && found.workloads.is_empty();
+        let margin_ms = if is_only_here { NEW_MS } else { 0 };
+
+        Some(rest::Artifact {
+            kind: match self.kind {
+                Kind::Program => rest::ArtifactKind::Program,
+                Kind::File => rest::ArtifactKind::File,
+                Kind::Address => rest::ArtifactKind::Address,
+            },
+            condition: self.condition(),
+            value: self.value,
+            written: self.is_written,
+            alerts: found.alerts,
+            first_seen: rfc3339(first_at),
+            new: is_complete && first_at.plus_ms(margin_ms) >= incident.first_at,
+            other_hosts: found.hostnames.len(),
+            other_hostnames: found.hostnames.into_iter().take(NAMES_MAX).collect(),
+            other_workloads: found.workloads.len(),
+            other_workload_names: found.workloads.into_iter().take(NAMES_MAX).collect(),
+        })
+    }
+}
+
+fn any_field_equals(fields: &[&str], value: &str) -> String {
+    let tests: Vec<String> = fields
+        .iter()
+        .map(|field| format!("{field} = {}", quote(value)))
+        .collect();
+    tests.join(" or ")
 }

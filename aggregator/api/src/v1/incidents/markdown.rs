@@ -11,138 +11,144 @@ pub(crate) struct Markdown(String);
 
 impl Markdown {
     pub(super) fn of(details: &rest::IncidentDetails, artifacts: &rest::Artifacts) -> Self {
-        let rest::IncidentDetails {
-            incident,
-            origin,
-            notified,
-            timeline,
-            tree,
-            notes,
-            missing,
-        } = details;
-        let owner = incident
-            .owner
-            .as_ref()
-            .map(|owner| format!(" (last decision: {})", text(owner)))
-            .unwrap_or_default();
-        let mut lines = vec![
-            format!("# {}: {}\n", incident.priority, text(&incident.name)),
-            format!("{}\n", text(origin)),
-            format!("- Incident: {}", incident.id),
-            format!("- Status: {}{owner}", incident.status),
-            format!(
-                "- Received: {} to {}",
-                incident.first_seen, incident.last_seen
-            ),
-            format!("- Hosts: {}", text(&incident.hostnames.join(", "))),
-            format!(
-                "- Tactics: {}",
-                incident.tactics.join(", ").replace('_', " ")
-            ),
-        ];
-        lines.extend(
-            notified
-                .iter()
-                .map(|it| format!("- Notified: {} at {}", text(&it.receiver), it.at)),
+        let mut lines = summary(details);
+
+        lines.push("\n## Timeline\n".to_owned());
+        lines.push("| Time | Priority | Rule | User | Activity | Alerts |".to_owned());
+        lines.push("|---|---|---|---|---|---|".to_owned());
+        lines.extend(details.timeline.iter().map(timeline_row));
+
+        let artifacts = artifacts.artifacts.iter().map(artifact_line).collect();
+        add_section(&mut lines, "Programs, files and addresses", artifacts);
+        add_section(
+            &mut lines,
+            "Processes",
+            process_lines(&details.tree.processes),
         );
-        lines.extend(
-            missing
-                .iter()
-                .map(|reason| format!("- **Incomplete:** {reason}")),
-        );
-        lines.push(
-            "\n## Timeline\n\n| Time | Priority | Rule | User | Activity | Alerts |\n|---|---|---|---|---|---|"
-                .to_owned(),
-        );
-        lines.extend(timeline.iter().map(
-            |rest::TimelineEntry {
-                 alert,
-                 user,
-                 activity,
-                 alerts,
-                 ..
-             }| {
-                let cells = [&alert.rule, user.as_deref().unwrap_or_default(), activity]
-                    .map(text)
-                    .join(" | ");
-                format!(
-                    "| {} | {} | {cells} | {alerts} |",
-                    alert.time, alert.priority
-                )
-            },
-        ));
-        let mut section = |title: &str, items: Vec<String>| {
-            lines.extend(
-                (!items.is_empty())
-                    .then(|| format!("\n## {title}\n"))
-                    .into_iter()
-                    .chain(items),
-            );
-        };
-        section(
-            "Programs, files and addresses",
-            artifacts.artifacts.iter().map(artifact).collect(),
-        );
-        section("Processes", processes(&tree.processes));
-        section(
+        add_section(
+            &mut lines,
             "Notes",
-            notes
-                .iter()
-                .map(|it| format!("- {} {}: {}", it.at, text(&it.author), text(&it.text)))
-                .collect(),
+            details.notes.iter().map(note_line).collect(),
         );
+
         Self(lines.join("\n") + "\n")
     }
 }
 
-fn artifact(it: &rest::Artifact) -> String {
-    let since = if it.new {
-        "first seen".to_owned()
-    } else {
-        format!("in alerts since {}", it.first_seen)
+/// Returns the title of the file and the list of facts below it.
+fn summary(details: &rest::IncidentDetails) -> Vec<String> {
+    let incident = &details.incident;
+    let owner = match &incident.owner {
+        Some(owner) => format!(" (last decision: {})", text(owner)),
+        None => String::new(),
     };
-    let places = [
-        ("hosts", it.other_hosts, &it.other_hostnames),
-        ("workloads", it.other_workloads, &it.other_workload_names),
+    let tactics = incident.tactics.join(", ").replace('_', " ");
+
+    let mut lines = vec![
+        format!("# {}: {}\n", incident.priority, text(&incident.name)),
+        format!("{}\n", text(&details.origin)),
+        format!("- Incident: {}", incident.id),
+        format!("- Status: {}{owner}", incident.status),
+        format!(
+            "- Received: {} to {}",
+            incident.first_seen, incident.last_seen
+        ),
+        format!("- Hosts: {}", text(&incident.hostnames.join(", "))),
+        format!("- Tactics: {tactics}"),
     ];
-    let places = places.iter().filter(|(_, count, _)| *count > 0);
-    let places = places
-        .map(|(kind, count, names)| format!("other {kind}: {count} ({})", text(&names.join(", "))));
-    let places = places
-        .reduce(|left, right| left + ", " + &right)
-        .unwrap_or_else(|| "only here".to_owned());
+    for notified in &details.notified {
+        let receiver = text(&notified.receiver);
+        lines.push(format!("- Notified: {receiver} at {}", notified.at));
+    }
+    if let Some(reason) = &details.missing {
+        lines.push(format!("- **Incomplete:** {reason}"));
+    }
+    lines
+}
+
+/// Adds a heading and its items, unless there are no items.
+fn add_section(lines: &mut Vec<String>, title: &str, items: Vec<String>) {
+    if !items.is_empty() {
+        lines.push(format!("\n## {title}\n"));
+        lines.extend(items);
+    }
+}
+
+fn timeline_row(entry: &rest::TimelineEntry) -> String {
     format!(
-        "- {}{} {}: {since}, {places}",
-        if it.written { "written " } else { "" },
-        it.kind,
-        text(&it.value)
+        "| {} | {} | {} | {} | {} | {} |",
+        entry.alert.time,
+        entry.alert.priority,
+        text(&entry.alert.rule),
+        text(entry.user.as_deref().unwrap_or_default()),
+        text(&entry.activity),
+        entry.alerts
     )
 }
 
-fn processes(processes: &[rest::Process]) -> Vec<String> {
+fn note_line(note: &rest::Note) -> String {
+    format!("- {} {}: {}", note.at, text(&note.author), text(&note.text))
+}
+
+fn artifact_line(artifact: &rest::Artifact) -> String {
+    let written = if artifact.written { "written " } else { "" };
+    let since = if artifact.new {
+        "first seen".to_owned()
+    } else {
+        format!("in alerts since {}", artifact.first_seen)
+    };
+
+    let mut places = Vec::new();
+    if artifact.other_hosts > 0 {
+        let names = text(&artifact.other_hostnames.join(", "));
+        places.push(format!("other hosts: {} ({names})", artifact.other_hosts));
+    }
+    if artifact.other_workloads > 0 {
+        let names = text(&artifact.other_workload_names.join(", "));
+        places.push(format!(
+            "other workloads: {} ({names})",
+            artifact.other_workloads
+        ));
+    }
+    if places.is_empty() {
+        places.push("only here".to_owned());
+    }
+
+    format!(
+        "- {written}{} {}: {since}, {}",
+        artifact.kind,
+        text(&artifact.value),
+        places.join(", ")
+    )
+}
+
+/// Returns the process tree as a nested list. Each parent must come before its children.
+fn process_lines(processes: &[rest::Process]) -> Vec<String> {
     let mut depths: Vec<usize> = Vec::new();
-    let line = |it: &rest::Process| {
-        let depth = it.parent.map_or(0, |parent| depths[parent] + 1);
+    let mut lines = Vec::new();
+    for process in processes {
+        let depth = process.parent.map_or(0, |parent| depths[parent] + 1);
         depths.push(depth);
-        let rules: String = it
+
+        let rules: String = process
             .alerts
             .iter()
             .map(|alert| format!(" **{}**", text(&alert.rule)))
             .collect();
-        let gap = if it.indirect { "… " } else { "" };
-        format!(
+        let gap = if process.indirect { "… " } else { "" };
+        lines.push(format!(
             "{}- {gap}{} (pid {}, {}){rules}",
             "  ".repeat(depth),
-            text(&it.command),
-            it.pid,
-            text(&it.user)
-        )
-    };
-    processes.iter().map(line).collect()
+            text(&process.command),
+            process.pid,
+            text(&process.user)
+        ));
+    }
+    lines
 }
 
-/// Attackers choose the text of alerts: it must not become markup, a new line, or a command for a
-/// terminal.
+/// Escapes text from an alert. Attackers choose that text, so it must not become markup, a new
+/// line, or a command for a terminal.
 fn text(text: &str) -> String {
     escape_markdown(&text.replace(char::is_control, "\u{fffd}"))
 }

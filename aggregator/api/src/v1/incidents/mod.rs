@@ -9,9 +9,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tiercel_proto::AlertId;
 use tiercel_rest as rest;
-use tiercel_state::{Incident, NewStatus, UserAction};
+use tiercel_state::{NewStatus, UserAction};
 
 use self::markdown::Markdown;
 use self::report::Report;
@@ -36,8 +35,8 @@ pub(crate) struct ListQuery {
     cursor: Option<String>,
 }
 
-/// Lists incidents. Parameters of a search select those with a matching alert, and the alerts that
-/// are counted.
+/// Lists incidents. With search parameters, only incidents with a matching alert are listed, and
+/// only the matching alerts are counted.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -46,13 +45,15 @@ pub(crate) async fn list(
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::Incidents>, ApiError> {
     consistency.wait(&api).await?;
+
     let status = own
         .status
         .as_deref()
         .filter(|text| !text.is_empty())
         .map(parse_status)
         .transpose()?;
-    let (skipped, now) = (query::parse_offset(own.cursor.as_deref())?, api.view.now());
+    let skipped = query::parse_offset(own.cursor.as_deref())?;
+    let now = api.view.now();
     let query = query::parse_page(
         pairs,
         &["status", "cursor", "consistency"],
@@ -60,19 +61,16 @@ pub(crate) async fn list(
         principal.scope()?,
     )?;
     let (mut found, complete) = incidents::within(&api, &query).await?;
+
     let mut incidents = Vec::new();
     api.view.read(&mut |state| {
-        found.retain(|it| {
-            status.is_none_or(|status| state.status_of_incident(&it.findings, now) == status)
-        });
-        incidents.extend(
-            found
-                .iter()
-                .skip(skipped)
-                .take(query.limit)
-                .map(|it| describe(state, it, now)),
-        );
+        if let Some(status) = status {
+            found.retain(|incident| state.status_of_incident(&incident.findings, now) == status);
+        }
+        let page = found.iter().skip(skipped).take(query.limit);
+        incidents.extend(page.map(|incident| describe(state, incident, now)));
     });
+
     let end = skipped.saturating_add(incidents.len());
     let next_cursor = (end < found.len()).then(|| end.to_string());
     Ok(Json(rest::Incidents {
@@ -83,8 +81,8 @@ pub(crate) async fn list(
     }))
 }
 
-/// Shows an incident with its timeline and its processes. The ID of a running record with one
-/// finding is accepted too.
+/// Shows an incident with its timeline and its processes. The ID may also belong to a candidate,
+/// which has only one finding so far.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -114,9 +112,8 @@ pub(crate) async fn list_artifacts(
 ) -> Result<Json<rest::Artifacts>, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    Ok(Json(
-        artifacts::find(&api, principal.filter()?, &report, own.kind).await?,
-    ))
+    let artifacts = artifacts::find(&api, principal.filter()?, &report, own.kind).await?;
+    Ok(Json(artifacts))
 }
 
 /// Exports an incident as Markdown, for a ticket.
@@ -129,10 +126,8 @@ pub(crate) async fn export(
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
     let artifacts = artifacts::find(&api, principal.filter()?, &report, None).await?;
-    Ok(Markdown::of(
-        &report.details(&api, &principal).await?,
-        &artifacts,
-    ))
+    let details = report.details(&api, &principal).await?;
+    Ok(Markdown::of(&details, &artifacts))
 }
 
 /// Acknowledges, resolves or reopens the present findings of an incident.
@@ -142,60 +137,51 @@ pub(crate) async fn set_status(
     Path(id): Path<String>,
     Json(posted): Json<rest::IncidentStatus>,
 ) -> Result<Json<rest::ChangedFindings>, ApiError> {
-    let rest::IncidentStatus {
-        status,
-        classification,
-        note,
-    } = posted;
-    let new_status = new_status(&status, classification, note, UNTIL_RESOLVED_MS)?;
+    let status = posted.status;
+    let new_status = new_status(
+        &status,
+        posted.classification,
+        posted.note,
+        UNTIL_RESOLVED_MS,
+    )?;
+
     api.operations.catch_up().await?;
-    let mut fingerprints =
-        incidents::fingerprints(&api, &*find(&api, &id)?, principal.filter()?).await?;
+    let incident = incidents::by_id(&api, &id)?;
+    let mut fingerprints = incidents::fingerprints(&api, &incident, principal.filter()?).await?;
     if fingerprints.is_empty() {
-        return Err(not_found(&id));
+        return Err(incidents::not_found(&id));
     }
+
+    // Only reopening changes findings that are already resolved.
     if new_status != NewStatus::Open {
         fingerprints = unresolved(&api, fingerprints);
     }
     if fingerprints.is_empty() {
-        let hint = "reopen it first: `tiercelctl incidents reopen`".to_owned();
         return Err(ApiError::Rejected {
             message: "the incident is already resolved".to_owned(),
-            hint,
+            hint: "reopen it first: `tiercelctl incidents reopen`".to_owned(),
         });
     }
     check_reach(&api, principal.filter()?, &fingerprints, &new_status).await?;
+
     let mut rules = Vec::new();
     api.view.read(&mut |state| {
-        rules.extend(
-            fingerprints
-                .iter()
-                .filter_map(|it| Some(state.tracked_finding(*it)?.rule.to_string())),
-        );
+        let findings = fingerprints
+            .iter()
+            .filter_map(|fingerprint| state.tracked_finding(*fingerprint));
+        rules.extend(findings.map(|finding| finding.rule.to_string()));
     });
-    apply_user_action(
-        &api,
-        &principal,
-        UserAction::SetStatus {
-            fingerprints,
-            status: new_status,
-        },
-    )
-    .await?;
-    tracing::info!(status = status.as_str(), incident = id.as_str(), author = %principal.author, "status of incident changed");
+
+    let action = UserAction::SetStatus {
+        fingerprints,
+        status: new_status,
+    };
+    apply_user_action(&api, &principal, action).await?;
+    tracing::info!(
+        status = status.as_str(),
+        incident = id.as_str(),
+        author = %principal.author,
+        "status of incident changed"
+    );
     Ok(Json(rest::ChangedFindings { rules }))
-}
-
-fn find(api: &Api, id: &str) -> Result<Arc<Incident>, ApiError> {
-    let invalid =
-        |error| ApiError::parameter("id", error, "`tiercelctl incidents list` shows the IDs");
-    incidents::record(api, id.parse::<AlertId>().map_err(invalid)?).ok_or_else(|| not_found(id))
-}
-
-fn not_found(id: &str) -> ApiError {
-    let hint = "an incident needs two findings, and is kept for 30 days; GET /api/v1/alerts/ID shows its first alert";
-    ApiError::NotFound {
-        message: format!("no incident {id}"),
-        hint,
-    }
 }

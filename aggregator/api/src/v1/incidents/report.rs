@@ -1,217 +1,310 @@
-//! Reads the alerts of an incident, and tells its story.
+//! Reads the alerts of an incident from the history, and builds its timeline and its process tree.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use tiercel_alert::{Alert, Origin, Priority};
-use tiercel_history::{FindingCounts, HistoryAlert, Query};
+use tiercel_alert::{Alert, Fingerprint, Origin, Priority};
+use tiercel_history::{Backend, FindingCounts, HistoryAlert, HistoryError, IncidentCounts, Query};
 use tiercel_rest as rest;
-use tiercel_state::{Incident, Note, NoteSubject, State, rfc3339};
+use tiercel_state::{Incident, Note, NoteSubject, State, UnixMillis, rfc3339};
 
-use super::{find, not_found};
 use crate::auth::Principal;
-use crate::resources::to_rest;
-use crate::resources::{alerts, incidents, notes, process_tree, search};
+use crate::resources::{alerts, incidents, notes, process_tree, search, to_rest};
 use crate::{Api, ApiError};
 
-/// Limit for the findings of a timeline. A longer one cannot be read.
+/// Limit for the findings of a timeline. Nobody could read a longer timeline.
 const ENTRIES_MAX: usize = 200;
 
-/// Limit for the further alerts whose processes are in the tree.
+/// Limit for the repeated alerts whose processes are added to the process tree.
 const REPETITIONS_MAX: usize = 200;
 
 /// An incident with the alerts that a user may see.
 pub(super) struct Report {
-    pub(super) record: Incident,
-    /// By the time of the event.
+    pub(super) incident: Incident,
+    /// The timeline, sorted by the time of the event.
     pub(super) entries: Vec<Entry>,
+    /// The search for all alerts of the incident that the user may see.
     query: Query,
+    /// Why the timeline is incomplete, if it is.
     missing: Option<String>,
 }
 
-/// A finding with its first alert in the incident.
+/// An entry of the timeline: a finding with its first alert in the incident.
 pub(super) struct Entry {
+    /// The first alert, as the history stores it.
     stored: HistoryAlert,
-    /// The same with its processes.
+    /// The first alert, parsed and with its processes.
     pub(super) alert: Alert,
     counts: FindingCounts,
-    /// Time of the event of its latest alert.
+    /// The time of the event of the finding's latest alert.
     last_time: String,
 }
 
 impl Report {
+    /// Reads the incident with this ID. It is not found if the user may see none of its findings.
     pub(super) async fn read(api: &Api, principal: &Principal, id: &str) -> Result<Self, ApiError> {
-        let (record, now) = (find(api, id)?, api.view.now());
-        let (query, has_scope) = (
-            incidents::alerts_of(&record, principal.filter()?),
-            !principal.access.scope.is_empty(),
-        );
-        let read = search::run(api, query.clone(), move |history, query| {
-            let (counted, is_complete) = history.findings(query, now)?;
-            let mut shown = Vec::from_iter(
-                counted
-                    .values()
-                    .map(|it| (it.priority, it.oldest, it.newest)),
-            );
-            shown.sort_unstable();
-            let ends = shown
-                .iter()
-                .take(ENTRIES_MAX)
-                .flat_map(|(_, oldest, newest)| [*oldest, *newest]);
-            let alerts = history.alerts_at(&Vec::from_iter(BTreeSet::from_iter(ends)))?;
-            let visible = if has_scope {
-                history.incidents(query)?.0.into_values().next()
-            } else {
-                None
-            };
-            Ok((
-                counted,
-                alerts,
-                visible,
-                history.missing(query),
-                is_complete,
-            ))
-        });
-        let (counted, alerts, visible, missing, is_complete) = read.await?;
-        let mut record = match has_scope {
-            true => visible
-                .and_then(|counts| incidents::narrow(&record, &counts))
-                .ok_or_else(|| not_found(id))?,
-            false => Incident::clone(&record),
+        let incident = incidents::by_id(api, id)?;
+        let now = api.view.now();
+        let query = incidents::alerts_of(&incident, principal.filter()?);
+        let has_scope = !principal.access.scope.is_empty();
+
+        let stored = search::run(api, query.clone(), move |history, query| {
+            StoredFindings::read(history, query, now, has_scope)
+        })
+        .await?;
+
+        // The incident in the replicated state includes alerts that a user with a scope may not see.
+        let mut incident = if has_scope {
+            let visible = stored.visible.as_ref();
+            visible
+                .and_then(|counts| incidents::narrow(&incident, counts))
+                .ok_or_else(|| incidents::not_found(id))?
+        } else {
+            Incident::clone(&incident)
         };
-        let (findings, stored) = (
-            counted.len(),
-            counted.values().map(|it| it.alerts).sum::<u64>(),
-        );
-        let lacks = || {
-            format!(
-                "the history has {stored} of its {} alerts: the others are too new or too old",
-                record.alerts
-            )
-        };
-        let missing = missing
-            .or_else(|| (!is_complete).then(|| "the search took too long".to_owned()))
-            .or_else(|| {
-                (findings > ENTRIES_MAX).then(|| {
-                    format!("these are the {ENTRIES_MAX} most severe of {findings} findings")
-                })
-            })
-            .or_else(|| (stored < record.alerts).then(lacks));
-        record.alerts = stored;
-        let entry = |stored: &HistoryAlert| {
-            let counts = counted
-                .get(&stored.fingerprint)
-                .filter(|it| it.oldest == stored.cursor)?
-                .clone();
-            let latest = alerts
-                .iter()
-                .find(|it| it.cursor == counts.newest)
-                .unwrap_or(stored);
-            let alert = Alert {
-                processes: stored.processes.clone(),
-                ..Alert::from_falco_json(&stored.alert_json).ok()?
-            };
-            Some(Entry {
-                stored: stored.clone(),
-                alert,
-                counts,
-                last_time: alerts::describe(latest).time,
-            })
-        };
-        let mut entries: Vec<Entry> = alerts.iter().filter_map(entry).collect();
-        entries.sort_by_key(|entry| (entry.alert.time, entry.stored.cursor));
+        let missing = stored.gap(incident.alerts);
+        incident.alerts = stored.count_alerts();
+
         Ok(Self {
-            record,
-            entries,
+            incident,
+            entries: stored.timeline(),
             query,
             missing,
         })
     }
 
+    /// Converts the report for the response, and adds the process tree, the notes and the
+    /// receivers that were notified.
     pub(super) async fn details(
         self,
         api: &Api,
         principal: &Principal,
     ) -> Result<rest::IncidentDetails, ApiError> {
-        let Self {
-            record,
-            entries,
-            query,
-            missing,
-        } = self;
-        let first: Vec<HistoryAlert> = entries.iter().map(|entry| entry.stored.clone()).collect();
-        let (mut repetitions, mut complete) = (Vec::new(), missing.is_none());
-        if entries
+        let (tree, process_indexes) = self.process_tree(api).await?;
+        let mut details = rest::IncidentDetails {
+            origin: self.origin(),
+            tree,
+            missing: self.missing.clone(),
+            ..rest::IncidentDetails::default()
+        };
+
+        let now = api.view.now();
+        api.view.read(&mut |state| {
+            details.incident = incidents::describe(state, &self.incident, now);
+            details.timeline = self
+                .entries
+                .iter()
+                .zip(&process_indexes)
+                .map(|(entry, process)| entry.describe(state, *process, now))
+                .collect();
+            details.notified = notified(state, &self.incident);
+
+            // A note can mention what is outside of a user's scope.
+            if principal.access.scope.is_empty() {
+                details.notes = state
+                    .notes()
+                    .filter(|(_, note)| self.is_subject_of(note))
+                    .map(notes::describe)
+                    .collect();
+            }
+        });
+        Ok(details)
+    }
+
+    /// Returns the process tree, and for each entry of the timeline the index of its process.
+    async fn process_tree(
+        &self,
+        api: &Api,
+    ) -> Result<(rest::ProcessTree, Vec<Option<usize>>), ApiError> {
+        let mut complete = self.missing.is_none();
+
+        // The later alerts of a finding can come from other processes than its first alert.
+        let mut repetitions = Vec::new();
+        let has_repetitions = self
+            .entries
             .iter()
-            .any(|entry| entry.counts.alerts > 1 && !entry.alert.processes.is_empty())
-        {
+            .any(|entry| entry.counts.alerts > 1 && !entry.alert.processes.is_empty());
+        if has_repetitions {
             let query = Query {
                 is_oldest_first: true,
                 limit: REPETITIONS_MAX,
-                ..query
+                ..self.query.clone()
             };
             let page = search::run(api, query, |history, query| history.query(query)).await?;
-            (repetitions, complete) = (page.alerts, complete && page.next_cursor.is_none());
+            complete &= page.next_cursor.is_none();
+            repetitions = page.alerts;
         }
-        let (processes, own) = process_tree::build(&first, repetitions.iter());
-        let (now, mut details) = (api.view.now(), rest::IncidentDetails::default());
-        api.view.read(&mut |state| {
-            let describe = |(
-                Entry {
-                    stored,
-                    alert,
-                    counts,
-                    last_time,
-                },
-                process,
-            ): (&Entry, &Option<usize>)| rest::TimelineEntry {
-                alert: alerts::describe(stored),
-                alerts: counts.alerts,
-                last_time: last_time.clone(),
-                activity: alert.activity(),
-                user: alert.actor(),
-                status: state
-                    .tracked_finding(stored.fingerprint)
-                    .and_then(|it| state.status_of(it, now))
-                    .map(to_rest::finding_status),
-                process: *process,
-            };
-            let is_about = |(_, note): &(u64, &Note)| {
-                let is_finding =
-                    |it: &Entry| note.subject == NoteSubject::Finding(it.stored.fingerprint);
-                note.subject == NoteSubject::Alert(record.id) || entries.iter().any(is_finding)
-            };
-            details.incident = incidents::describe(state, &record, now);
-            details.timeline = entries.iter().zip(&own).map(describe).collect();
-            details.notified = notified(state, &record);
-            details.notes = state
-                .notes()
-                .filter(|_| principal.access.scope.is_empty())
-                .filter(is_about)
-                .map(notes::describe)
-                .collect();
-        });
-        // Before the first warning, a host can have notices that have nothing to do with it.
-        let began = entries
+
+        let first_alerts: Vec<HistoryAlert> = self
+            .entries
             .iter()
-            .find(|it| it.alert.priority <= Priority::Warning)
-            .or(entries.first());
-        let origin = began.map(|entry| origin(&entry.alert)).unwrap_or_default();
-        Ok(rest::IncidentDetails {
-            origin,
-            tree: rest::ProcessTree {
-                processes,
-                alerted: None,
-                complete,
-            },
-            missing,
-            ..details
+            .map(|entry| entry.stored.clone())
+            .collect();
+        let (processes, indexes) = process_tree::build(&first_alerts, repetitions.iter());
+        let tree = rest::ProcessTree {
+            processes,
+            alerted: None,
+            complete,
+        };
+        Ok((tree, indexes))
+    }
+
+    /// Returns a sentence about how the incident began.
+    fn origin(&self) -> String {
+        // Before the first warning, a host can have notices that are unrelated to the incident.
+        let first_warning = self
+            .entries
+            .iter()
+            .find(|entry| entry.alert.priority <= Priority::Warning);
+        let first = first_warning.or(self.entries.first());
+        first
+            .map(|entry| describe_origin(&entry.alert))
+            .unwrap_or_default()
+    }
+
+    /// Returns whether a note is about the incident or about a finding of its timeline.
+    fn is_subject_of(&self, note: &Note) -> bool {
+        note.subject == NoteSubject::Alert(self.incident.id)
+            || self
+                .entries
+                .iter()
+                .any(|entry| note.subject == NoteSubject::Finding(entry.stored.fingerprint))
+    }
+}
+
+impl Entry {
+    fn describe(
+        &self,
+        state: &State,
+        process: Option<usize>,
+        now: UnixMillis,
+    ) -> rest::TimelineEntry {
+        let status = state
+            .tracked_finding(self.stored.fingerprint)
+            .and_then(|finding| state.status_of(finding, now));
+        rest::TimelineEntry {
+            alert: alerts::describe(&self.stored),
+            alerts: self.counts.alerts,
+            last_time: self.last_time.clone(),
+            activity: self.alert.activity(),
+            user: self.alert.actor(),
+            status: status.map(to_rest::finding_status),
+            process,
+        }
+    }
+}
+
+/// What the history has of the findings of an incident.
+struct StoredFindings {
+    counts: HashMap<Fingerprint, FindingCounts>,
+    /// The first and the latest alert of each finding, for the [`ENTRIES_MAX`] most severe findings.
+    alerts: Vec<HistoryAlert>,
+    /// The counts of the part of the incident that a user with a scope may see.
+    visible: Option<IncidentCounts>,
+    /// Describes the alerts of this period that the history lacks.
+    missing: Option<String>,
+    /// Whether the search counted all alerts before its time limit.
+    is_complete: bool,
+}
+
+impl StoredFindings {
+    fn read(
+        history: &dyn Backend,
+        query: &Query,
+        now: UnixMillis,
+        has_scope: bool,
+    ) -> Result<Self, HistoryError> {
+        let (counts, is_complete) = history.findings(query, now)?;
+
+        let mut by_severity: Vec<&FindingCounts> = counts.values().collect();
+        by_severity
+            .sort_unstable_by_key(|finding| (finding.priority, finding.oldest, finding.newest));
+        let positions: BTreeSet<_> = by_severity
+            .iter()
+            .take(ENTRIES_MAX)
+            .flat_map(|finding| [finding.oldest, finding.newest])
+            .collect();
+        let alerts = history.alerts_at(&Vec::from_iter(positions))?;
+
+        let visible = if has_scope {
+            let (incidents, _) = history.incidents(query)?;
+            incidents.into_values().next()
+        } else {
+            None
+        };
+
+        Ok(Self {
+            counts,
+            alerts,
+            visible,
+            missing: history.missing(query),
+            is_complete,
+        })
+    }
+
+    fn count_alerts(&self) -> u64 {
+        self.counts.values().map(|finding| finding.alerts).sum()
+    }
+
+    /// Says why the timeline is incomplete, if it is. The incident has `expected` alerts.
+    fn gap(&self, expected: u64) -> Option<String> {
+        let findings = self.counts.len();
+        let stored = self.count_alerts();
+
+        if self.missing.is_some() {
+            self.missing.clone()
+        } else if !self.is_complete {
+            Some("the search took too long".to_owned())
+        } else if findings > ENTRIES_MAX {
+            Some(format!(
+                "these are the {ENTRIES_MAX} most severe of {findings} findings"
+            ))
+        } else if stored < expected {
+            Some(format!(
+                "the history has {stored} of its {expected} alerts: the others are too new or too old"
+            ))
+        } else {
+            None
+        }
+    }
+
+    fn timeline(&self) -> Vec<Entry> {
+        let mut entries: Vec<Entry> = self
+            .alerts
+            .iter()
+            .filter_map(|alert| self.entry(alert))
+            .collect();
+        entries.sort_by_key(|entry| (entry.alert.time, entry.stored.cursor));
+        entries
+    }
+
+    /// Returns the entry of the timeline for an alert, if it is the first alert of its finding.
+    fn entry(&self, stored: &HistoryAlert) -> Option<Entry> {
+        let counts = self.counts.get(&stored.fingerprint)?;
+        if counts.oldest != stored.cursor {
+            return None;
+        }
+
+        let latest = self
+            .alerts
+            .iter()
+            .find(|alert| alert.cursor == counts.newest);
+        let alert = Alert {
+            processes: stored.processes.clone(),
+            ..Alert::from_falco_json(&stored.alert_json).ok()?
+        };
+        Some(Entry {
+            stored: stored.clone(),
+            alert,
+            counts: counts.clone(),
+            last_time: alerts::describe(latest.unwrap_or(stored)).time,
         })
     }
 }
 
-fn notified(state: &State, record: &Incident) -> Vec<rest::Notified> {
+/// Returns the receivers that were notified about an incident, each with its first delivery.
+fn notified(state: &State, incident: &Incident) -> Vec<rest::Notified> {
     let mut first = BTreeMap::new();
-    for (receiver, at) in state.deliveries_about(record) {
+    for (receiver, at) in state.deliveries_about(incident) {
         first.entry(receiver).or_insert(at);
     }
     first
@@ -224,31 +317,24 @@ fn notified(state: &State, record: &Incident) -> Vec<rest::Notified> {
 }
 
 /// Says in which process and as which user an alert happened.
-fn origin(alert: &Alert) -> String {
-    let Some(actor) = alert
-        .actor()
-        .or_else(|| Some(alert.processes.first()?.user.to_string()))
-    else {
+fn describe_origin(alert: &Alert) -> String {
+    let process = alert.processes.first();
+    let Some(actor) = alert.actor().or_else(|| Some(process?.user.to_string())) else {
         return String::new();
     };
     if &*alert.source == "k8s_audit" {
         return format!("Began with a request of {actor} to Kubernetes.");
     }
-    let parent = alert.processes.get(1).map(|it| {
-        format!(
-            "{} (pid {})",
-            it.command_line.split(' ').next().unwrap_or_default(),
-            it.pid
-        )
-    });
-    let parent = parent
-        .or_else(|| alert.text("proc.pname").map(str::to_owned))
-        .map(|parent| format!(" in {parent}"));
-    let login = match alert
-        .processes
-        .first()
-        .and_then(|process| process.origin.as_deref())
-    {
+
+    let mut text = "Began".to_owned();
+    if let Some(parent) = alert.processes.get(1) {
+        let program = parent.command_line.split(' ').next().unwrap_or_default();
+        text += &format!(" in {program} (pid {})", parent.pid);
+    } else if let Some(parent) = alert.text("proc.pname") {
+        text += &format!(" in {parent}");
+    }
+
+    let login = match process.and_then(|process| process.origin.as_deref()) {
         Some(Origin::Login { user, address }) if address.is_empty() => {
             format!(", in a login of {user}")
         }
@@ -256,16 +342,17 @@ fn origin(alert: &Alert) -> String {
         Some(Origin::Service { .. }) => ", without a login".to_owned(),
         None => String::new(),
     };
-    let user = alert
-        .text("user.name")
-        .filter(|_| !login.is_empty())
-        .unwrap_or(&actor);
-    let pod = alert
-        .pod()
-        .map(|(_, pod)| format!(" Pod {pod} on {}.", alert.hostname));
-    let image = alert
-        .text("container.image.repository")
-        .map(|image| format!(" Image {image}."));
-    let [parent, pod, image] = [parent, pod, image].map(Option::unwrap_or_default);
-    format!("Began{parent} as {user}{login}.{pod}{image}")
+    let user = match alert.text("user.name") {
+        Some(user) if !login.is_empty() => user,
+        _ => actor.as_str(),
+    };
+    text += &format!(" as {user}{login}.");
+
+    if let Some((_, pod)) = alert.pod() {
+        text += &format!(" Pod {pod} on {}.", alert.hostname);
+    }
+    if let Some(image) = alert.text("container.image.repository") {
+        text += &format!(" Image {image}.");
+    }
+    text
 }
