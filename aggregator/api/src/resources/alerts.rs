@@ -15,16 +15,16 @@ use crate::{Api, ApiError};
 
 /// Splits a list of columns; returns `None` if it is empty.
 pub(crate) fn columns(text: &str) -> Option<Vec<String>> {
-    let names = text
+    let names: Vec<String> = text
         .split(',')
         .map(str::trim)
         .filter(|name| !name.is_empty())
         .map(str::to_owned)
         .collect();
-    Some(names).filter(|names: &Vec<String>| !names.is_empty())
+    (!names.is_empty()).then_some(names)
 }
 
-/// Finds the alert of a path.
+/// Finds the alert whose ID is given in the path of a request.
 pub(crate) async fn by_id(
     api: &Api,
     principal: &Principal,
@@ -33,7 +33,8 @@ pub(crate) async fn by_id(
     let id: AlertId = id.parse().map_err(|error| {
         ApiError::parameter("id", error, "`tiercelctl alerts list --ids` shows the IDs")
     })?;
-    let hint = "history.retention_time or retention_size may have removed it; search with GET /api/v1/alerts";
+    let hint = "history.retention_time or retention_size may have removed it; \
+                search with GET /api/v1/alerts";
     find(api, principal, id, hint).await
 }
 
@@ -47,19 +48,14 @@ pub(crate) async fn find(
 ) -> Result<HistoryAlert, ApiError> {
     let api = api.clone();
     let filter = principal.filter()?;
-    let find = move || {
+    let search = move || -> Result<HistoryAlert, ApiError> {
         let mut found = Vec::new();
         api.find_alerts(&[id], &filter, &mut found)?;
-        Ok::<_, ApiError>(
-            found
-                .pop()
-                .ok_or_else(|| api.backend.missing(&Query::default())),
-        )
-    };
-    spawn_blocking(find)
-        .await
-        .map_err(|_| STOPPING)??
-        .map_err(|missing| match missing {
+        if let Some(alert) = found.pop() {
+            return Ok(alert);
+        }
+
+        Err(match api.backend.missing(&Query::default()) {
             Some(missing) => ApiError::NotFound {
                 message: format!("no alert {id}, but {missing}"),
                 hint: "ask another member",
@@ -69,6 +65,8 @@ pub(crate) async fn find(
                 hint,
             },
         })
+    };
+    spawn_blocking(search).await.map_err(|_| STOPPING)?
 }
 
 /// Returns the alert with its ID and these columns, or with all columns.
@@ -79,9 +77,10 @@ pub(crate) fn columns_json(alert: &HistoryAlert, columns: Option<&[String]>) -> 
     let mut alert = alert_map(alert);
     let is_selected = |name: &String| columns.contains(name);
     alert.retain(|name, _| name == "id" || name == "output_fields" || is_selected(name));
-    if let Some(Value::Object(fields)) = alert
-        .get_mut("output_fields")
-        .filter(|_| !is_selected(&"output_fields".into()))
+
+    // A column can also be a single output field.
+    if !columns.iter().any(|name| name == "output_fields")
+        && let Some(Value::Object(fields)) = alert.get_mut("output_fields")
     {
         fields.retain(|name, _| is_selected(name));
     }
@@ -97,7 +96,7 @@ pub(crate) fn describe(alert: &HistoryAlert) -> rest::Alert {
     serde_json::from_str(&alert_json(alert)).unwrap_or_default()
 }
 
-/// Adds our keys before those of Falco, whose text remains as stored.
+/// Returns an alert as JSON: Tiercel's own keys, followed by the stored text in Falco's format.
 pub(crate) fn alert_json(alert: &HistoryAlert) -> String {
     let mut ours = json!({
         "id": alert.alert_id.to_string(),
@@ -110,6 +109,7 @@ pub(crate) fn alert_json(alert: &HistoryAlert) -> String {
     if let Some(id) = alert.incident {
         ours["incident"] = id.to_string().into();
     }
+
     let ours = ours.to_string();
     let without_end = ours.strip_suffix('}').expect("ours is a JSON object");
     let without_start = alert
@@ -164,11 +164,11 @@ pub(crate) fn tree_id(alert: &HistoryAlert) -> Option<String> {
     ))
 }
 
-/// Returns the processes without init and the service that it started: all sessions of an SSH
-/// server and all containers of a runtime have these in common, but are not related.
+/// Returns a chain of processes without init and without the service that init started. All
+/// sessions of an SSH server, and all containers of a runtime, share these two ancestors although
+/// they are not related. The alert's own process is always kept.
 pub(crate) fn specific(processes: &[ProcessSummary]) -> &[ProcessSummary] {
     let init = processes.iter().position(|process| process.pid == INIT_PID);
-    &processes[..init
-        .map_or(processes.len(), |init| init.saturating_sub(1))
-        .max(1)]
+    let end = init.map_or(processes.len(), |init| init.saturating_sub(1));
+    &processes[..end.max(1)]
 }

@@ -9,10 +9,17 @@ use crate::{Api, ApiError};
 /// do not displace other entries of the audit log.
 const REPEAT_INTERVAL_MS: u64 = 60_000;
 
-/// Records a change that this node has made for a user. If that fails, it is only logged, because
-/// the change is already made.
+/// Adds a change that this node has made for a user to the audit log. A failure is only logged,
+/// because the change is already made.
 pub(crate) async fn record(api: &Api, author: &Author, change: Change) {
-    tracing::info!(%author, action = &*change.action, object = &*change.object, after = &*change.after, "changed");
+    tracing::info!(
+        %author,
+        action = &*change.action,
+        object = &*change.object,
+        after = &*change.after,
+        "changed"
+    );
+
     let recorded = api
         .view
         .apply_user_action(author.clone(), UserAction::Record(change))
@@ -39,14 +46,13 @@ pub(crate) async fn record_once(api: &Api, author: &Author, change: Change) {
     }
 }
 
-/// Applies a change of a user to the replicated state, which makes the sender its author.
+/// Applies a user's action to the replicated state, with the sender of the request as its author.
 pub(crate) async fn apply_user_action(
     api: &Api,
     principal: &Principal,
     action: UserAction,
 ) -> Result<(), ApiError> {
-    Ok(api
-        .view
-        .apply_user_action(principal.confirmed_author(api)?, action)
-        .await??)
+    let author = principal.confirmed_author(api)?;
+    api.view.apply_user_action(author, action).await??;
+    Ok(())
 }

@@ -258,7 +258,8 @@ pub(crate) async fn check_reach(
 ) -> Result<(), ApiError> {
     let is_expected = matches!(
         status,
-        NewStatus::Resolved { classification, .. } if *classification != Classification::TruePositive
+        NewStatus::Resolved { classification, .. }
+            if *classification != Classification::TruePositive
     );
     if !is_expected || filter.conditions.is_empty() {
         return Ok(());

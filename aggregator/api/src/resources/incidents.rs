@@ -101,8 +101,8 @@ pub(crate) async fn within(
     Ok((incidents, complete))
 }
 
-/// Returns a copy of an incident as if it had only the alerts in `counts`. Returns `None` if none of
-/// its findings has such an alert.
+/// Returns a copy of an incident as if it had only the alerts in `counts`. Returns `None` if none
+/// of its findings has such an alert.
 pub(crate) fn narrow(incident: &Incident, counts: &IncidentCounts) -> Option<Incident> {
     let mut incident = incident.clone();
 
@@ -184,7 +184,7 @@ pub(crate) async fn fingerprints(
 /// one of its findings.
 pub(crate) fn describe(state: &State, incident: &Incident, now: UnixMillis) -> rest::Incident {
     let mut findings = Vec::new();
-    let mut decisions = Vec::new();
+    let mut decisions: Vec<&Decision> = Vec::new();
     for listed in &incident.findings {
         let Some(finding) = state.tracked_finding(listed.fingerprint) else {
             continue;
@@ -200,7 +200,7 @@ pub(crate) fn describe(state: &State, incident: &Incident, now: UnixMillis) -> r
 
     let latest_decision = decisions
         .into_iter()
-        .max_by_key(|decision: &&Decision| decision.since());
+        .max_by_key(|decision| decision.since());
     let hostnames: BTreeSet<String> = incident
         .places
         .iter()

@@ -1,4 +1,4 @@
-//! What several handlers read, show or change.
+//! Code that several handlers share to read, show or change the resources of the API.
 
 pub(crate) mod alerts;
 pub(crate) mod audit;

@@ -7,7 +7,7 @@ use tiercel_state::State;
 
 use crate::{Api, ApiError};
 
-/// What a client has received.
+/// How far a client has read the alerts, the changes of findings and the notes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) alerts: Option<Cursor>,
@@ -32,12 +32,13 @@ impl Position {
         position
     }
 
-    /// Parses the ID of an event or the `head` of a list. That of alerts contains only their
-    /// position.
+    /// Parses the ID of a stream event, or the `head` of a list. The `head` of a list of alerts has
+    /// only the position of the alerts; findings and notes then continue from now.
     pub(crate) fn parse(text: &str, api: &Api) -> Result<Self, ApiError> {
         let invalid = |error: &dyn fmt::Display| {
             ApiError::parameter("after", error, "`head` of an earlier response")
         };
+
         let mut parts = text.split('.');
         let alerts = parts
             .next()
@@ -45,12 +46,14 @@ impl Position {
             .map(str::parse)
             .transpose();
         let alerts = alerts.map_err(|error| invalid(&error))?;
+
         let (Some(finding_change), Some(note)) = (parts.next(), parts.next()) else {
             return Ok(Self {
                 alerts,
                 ..Self::current(api)
             });
         };
+
         let number = |text: &str| text.parse().map_err(|error| invalid(&error));
         Ok(Self {
             alerts,

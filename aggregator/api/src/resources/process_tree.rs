@@ -10,8 +10,8 @@ use tiercel_state::{UnixMillis, rfc3339};
 
 use crate::resources::to_rest;
 
-/// Returns the processes of all alerts in the order of the response, and the index of the process
-/// of each of the `own` alerts. There can be several topmost processes.
+/// Joins the processes of alerts to a tree, which can have several roots. Returns the processes in
+/// depth-first order, and for each of the `own` alerts the index of its process.
 pub(crate) fn build<'a>(
     own: &'a [HistoryAlert],
     related: impl Iterator<Item = &'a HistoryAlert>,
@@ -22,61 +22,44 @@ pub(crate) fn build<'a>(
     for alert in related.filter(|alert| !known.contains(&alert.cursor)) {
         tree.add(alert);
     }
+
     tree.bridge_gaps();
     let (processes, positions) = tree.depth_first();
-    (
-        processes,
-        nodes
-            .into_iter()
-            .map(|node| Some(positions[node?]))
-            .collect(),
-    )
+    let own_positions = nodes
+        .into_iter()
+        .map(|node| Some(positions[node?]))
+        .collect();
+    (processes, own_positions)
 }
 
 #[derive(Debug, Default)]
 struct Tree<'a> {
     nodes: Vec<Node<'a>>,
-    /// By sender and PID.
+    /// The indexes of the nodes by sender and PID. A PID can be reused by several processes.
     by_pid: HashMap<(&'a str, u32), Vec<usize>>,
 }
 
 #[derive(Debug)]
 struct Node<'a> {
     process: &'a ProcessSummary,
-    /// The alert that has named it first.
+    /// The first alert that named this process.
     alert: &'a HistoryAlert,
     parent: Option<usize>,
+    /// Whether unknown processes may be between this process and its `parent`.
     is_indirect: bool,
     alerts: Vec<rest::ProcessAlert>,
 }
 
 impl<'a> Tree<'a> {
-    /// Adds an alert and its processes, and returns the node of its own one.
+    /// Adds an alert and its chain of processes. Returns the node of the alert's own process.
     fn add(&mut self, alert: &'a HistoryAlert) -> Option<usize> {
         let mut parent = None;
         for process in alert.processes.iter().rev() {
-            let same_pid = self
-                .by_pid
-                .entry((&alert.sender.name, process.pid))
-                .or_default();
-            let node = same_pid
-                .iter()
-                .copied()
-                .find(|it| self.nodes[*it].process.is_same(process))
-                .unwrap_or_else(|| {
-                    same_pid.push(self.nodes.len());
-                    self.nodes.push(Node {
-                        process,
-                        alert,
-                        parent: None,
-                        is_indirect: false,
-                        alerts: Vec::new(),
-                    });
-                    self.nodes.len() - 1
-                });
+            let node = self.find_or_insert(alert, process);
             self.adopt(node, parent);
             parent = Some(node);
         }
+
         let alerts = &mut self.nodes[parent?].alerts;
         match alerts.iter_mut().find(|known| known.rule == alert.rule) {
             Some(known) => known.count += 1,
@@ -90,55 +73,88 @@ impl<'a> Tree<'a> {
         parent
     }
 
-    /// Sets the parent of a node without one, unless contradictory data would create a cycle.
+    /// Returns the node of a process, and creates the node if the process is new.
+    fn find_or_insert(&mut self, alert: &'a HistoryAlert, process: &'a ProcessSummary) -> usize {
+        let same_pid = self
+            .by_pid
+            .entry((&alert.sender.name, process.pid))
+            .or_default();
+        let known = same_pid
+            .iter()
+            .copied()
+            .find(|node| self.nodes[*node].process.is_same(process));
+        if let Some(node) = known {
+            return node;
+        }
+
+        let node = self.nodes.len();
+        same_pid.push(node);
+        self.nodes.push(Node {
+            process,
+            alert,
+            parent: None,
+            is_indirect: false,
+            alerts: Vec::new(),
+        });
+        node
+    }
+
+    /// Sets the parent of a node that has none, unless contradictory data would create a cycle.
+    /// Returns whether the parent was set.
     fn adopt(&mut self, node: usize, parent: Option<usize>) -> bool {
-        let mut ancestors = std::iter::successors(parent, |it| self.nodes[*it].parent);
-        let is_set =
-            parent.is_some() && self.nodes[node].parent.is_none() && ancestors.all(|it| it != node);
+        let mut ancestors = std::iter::successors(parent, |ancestor| self.nodes[*ancestor].parent);
+        let is_set = parent.is_some()
+            && self.nodes[node].parent.is_none()
+            && ancestors.all(|ancestor| ancestor != node);
         if is_set {
             self.nodes[node].parent = parent;
         }
         is_set
     }
 
-    /// Puts processes whose ancestors are unknown below the first process of their tree, if another
-    /// alert has named that.
+    /// Attaches each process whose parent is unknown to the first process of its tree
+    /// (`proc.tree`), if another alert has named that first process.
     fn bridge_gaps(&mut self) {
         for node in 0..self.nodes.len() {
             let Node { alert, process, .. } = self.nodes[node];
+
             // `proc.tree` begins with the PID.
             let pid = alert.processes[0].tree.as_deref().and_then(|tree| {
-                tree.split(|it: char| !it.is_ascii_digit())
+                tree.split(|c: char| !c.is_ascii_digit())
                     .next()?
                     .parse()
                     .ok()
             });
+
             let same_pid = pid
                 .and_then(|pid| self.by_pid.get(&(&*alert.sender.name, pid)))
                 .into_iter()
                 .flatten();
             let first = same_pid
                 .copied()
-                .find(|it| self.nodes[*it].process.started_at <= process.started_at);
+                .find(|other| self.nodes[*other].process.started_at <= process.started_at);
             self.nodes[node].is_indirect = self.adopt(node, first);
         }
     }
 
-    /// Also returns the position of each node.
+    /// Returns the processes in depth-first order, and for each node its position in that order.
     fn depth_first(mut self) -> (Vec<rest::Process>, Vec<usize>) {
         let mut children: HashMap<Option<usize>, Vec<usize>> = HashMap::new();
-        self.nodes
-            .iter()
-            .enumerate()
-            .for_each(|(index, node)| children.entry(node.parent).or_default().push(index));
-        children.values_mut().for_each(|it| {
-            it.sort_by_key(|child| Reverse((self.nodes[*child].process.started_at, *child)))
-        });
-        let (mut processes, mut positions) = (Vec::new(), vec![0; self.nodes.len()]);
+        for (index, node) in self.nodes.iter().enumerate() {
+            children.entry(node.parent).or_default().push(index);
+        }
+        // The youngest sibling comes first, so that the oldest is the first to be popped.
+        for siblings in children.values_mut() {
+            siblings.sort_by_key(|child| Reverse((self.nodes[*child].process.started_at, *child)));
+        }
+
+        let mut processes = Vec::new();
+        let mut positions = vec![0; self.nodes.len()];
         let mut pending = children.remove(&None).unwrap_or_default();
         while let Some(index) = pending.pop() {
             positions[index] = processes.len();
             pending.extend(children.remove(&Some(index)).into_iter().flatten());
+
             let Node {
                 process,
                 alert,

@@ -23,14 +23,15 @@ impl Drop for Cancel {
     }
 }
 
-/// Adds the status and owner of all findings if the conditions or one of the counted fields need
-/// them.
+/// Adds the status and the owner of all findings to a query, if its conditions or the `counted`
+/// fields use `status` or `owner`. The history does not store these two fields.
 pub(crate) fn add_findings(api: &Api, query: &mut Query, counted: &[String]) {
     let is_needed =
         |name: &str| query.filter.tests(name) || counted.iter().any(|field| field == name);
     if !is_needed("status") && !is_needed("owner") {
         return;
     }
+
     let now = api.view.now();
     let mut findings = FindingStates::new();
     api.view.read(&mut |state| {
@@ -52,7 +53,7 @@ pub(crate) async fn run<T: Send + 'static>(
     run_in(api, api.backend.clone(), query, search).await
 }
 
-/// Runs a search like [`run`], for example in the history of this node if only new alerts matter.
+/// Like [`run`], but in a given backend. The history of this node is enough for new alerts.
 pub(crate) async fn run_in<T: Send + 'static>(
     api: &Api,
     backend: Arc<dyn Backend>,
@@ -62,9 +63,11 @@ pub(crate) async fn run_in<T: Send + 'static>(
     if query.filter.findings.is_empty() {
         add_findings(api, &mut query, &[]);
     }
-    // A clone of an earlier query has its flag, which is set by now.
+
+    // A clone of an earlier query shares the flag of that query, which is already set.
     query.cancelled = Arc::default();
     let _cancel = Cancel(Arc::clone(&query.cancelled));
+
     let permit = backend.permits().acquire().await.map_err(|_| STOPPING)?;
     let search = move || {
         // A cancelled search keeps its permit until it has stopped.

@@ -45,8 +45,10 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
         &ring::digest::SHA256,
         style.as_bytes(),
     ));
+
     format!(
-        "default-src 'none'; style-src 'sha256-{digest}'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+        "default-src 'none'; style-src 'sha256-{digest}'; form-action 'self'; \
+         base-uri 'none'; frame-ancestors 'none'"
     )
 });
 
@@ -62,14 +64,14 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
     Router::new().route("/actions/{token}", get(show).post(apply))
 }
 
-/// Says what the link does, and asks for a confirmation.
+/// Shows what the link does, and asks for a confirmation.
 async fn show(State(api): State<Arc<Api>>, Path(token): Path<String>) -> Response {
     match verify(&api, &token) {
         Ok(link) => {
             let (button, description) = describe(&link.action);
             let form = format!(
-                "<form method=\"post\"><label>Your name or a comment <input name=\"note\" maxlength=\"200\"></label>\
-                 <button>{button}</button></form>"
+                "<form method=\"post\"><label>Your name or a comment \
+                 <input name=\"note\" maxlength=\"200\"></label><button>{button}</button></form>"
             );
             page(StatusCode::OK, &description, &form)
         }
@@ -77,7 +79,7 @@ async fn show(State(api): State<Arc<Api>>, Path(token): Path<String>) -> Respons
     }
 }
 
-/// Does what the page said.
+/// Applies the action of the link after the user has confirmed it.
 async fn apply(
     State(api): State<Arc<Api>>,
     Path(token): Path<String>,
@@ -116,6 +118,7 @@ async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), A
         note: note.clone(),
         idle_timeout_ms: UNTIL_RESOLVED_MS,
     };
+
     let action = match link.action.clone() {
         LinkAction::Acknowledge { fingerprint, .. } => UserAction::SetStatus {
             fingerprints: vec![fingerprint],
@@ -126,9 +129,11 @@ async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), A
             status,
         },
         LinkAction::AcknowledgeIncident { id, root, .. } => {
-            // A record with one finding is removed when it ends.
-            let fingerprints = match incidents::record(api, id) {
-                Some(record) => incidents::fingerprints(api, &record, Filter::default()).await?,
+            // A candidate that never got a second finding is removed when it ends.
+            let fingerprints = match incidents::get(api, id) {
+                Some(incident) => {
+                    incidents::fingerprints(api, &incident, Filter::default()).await?
+                }
                 None => vec![root],
             };
             UserAction::SetStatus {
@@ -137,14 +142,15 @@ async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), A
             }
         }
         LinkAction::Silence { rule, hostname } => {
-            let matchers = [("rule", rule), ("hostname", hostname)]
-                .into_iter()
-                .filter(|(_, value)| !value.is_empty());
-            let matchers = matchers
-                .map(|(name, value)| Matcher::of_parts(name, "=", &value))
-                .collect::<Result<_, _>>();
-            let matchers =
-                matchers.map_err(|error| ApiError::parameter("rule", error, "a valid matcher"))?;
+            let mut matchers = Vec::new();
+            for (name, value) in [("rule", rule), ("hostname", hostname)] {
+                if !value.is_empty() {
+                    let matcher = Matcher::of_parts(name, "=", &value)
+                        .map_err(|error| ApiError::parameter("rule", error, "a valid matcher"))?;
+                    matchers.push(matcher);
+                }
+            }
+
             let now = api.view.now();
             UserAction::SetSilence(Silence {
                 id: Uuid::new_v4(),
@@ -159,6 +165,7 @@ async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), A
             })
         }
     };
+
     let author = Author::new(
         AuthorKind::Link,
         format!("in notification {} to {}", link.notification, link.receiver),
@@ -169,14 +176,17 @@ async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), A
     if let UserAction::SetSilence(silence) = &action {
         findings::silence(api, &author, silence).await;
     }
-    tracing::info!(%author, action = describe(&link.action).0, "link in a notification was used");
+
+    let (button, _) = describe(&link.action);
+    tracing::info!(%author, action = button, "link in a notification was used");
     Ok(())
 }
 
 /// Returns the text of the button and a description.
 fn describe(action: &LinkAction) -> (&'static str, String) {
     let acknowledge = |subject: String| {
-        let meaning = "you are working on it. Repetitions are not notified until it is resolved; new findings are";
+        let meaning = "you are working on it. Repetitions are not notified until it is \
+                       resolved; new findings are";
         ("Acknowledge", format!("Acknowledge {subject}: {meaning}."))
     };
     match action {

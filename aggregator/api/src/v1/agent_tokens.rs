@@ -7,7 +7,8 @@ use std::time::Duration;
 use axum::extract::State;
 use tiercel_rest as rest;
 use tiercel_state::{
-    AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Change, UserAction, rfc3339,
+    AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Change, UnixMillis, UserAction,
+    rfc3339,
 };
 use tiercel_tls::Role;
 
@@ -47,10 +48,10 @@ pub(crate) async fn list(
 pub(crate) async fn create(
     State(api): State<Arc<Api>>,
     principal: Principal,
-    Json(body): Json<rest::NewAgentToken>,
+    Json(rest::NewAgentToken { uses, expires_in }): Json<rest::NewAgentToken>,
 ) -> Result<Json<rest::TokenAdded>, ApiError> {
-    let rest::NewAgentToken { uses, expires_in } = body;
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
+
     let hint = "a time such as 1h or 30days, at most a year";
     let lifetime = query::parse_duration(
         "expires_in",
@@ -60,6 +61,7 @@ pub(crate) async fn create(
         hint,
     )?;
     let expires_at = api.view.now().plus(lifetime);
+
     let id = format!("{:08x}", rand::random::<u32>());
     let (rest::Secret(secret), hash) = new_secret(&id);
     let token = ca.token(&secret).map_err(|error| {
@@ -68,6 +70,7 @@ pub(crate) async fn create(
             message: "failed to read the CA certificate",
         }
     })?;
+
     let uses = uses.map_or(1, NonZeroU32::get);
     let change = AgentTokenChange::Create {
         id: id.into(),
@@ -78,6 +81,7 @@ pub(crate) async fn create(
         },
     };
     apply_user_action(&api, &principal, UserAction::ChangeAgentToken(change)).await?;
+
     Ok(Json(rest::TokenAdded {
         token: rest::Secret(token),
         expires_at: rfc3339(expires_at),
@@ -107,37 +111,8 @@ pub(crate) async fn join(
     } = body;
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
     let (author, action) = check_token(&api, &token, &name).await?;
-    // Whoever has a token must not be able to replace a running agent unnoticed.
-    let (mut is_connected, mut revocation) = (false, None);
-    api.view.read(&mut |state| {
-        revocation = state.revocations().get(Role::Agent, &name).cloned();
-        is_connected = state
-            .agents()
-            .get(&name)
-            .is_some_and(|agent| agent.state == AgentState::Connected);
-    });
-    let is_shared = author.name.as_ref() == SHARED_TOKEN;
-    if revocation
-        .as_ref()
-        .is_some_and(|revocation| !revocation.admits(&sha256(&token), is_shared))
-    {
-        let message =
-            format!("agent {name} is revoked, and this token is not known to be newer than that");
-        return Err(ApiError::Forbidden {
-            message,
-            hint: "`tiercelctl agents token create` creates a new one".to_owned(),
-        });
-    }
-    if is_connected {
-        let hint =
-            "stop the agent and wait until `tiercelctl agents list` shows it as stopped or offline"
-                .to_owned();
-        return Err(ApiError::Rejected {
-            message: format!("agent {name} is connected"),
-            hint,
-        });
-    }
-    let revoked_at = revocation.map(|revocation| revocation.at);
+    let revoked_at = check_name(&api, &name, &token, &author)?;
+
     let certificate = ca
         .issue(&name, &signing_request, revoked_at)
         .map_err(|error| ApiError::InvalidParameter {
@@ -146,6 +121,7 @@ pub(crate) async fn join(
         })?;
     api.view.apply_user_action(author.clone(), action).await??;
     tracing::info!(agent = name, %author, "agent joined");
+
     let aggregators = api
         .view
         .status()
@@ -159,22 +135,60 @@ pub(crate) async fn join(
     }))
 }
 
-/// The author of joins with the token from the configuration.
+/// The author in the audit log when an agent joins with the shared token from the configuration.
 const SHARED_TOKEN: &str = "agent_ca.token_file";
 
-/// Returns the action that admits the agent.
+/// Fails if a host must not join under this name with this token. Otherwise returns when an earlier
+/// agent with this name was revoked, if one was.
+fn check_name(
+    api: &Api,
+    name: &str,
+    token: &str,
+    author: &Author,
+) -> Result<Option<UnixMillis>, ApiError> {
+    let mut revocation = None;
+    let mut is_connected = false;
+    api.view.read(&mut |state| {
+        revocation = state.revocations().get(Role::Agent, name).cloned();
+        is_connected = state
+            .agents()
+            .get(name)
+            .is_some_and(|agent| agent.state == AgentState::Connected);
+    });
+
+    let is_shared = author.name.as_ref() == SHARED_TOKEN;
+    if let Some(revocation) = &revocation
+        && !revocation.admits(&sha256(token), is_shared)
+    {
+        let message =
+            format!("agent {name} is revoked, and this token is not known to be newer than that");
+        return Err(ApiError::Forbidden {
+            message,
+            hint: "`tiercelctl agents token create` creates a new one".to_owned(),
+        });
+    }
+
+    // Whoever has a token must not be able to replace a running agent unnoticed.
+    if is_connected {
+        let hint = "stop the agent and wait until `tiercelctl agents list` shows it as stopped or \
+                    offline";
+        return Err(ApiError::Rejected {
+            message: format!("agent {name} is connected"),
+            hint: hint.to_owned(),
+        });
+    }
+    Ok(revocation.map(|revocation| revocation.at))
+}
+
+/// Verifies a token. Returns the action that admits the agent, and the author of that action.
 async fn check_token(
     api: &Api,
     token: &str,
     agent: &str,
 ) -> Result<(Author, UserAction), ApiError> {
-    if api
-        .auth
-        .agent_token
-        .as_ref()
-        .is_some_and(|known| known.matches(token))
-    {
-        // For revocations.
+    let shared_token = api.auth.agent_token.as_ref();
+    if shared_token.is_some_and(|shared| shared.matches(token)) {
+        // The caller checks the revocations next, so they must be up to date.
         api.operations.catch_up().await?;
         let author = Author::new(AuthorKind::Token, SHARED_TOKEN);
         return Ok((
@@ -182,14 +196,17 @@ async fn check_token(
             UserAction::Record(Change::new("join agent", agent, "", "")),
         ));
     }
+
     let rejected = || ApiError::Forbidden {
         message: "unknown, used or expired agent token".to_owned(),
         hint: "`tiercelctl agents token create` creates one".to_owned(),
     };
     let (id, hash) = parse_secret(token).ok_or_else(rejected)?;
-    // It may have been created through another member a moment ago.
+
+    // The token may have been created through another member a moment ago.
     let _lookup = api.auth.lookups.acquire().await.ok();
     api.operations.catch_up().await?;
+
     let now = api.view.now();
     let mut is_valid = false;
     api.view.read(&mut |state| {
@@ -197,24 +214,22 @@ async fn check_token(
         is_valid = tokens
             .any(|(known, token)| *known == id && token.hash == hash && now < token.expires_at);
     });
+    if !is_valid {
+        return Err(rejected());
+    }
+
+    let author = Author::new(AuthorKind::Token, id.clone());
     let change = AgentTokenChange::Use {
-        id: id.clone(),
+        id,
         agent: agent.into(),
     };
-    let admitted = (
-        Author::new(AuthorKind::Token, id),
-        UserAction::ChangeAgentToken(change),
-    );
-    if is_valid {
-        Ok(admitted)
-    } else {
-        Err(rejected())
-    }
+    Ok((author, UserAction::ChangeAgentToken(change)))
 }
 
 fn no_ca() -> ApiError {
     ApiError::NotFound {
         message: "this aggregator issues no certificates to agents".to_owned(),
-        hint: "set `agent_ca` in aggregator.yaml on all aggregators, or use `tiercel-certs issue agent NAME`",
+        hint: "set `agent_ca` in aggregator.yaml on all aggregators, or use \
+               `tiercel-certs issue agent NAME`",
     }
 }

@@ -32,18 +32,53 @@ pub(crate) struct Selection {
     cursor: Option<String>,
 }
 
-/// Position in the list: the state, whether the agent needs no attention, and its name.
-type Place<'a> = (AgentState, bool, &'a str);
+/// The position of an agent in the list, which is sorted by these fields.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place<'a> {
+    state: AgentState,
+    /// Whether the agent needs no attention.
+    is_fine: bool,
+    name: &'a str,
+}
 
-fn cursor_text((state, is_fine, name): Place<'_>) -> String {
-    format!("{}.{}.{name}", state.name(), u8::from(is_fine))
+/// An agent in the list.
+struct Row<'a> {
+    place: Place<'a>,
+    agent: &'a Agent,
+    differences: Vec<&'static str>,
+}
+
+impl<'a> Row<'a> {
+    fn new(name: &'a str, agent: &'a Agent, differences: Vec<&'static str>) -> Self {
+        let is_fine = differences.is_empty()
+            && agent.report.missing.is_empty()
+            && agent.report.components.is_empty();
+        Self {
+            place: Place {
+                state: agent.state,
+                is_fine,
+                name,
+            },
+            agent,
+            differences,
+        }
+    }
+}
+
+fn cursor_text(place: Place<'_>) -> String {
+    let is_fine = u8::from(place.is_fine);
+    format!("{}.{is_fine}.{}", place.state.name(), place.name)
 }
 
 fn parse_cursor(text: &str) -> Result<Place<'_>, ApiError> {
     let parse = || {
         let (state, rest) = text.split_once('.')?;
         let (is_fine, name) = rest.split_once('.')?;
-        Some((parse_state(state).ok()?, is_fine == "1", name))
+        Some(Place {
+            state: parse_state(state).ok()?,
+            is_fine: is_fine == "1",
+            name,
+        })
     };
     parse().ok_or_else(|| {
         ApiError::parameter(
@@ -62,56 +97,41 @@ pub(crate) async fn list(
     let state = selection.state.as_deref().map(parse_state).transpose()?;
     let after = selection.cursor.as_deref().map(parse_cursor).transpose()?;
     let text = selection.q.as_deref().unwrap_or_default().to_lowercase();
+    let limit = selection.limit.unwrap_or(usize::MAX);
+
     let mut document = rest::Agents::default();
     api.view.read(&mut |cluster| {
         let majority = Majority::of(cluster);
         let mut rows: Vec<_> = cluster
             .agents()
             .iter()
-            .filter(|(name, agent)| {
-                state.is_none_or(|state| agent.state == state)
-                    && name.to_lowercase().contains(&text)
-            })
-            .map(|(name, agent)| {
-                let differences = majority.differences(name, agent);
-                let is_fine = differences.is_empty()
-                    && agent.report.missing.is_empty()
-                    && agent.report.components.is_empty();
-                ((agent.state, is_fine, &**name), differences, agent)
-            })
+            .filter(|(_, agent)| state.is_none_or(|state| agent.state == state))
+            .filter(|(name, _)| name.to_lowercase().contains(&text))
+            .map(|(name, agent)| Row::new(name, agent, majority.differences(name, agent)))
             .collect();
-        let total = rows.len();
-        rows.retain(|(place, ..)| after.is_none_or(|after| *place > after));
-        rows.sort_by_key(|(place, ..)| *place);
-        let limit = selection.limit.unwrap_or(usize::MAX);
-        let has_more = rows.len() > limit;
-        rows.truncate(limit);
-        let next_cursor = rows
-            .last()
-            .filter(|_| has_more)
-            .map(|(place, ..)| cursor_text(*place));
-        let count = |state| {
-            cluster
-                .agents()
-                .iter()
-                .filter(|(_, agent)| agent.state == state)
-                .count()
-        };
-        let counts = AgentState::ALL
-            .map(|state| (state.name().to_owned(), count(state)))
-            .into();
-        let agents = rows
+        document.total = rows.len();
+
+        rows.retain(|row| after.is_none_or(|after| row.place > after));
+        rows.sort_by_key(|row| row.place);
+        if rows.len() > limit {
+            rows.truncate(limit);
+            document.next_cursor = rows.last().map(|row| cursor_text(row.place));
+        }
+
+        document.agents = rows
             .iter()
-            .map(|((_, _, name), differences, agent)| describe(cluster, name, agent, differences))
+            .map(|row| describe(cluster, row.place.name, row.agent, &row.differences))
             .collect();
-        document = rest::Agents {
-            agents,
-            total,
-            counts,
-            next_cursor,
-        };
+        document.counts = AgentState::ALL
+            .map(|state| (state.name().to_owned(), count(cluster, state)))
+            .into();
     });
     Ok(Json(document))
+}
+
+fn count(cluster: &tiercel_state::State, state: AgentState) -> usize {
+    let agents = cluster.agents().iter();
+    agents.filter(|(_, agent)| agent.state == state).count()
 }
 
 pub(crate) async fn show(
@@ -120,16 +140,12 @@ pub(crate) async fn show(
 ) -> Result<Json<rest::Agent>, ApiError> {
     let mut found = None;
     api.view.read(&mut |cluster| {
-        let agent = cluster.agents().get(&name);
-        found = agent.map(|agent| {
-            describe(
-                cluster,
-                &name,
-                agent,
-                &Majority::of(cluster).differences(&name, agent),
-            )
-        });
+        if let Some(agent) = cluster.agents().get(&name) {
+            let differences = Majority::of(cluster).differences(&name, agent);
+            found = Some(describe(cluster, &name, agent, &differences));
+        }
     });
+
     let missing = || ApiError::NotFound {
         message: format!("unknown agent {name}"),
         hint: "`tiercelctl agents list` shows the names",
@@ -143,14 +159,10 @@ pub(crate) async fn remove(
     principal: Principal,
     Path(name): Path<String>,
 ) -> Result<Json<rest::Empty>, ApiError> {
-    apply_user_action(
-        &api,
-        &principal,
-        UserAction::RemoveAgent {
-            agent: name.as_str().into(),
-        },
-    )
-    .await?;
+    let action = UserAction::RemoveAgent {
+        agent: name.as_str().into(),
+    };
+    apply_user_action(&api, &principal, action).await?;
     tracing::info!(agent = name, author = %principal.author, "agent removed");
     Ok(Json(rest::Empty {}))
 }
@@ -180,6 +192,7 @@ fn describe(
         .dropped_by_class
         .iter()
         .filter(|(_, count)| **count > 0);
+
     rest::Agent {
         name: name.to_owned(),
         state: to_rest::agent_state(agent.state),
@@ -214,12 +227,14 @@ fn describe(
     }
 }
 
-/// How often each value occurs among agents that should have the same one.
+/// Counts the checksums of rules and BPF programs among connected agents that should have the same
+/// checksums, to find the agents that differ.
 struct Majority<'a> {
     cluster: &'a tiercel_state::State,
-    /// By the version of the rule bundle that the agents must use.
+    /// The checksums of the rules, grouped by the version of the assigned rule bundle.
     rules: Votes<u64, &'a Text>,
-    /// The same agent loads the same programs for the same rules on the same kernel.
+    /// The checksums of the BPF programs, grouped by agent version, kernel and rules. These three
+    /// decide which programs an agent loads.
     programs: Votes<[&'a Text; 3], &'a Text>,
 }
 
@@ -246,7 +261,7 @@ impl<'a> Majority<'a> {
         majority
     }
 
-    /// Returns the values in which the agent differs from most others.
+    /// Returns in what the agent differs from most other agents: `rules`, `programs` or both.
     fn differences(&self, name: &str, agent: &Agent) -> Vec<&'static str> {
         let report = &agent.report;
         let bundle = self.cluster.rule_bundles().report_of(name).assigned;

@@ -43,8 +43,11 @@ pub(crate) async fn list(
         principal.scope()?,
     )?;
     if parameters.oldest_first {
-        (query.is_oldest_first, query.after) = (true, query.after.max(query.cursor.take()));
+        // In this order, the next page consists of the alerts after the cursor.
+        query.is_oldest_first = true;
+        query.after = query.after.max(query.cursor.take());
     }
+
     let columns = parameters.columns.and_then(|text| columns(&text));
     let page = search::run(&api, query, |history, query| history.query(query)).await?;
     Ok(Text::new(page_json(&page, columns.as_deref(), &warnings)))
@@ -59,19 +62,23 @@ pub(crate) async fn show(
     Ok(Text::new(alert_json(&by_id(&api, &principal, &id).await?)))
 }
 
+/// Writes the page as JSON by hand, so that the alerts remain as they are stored.
 fn page_json(page: &Page, columns: Option<&[String]>, warnings: &[String]) -> String {
     let alerts: Vec<String> = page
         .alerts
         .iter()
         .map(|alert| columns_json(alert, columns))
         .collect();
+
     let cursor =
         |cursor: &Option<tiercel_history::Cursor>| json!(cursor.map(|cursor| cursor.to_string()));
     let next_cursor = cursor(&page.next_cursor);
     let head = cursor(&page.head);
     let alerts = alerts.join(",");
-    let (warnings, missing) = (json!(warnings), json!(page.missing));
+    let warnings = json!(warnings);
+    let missing = json!(page.missing);
     format!(
-        "{{\"alerts\":[{alerts}],\"next_cursor\":{next_cursor},\"head\":{head},\"warnings\":{warnings},\"missing\":{missing}}}"
+        "{{\"alerts\":[{alerts}],\"next_cursor\":{next_cursor},\"head\":{head},\
+         \"warnings\":{warnings},\"missing\":{missing}}}"
     )
 }

@@ -32,6 +32,7 @@ pub(crate) async fn list(
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::AuditLog>, ApiError> {
     consistency.wait(&api).await?;
+
     let since = Some(&*filter.since).filter(|text| !text.is_empty());
     let since = since
         .map(|text| query::parse_since(text, api.view.now()))
@@ -41,15 +42,16 @@ pub(crate) async fn list(
         let is_author = [&*entry.author.name, entry.author.person()].contains(&&*filter.by);
         entry.at >= since && (filter.by.is_empty() || is_author)
     };
+
     let mut log = rest::AuditLog::default();
     api.view.read(&mut |state| {
-        log.entries
-            .extend(state.audit_log().filter(|it| is_wanted(it)).map(entry))
+        let entries = state.audit_log().filter(|entry| is_wanted(entry));
+        log.entries.extend(entries.map(describe));
     });
     Ok(Json(log))
 }
 
-fn entry(entry: &AuditEntry) -> rest::AuditEntry {
+fn describe(entry: &AuditEntry) -> rest::AuditEntry {
     let AuditEntry { at, author, change } = entry;
     rest::AuditEntry {
         at: rfc3339(*at),

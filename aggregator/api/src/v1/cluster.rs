@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::State;
-use tiercel_raft::{NodeId, Operation, OperationError, Outcome};
+use tiercel_raft::{NodeId, Operation, OperationError};
 use tiercel_rest::{
     Addresses, Force, HeldPolicy, NewMember, NodeHealth, Replacement, Response, Snapshot,
     TransferTarget,
@@ -21,9 +21,8 @@ use crate::{Api, ApiError};
 pub(crate) async fn add(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Json(body): Json<NewMember>,
+    Json(NewMember { name, raft, ingest }): Json<NewMember>,
 ) -> Result<Json<Response>, ApiError> {
-    let NewMember { name, raft, ingest } = body;
     if Identity::new("any", tiercel_tls::Role::Aggregator, &name).is_err() {
         return Err(ApiError::parameter(
             "name",
@@ -50,32 +49,17 @@ pub(crate) async fn remove(
     Path(node): Path<NodeId>,
     UrlQuery(query): UrlQuery<Force>,
 ) -> Result<Json<Response>, ApiError> {
-    operate(
-        &principal,
-        &api,
-        Operation::Remove {
-            node,
-            force: query.force,
-        },
-    )
-    .await
+    let force = query.force;
+    operate(&principal, &api, Operation::Remove { node, force }).await
 }
 
 pub(crate) async fn promote(
     principal: Principal,
     State(api): State<Arc<Api>>,
     Path(node): Path<NodeId>,
-    Json(body): Json<Force>,
+    Json(Force { force }): Json<Force>,
 ) -> Result<Json<Response>, ApiError> {
-    operate(
-        &principal,
-        &api,
-        Operation::Promote {
-            node,
-            force: body.force,
-        },
-    )
-    .await
+    operate(&principal, &api, Operation::Promote { node, force }).await
 }
 
 pub(crate) async fn replace(
@@ -84,17 +68,12 @@ pub(crate) async fn replace(
     Path(node): Path<NodeId>,
     Json(body): Json<Replacement>,
 ) -> Result<Json<Response>, ApiError> {
-    let Replacement { with: new, force } = body;
-    operate(
-        &principal,
-        &api,
-        Operation::Replace {
-            old: node,
-            new,
-            force,
-        },
-    )
-    .await
+    let operation = Operation::Replace {
+        old: node,
+        new: body.with,
+        force: body.force,
+    };
+    operate(&principal, &api, operation).await
 }
 
 pub(crate) async fn change_address(
@@ -103,23 +82,14 @@ pub(crate) async fn change_address(
     Path(node): Path<NodeId>,
     Json(body): Json<Addresses>,
 ) -> Result<Json<Response>, ApiError> {
-    let Addresses {
-        raft,
-        ingest,
-        force,
-    } = body;
-    check_addresses(&raft, &ingest)?;
-    operate(
-        &principal,
-        &api,
-        Operation::ChangeAddresses {
-            node,
-            raft,
-            ingest,
-            force,
-        },
-    )
-    .await
+    check_addresses(&body.raft, &body.ingest)?;
+    let operation = Operation::ChangeAddresses {
+        node,
+        raft: body.raft,
+        ingest: body.ingest,
+        force: body.force,
+    };
+    operate(&principal, &api, operation).await
 }
 
 pub(crate) async fn transfer(
@@ -155,6 +125,7 @@ pub(crate) async fn snapshot(
     State(api): State<Arc<Api>>,
 ) -> Result<Json<Snapshot>, ApiError> {
     let index = api.operations.snapshot().await?;
+
     let change = Change::new(
         "write snapshot",
         &api.node_name,
@@ -162,6 +133,7 @@ pub(crate) async fn snapshot(
         format_args!("entry {index}"),
     );
     audit::record(&api, &principal.author, change).await;
+
     let message = format!("wrote a snapshot up to log entry {index}");
     Ok(Json(Snapshot {
         message,
@@ -176,6 +148,7 @@ pub(crate) async fn backup(
 ) -> Result<Bytes, ApiError> {
     query.wait(&api).await?;
     let file = api.operations.backup().await?;
+
     let change = Change::new(
         "download backup",
         &api.node_name,
@@ -186,11 +159,13 @@ pub(crate) async fn backup(
     Ok(file.into())
 }
 
+/// Asks all members for their health, and reports the results.
 pub(crate) async fn doctor(
     State(api): State<Arc<Api>>,
 ) -> Result<Json<tiercel_rest::HealthReport>, ApiError> {
     let report = api.operations.check_health().await;
     let nodes = report.nodes.iter().map(|(node, peer_status)| {
+        // These values are known even if the member did not respond.
         let node = NodeHealth {
             id: *node,
             voter: report.voters.contains(node),
@@ -227,6 +202,7 @@ pub(crate) async fn doctor(
             },
         }
     });
+
     Ok(Json(tiercel_rest::HealthReport {
         asked: report.by,
         nodes: nodes.collect(),
@@ -241,19 +217,12 @@ async fn operate(
     api: &Api,
     operation: Operation,
 ) -> Result<Json<Response>, ApiError> {
-    let Outcome {
-        message,
-        node,
-        token,
-    } = api
-        .operations
-        .operate(principal.confirmed_author(api)?, operation)
-        .await?;
-    let token = token.map(|token| token.to_string());
+    let author = principal.confirmed_author(api)?;
+    let outcome = api.operations.operate(author, operation).await?;
     Ok(Json(Response {
-        message,
-        node,
-        token,
+        message: outcome.message,
+        node: outcome.node,
+        token: outcome.token.map(|token| token.to_string()),
     }))
 }
 

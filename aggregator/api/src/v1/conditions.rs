@@ -23,7 +23,8 @@ pub(crate) async fn fields(request: Parts) -> Result<Constant<rest::Fields>, Api
         argument: rest::FieldArgument::None,
         description: property.description.to_owned(),
     });
-    // Alerts contain only fields of outputs.
+
+    // Alerts contain only the fields that the output of a rule can print.
     let unusable = [
         FieldFlags::HIDDEN,
         FieldFlags::FILTER_ONLY,
@@ -40,6 +41,7 @@ pub(crate) async fn fields(request: Parts) -> Result<Constant<rest::Fields>, Api
         argument: field_argument(field.argument),
         description: field.description.to_owned(),
     });
+
     let document = rest::Fields {
         fields: properties.chain(fields).collect(),
     };
@@ -77,32 +79,32 @@ pub(crate) async fn check(
     let error = SearchCondition::parse_or_words(text)
         .err()
         .filter(|_| !text.trim().is_empty());
-    Ok(Json(rest::ConditionCheck {
-        errors: error
-            .map(|error| describe(text, error))
-            .into_iter()
-            .collect(),
-    }))
+    let errors = error
+        .into_iter()
+        .map(|error| describe(text, error))
+        .collect();
+    Ok(Json(rest::ConditionCheck { errors }))
 }
 
 fn describe(text: &str, error: SearchError) -> rest::ConditionError {
     let (before, after) = text.split_at(error.offset);
-    let length = match after
-        .chars()
-        .next()
-        .filter(|first| matches!(first, '"' | '\''))
-    {
-        Some(quote) => after[1..].find(quote).map_or(after.len(), |end| end + 2),
-        None => after
+
+    // The error marks one token: a string with its quotes, or a word.
+    let length = match after.chars().next() {
+        Some(quote @ ('"' | '\'')) => after[1..].find(quote).map_or(after.len(), |end| end + 2),
+        _ => after
             .find(|next: char| next.is_whitespace() || "(),=<>!".contains(next))
             .unwrap_or(after.len()),
     };
+
+    // Browsers count positions in UTF-16 code units.
     let from = before.encode_utf16().count();
     let code = match error.kind {
         SearchErrorKind::Syntax => rest::ConditionErrorCode::Syntax,
         SearchErrorKind::UnknownField => rest::ConditionErrorCode::UnknownField,
         SearchErrorKind::InvalidValue => rest::ConditionErrorCode::InvalidValue,
     };
+
     rest::ConditionError {
         from,
         to: from + after[..length].encode_utf16().count(),

@@ -10,6 +10,7 @@ use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
+use crate::resources::search::STOPPING;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
@@ -32,6 +33,7 @@ pub(crate) async fn show(
     UrlQuery(query): UrlQuery<rest::ConfigQuery>,
 ) -> Result<Json<rest::Config>, ApiError> {
     api.operations.catch_up().await?;
+
     let mut found = None;
     api.view.read(&mut |state| {
         let mut versions = state.config().iter();
@@ -44,6 +46,7 @@ pub(crate) async fn show(
             })
         });
     });
+
     found.map(Json).ok_or_else(|| ApiError::NotFound {
         message: "this version is not stored".to_owned(),
         hint: "`tiercelctl config history` shows the stored versions",
@@ -61,7 +64,8 @@ pub(crate) async fn apply(
         file,
         dry_run,
     } = body;
-    // This node may still use an earlier version.
+
+    // The current text comes from the replicated state: this node may still use an earlier version.
     let mut current = String::new();
     api.view.read(&mut |state| {
         let text = state
@@ -70,25 +74,24 @@ pub(crate) async fn apply(
             .and_then(|version| version.text.as_ref());
         current = text.map(ToString::to_string).unwrap_or_default();
     });
+
     let read = spawn_blocking(move || {
-        (
-            read_shared("current version", &current).0,
-            read_shared(&file, &text),
-        )
+        let (current, ..) = read_shared("current version", &current);
+        (current, read_shared(&file, &text))
     })
     .await;
-    let (current, (config, errors, warnings)) = read.map_err(|_| ApiError::Internal {
-        message: "the node is stopping",
-    })?;
+    let (current, (config, errors, warnings)) = read.map_err(|_| STOPPING)?;
     let Some(config) = config.filter(|_| errors.lines().is_empty()) else {
         return Err(ApiError::InvalidParameter {
             message: errors.to_string(),
             hint: "the configuration of the cluster has not changed".to_owned(),
         });
     };
+
     let current = current.map(|config| config.source.keys).unwrap_or_default();
     let changes = current.changed(&config.source.keys);
     let text = config.source.text.clone();
+
     if !dry_run {
         let digest = config.digest();
         let changes = changes.join(", ").into();
@@ -100,6 +103,7 @@ pub(crate) async fn apply(
         };
         apply_user_action(&api, &sender, UserAction::ApplyConfig(new)).await?;
     }
+
     let mut version = 0;
     api.view
         .read(&mut |state| version = state.config().current().map_or(0, |version| version.number));

@@ -59,8 +59,8 @@ const STEPS: &str = "correlation.steps";
 
 /// Limit for the findings of an exception, because the length of a search condition is limited.
 const FINDINGS_MAX: usize = 200;
-/// Limit for the values of a field that are examined. Rarer values are ignored, which at worst makes
-/// the exception too narrow.
+/// Limit for the values of a field that are examined. Rarer values are ignored, which at worst
+/// makes the exception too narrow.
 const VALUES_MAX: usize = 1_000;
 /// A field with a longer value is left out of the exception.
 const VALUE_BYTES_MAX: usize = 400;
@@ -394,8 +394,8 @@ async fn test(
     })
 }
 
-/// Returns whether the exception tests one of these fields. A test for a top-level directory such as
-/// `/etc/` or `/tmp/` is too wide to count.
+/// Returns whether the exception tests one of these fields. A test for a top-level directory such
+/// as `/etc/` or `/tmp/` is too wide to count.
 fn tests_one_of(exception: &Exception, names: &[&str]) -> bool {
     exception.fields.iter().any(|field| {
         let is_narrow = &*field.operator != "startswith" || field.value.matches('/').count() > 2;

@@ -25,13 +25,13 @@ use crate::{Api, ApiError};
 
 /// Period whose alerts are counted.
 const COUNTED_MS: u64 = 24 * 3_600_000;
-/// Time limit for counting them.
+/// Time limit for counting the alerts of the routes.
 const COUNT_TIME_MAX: Duration = Duration::from_secs(2);
 /// Alerts that are read at a time.
 const PAGE_ALERTS: usize = 1_000;
 
-/// Lists the routes, with the number of recent alerts that each one selects now, whatever it was
-/// when they arrived.
+/// Lists the routes, each with the number of recent alerts that it selects. The alerts are routed
+/// with the current configuration, not with the one that was in use when they arrived.
 pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Routes>, ApiError> {
     let config = api.config.get();
     let since = Some(UnixMillis(api.view.now().0.saturating_sub(COUNTED_MS)));
@@ -46,6 +46,7 @@ pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Route
     Ok(Json(counted.await?))
 }
 
+/// Routes the alerts of a query again, and counts them for each route, until the time limit.
 fn count(
     config: &Arc<SharedConfig>,
     history: &dyn Backend,
@@ -55,6 +56,7 @@ fn count(
     let all = config.route.all();
     let mut counts = vec![0; all.len()];
     let mut result = rest::Routes::default();
+
     while !result.complete && started.elapsed() < COUNT_TIME_MAX {
         let page = history.query(&query)?;
         for alert in &page.alerts {
@@ -66,30 +68,29 @@ fn count(
                 let index = all
                     .iter()
                     .position(|(_, route)| std::ptr::eq(*route, selected));
-                index.into_iter().for_each(|index| counts[index] += 1);
+                if let Some(index) = index {
+                    counts[index] += 1;
+                }
             });
         }
+
         result.complete = page.next_cursor.is_none();
         query.cursor = page.next_cursor;
     }
-    result.complete &= history
-        .missing(&Query {
-            cursor: None,
-            ..query
-        })
-        .is_none();
-    let describe =
-        |((path, route), alerts): ((Vec<String>, &tiercel_state::Route), u64)| rest::Route {
+
+    query.cursor = None;
+    result.complete &= history.missing(&query).is_none();
+
+    for ((path, route), alerts) in all.into_iter().zip(counts) {
+        let group_by = route.group_by.as_ref();
+        result.routes.push(rest::Route {
             path,
             receiver: route.receiver.to_string(),
-            group_by: route
-                .group_by
-                .as_ref()
-                .map(|it| it.labels.iter().map(ToString::to_string).collect()),
+            group_by: group_by.map(|group| group.labels.iter().map(ToString::to_string).collect()),
             continue_matching: route.continue_matching,
             alerts,
-        };
-    result.routes = all.into_iter().zip(counts).map(describe).collect();
+        });
+    }
     Ok(result)
 }
 
@@ -113,13 +114,8 @@ pub(crate) async fn past(
             "`tiercelctl alerts list --ids` shows the IDs",
         )
     })?;
-    let alert = alerts::find(
-        &api,
-        &principal,
-        id,
-        "search with GET /api/v1/alerts, or post the alert itself",
-    )
-    .await?;
+    let hint = "search with GET /api/v1/alerts, or post the alert itself";
+    let alert = alerts::find(&api, &principal, id, hint).await?;
     explain(&api, &alert.alert_json, alert.sender)
 }
 
@@ -130,7 +126,9 @@ pub(crate) async fn posted(
     Json(body): Json<Map<String, Value>>,
 ) -> Result<Json<rest::RouteTest>, ApiError> {
     let text = Value::Object(body).to_string();
-    // The response shows who has acknowledged the finding.
+
+    // The alert must be within the user's scope, because the response shows who has acknowledged
+    // its finding.
     if let Some(scope) = principal.scope()?
         && !Alert::from_falco_json(&text).is_ok_and(|alert| scope.holds(&alert))
     {
@@ -140,16 +138,15 @@ pub(crate) async fn posted(
             format!("an alert with {}", principal.access.scope),
         ));
     }
-    explain(
-        &api,
-        &text,
-        Sender {
-            kind: SenderKind::HttpInput,
-            name: "".into(),
-        },
-    )
+
+    let sender = Sender {
+        kind: SenderKind::HttpInput,
+        name: "".into(),
+    };
+    explain(&api, &text, sender)
 }
 
+/// Predicts what would happen to an alert now, by processing it with a copy of the state.
 fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest>, ApiError> {
     let invalid_alert = |error: &dyn std::fmt::Display| {
         ApiError::parameter("body", error, "an alert in the JSON format of Falco")
@@ -160,17 +157,20 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
         .get()
         .route_alert((&alert).into(), sender, api.view.now())
         .map_err(|error| invalid_alert(&error))?;
+
     let now = api.view.now();
     let mut state = tiercel_state::State::default();
     api.view.read(&mut |current| state = current.clone());
     let explanation = state.explain(&stored, &api.config.get().policy, now);
-    let duplicate = |of: AlertId| {
-        let until = rfc3339(explanation.duplicate_until.unwrap_or(now));
-        rest::Duplicate {
+    let duplicate = if let AlertOutcome::Duplicate { of } = explanation.outcome {
+        Some(rest::Duplicate {
             duplicate_of: of.to_string(),
-            until,
-        }
+            until: rfc3339(explanation.duplicate_until.unwrap_or(now)),
+        })
+    } else {
+        None
     };
+
     let mut routes = Vec::new();
     let mut other_routes = Vec::new();
     for (path, receiver, result) in api.config.get().route.explain(&alert, now) {
@@ -190,6 +190,7 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
             reason,
         });
     }
+
     Ok(Json(rest::RouteTest {
         rule: alert.rule.to_string(),
         fingerprint: stored.fingerprint.to_string(),
@@ -205,19 +206,9 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
         acknowledged_by: explanation
             .acknowledged
             .as_ref()
-            .and_then(|it| Some(it.acknowledgement(now)?.owner.to_string())),
+            .and_then(|finding| Some(finding.acknowledgement(now)?.owner.to_string())),
         inhibited_by: explanation.inhibited_by.map(|id| id.to_string()),
-        duplicate: match explanation.outcome {
-            AlertOutcome::Duplicate { of } => Some(duplicate(of)),
-            AlertOutcome::Notified { .. }
-            | AlertOutcome::RateLimited
-            | AlertOutcome::NoRoute
-            | AlertOutcome::Acknowledged { .. }
-            | AlertOutcome::Inhibited { .. }
-            | AlertOutcome::Muted { .. }
-            | AlertOutcome::Expected { .. }
-            | AlertOutcome::Silenced { .. } => None,
-        },
+        duplicate,
     }))
 }
 

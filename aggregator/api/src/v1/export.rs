@@ -27,7 +27,7 @@ use crate::server::query;
 use crate::server::stream_permits::StreamPermit;
 use crate::{Api, ApiError};
 
-/// Alerts that are read at a time. The next ones are read when the client has received these.
+/// The number of alerts in a page. The next page is read when the client has received this one.
 const PAGE_ALERTS: usize = 1_000;
 
 /// Columns of a CSV file unless the client selects others.
@@ -69,6 +69,7 @@ pub(crate) async fn export(
     UrlQuery(parameters): UrlQuery<ExportParameters>,
 ) -> Result<Response, ApiError> {
     let permit = api.streams.acquire(principal.author.person())?;
+
     let query = query::parse(
         pairs,
         &["format", "columns"],
@@ -80,32 +81,30 @@ pub(crate) async fn export(
         ..query
     };
     add_findings(&api, &mut query, &[]);
-    let ExportParameters {
-        format,
-        columns: names,
-    } = parameters;
-    let format = format.unwrap_or_default();
+
+    let format = parameters.format.unwrap_or_default();
     let is_compressed = accepts_gzip(&request);
     let writer = Writer {
         format,
-        names: names.as_deref().and_then(columns),
+        names: parameters.columns.as_deref().and_then(columns),
         gzip: is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast())),
         has_heading: false,
     };
+
     let missing = search::run(&api, query.clone(), |history, query| {
         Ok(history.missing(query))
     })
     .await?;
-    let query = Some(query);
     let is_partial = missing.is_some();
     let export = Export {
         api,
         principal,
-        query,
+        query: Some(query),
         is_partial,
         writer,
         _permit: permit,
     };
+
     let (content_type, extension) = match format {
         Format::Ndjson => ("application/x-ndjson", "ndjson"),
         Format::Csv => ("text/csv; charset=utf-8", "csv"),
@@ -119,6 +118,7 @@ pub(crate) async fn export(
         (CONTENT_DISPOSITION, &name),
         (VARY, "Accept-Encoding"),
     ];
+
     let missing = missing.map(|missing| [("tiercel-missing", missing)]);
     let encoding = is_compressed.then_some([(CONTENT_ENCODING, "gzip")]);
 
@@ -140,19 +140,24 @@ struct Export {
 }
 
 impl Export {
+    /// Reads the next page. Returns its bytes and the rest of the export, or `None` at the end.
     async fn next(mut self) -> Result<Option<(Bytes, Self)>, ApiError> {
         let Some(query) = self.query.take() else {
             return Ok(None);
         };
+
         // A slow client can make an export last for days.
         if !self.principal.is_valid(&self.api) {
             return Err(ApiError::Unauthorized {
                 message: "the session or token has ended, or its permissions changed",
             });
         }
-        let (mut writer, is_partial) = (self.writer, self.is_partial);
+
+        let mut writer = self.writer;
+        let is_partial = self.is_partial;
         let page = search::run(&self.api, query.clone(), move |history, query| {
             let page = history.query(query)?;
+            // If alerts have gone missing meanwhile, it is too late to say so in the headers.
             if let Some(reason) = page.missing.filter(|_| !is_partial) {
                 return Err(HistoryError::Unavailable { reason });
             }
@@ -160,18 +165,13 @@ impl Export {
             Ok((bytes, page.next_cursor, writer))
         });
         let (bytes, cursor, writer) = page.await?;
-        let query = cursor.map(|cursor| Query {
+
+        self.writer = writer;
+        self.query = cursor.map(|cursor| Query {
             cursor: Some(cursor),
             ..query
         });
-        Ok(Some((
-            bytes.into(),
-            Self {
-                query,
-                writer,
-                ..self
-            },
-        )))
+        Ok(Some((bytes.into(), self)))
     }
 }
 
@@ -197,7 +197,8 @@ impl Writer {
                 let names = self
                     .names
                     .get_or_insert_with(|| columns(CSV_COLUMNS).unwrap_or_default());
-                if !std::mem::replace(&mut self.has_heading, true) {
+                if !self.has_heading {
+                    self.has_heading = true;
                     text.push_str(&row(names.iter().cloned()));
                 }
                 for alert in alerts {
@@ -206,6 +207,7 @@ impl Writer {
                 }
             }
         }
+
         let Some(gzip) = &mut self.gzip else {
             return text.into_bytes();
         };
@@ -242,8 +244,8 @@ fn cell(alert: &Map<String, Value>, name: &str) -> String {
     }
 }
 
-/// Quotes a cell if necessary. Spreadsheets would run a cell as a formula if it began with one of
-/// these characters, and alerts contain text that attackers choose:
+/// Quotes a CSV cell if necessary, and keeps spreadsheets from running it as a formula. Alerts
+/// contain text that attackers choose:
 /// <https://owasp.org/www-community/attacks/CSV_Injection>.
 fn escape(cell: &str) -> String {
     let is_formula = cell.starts_with(['=', '+', '-', '@', '\t', '\r']);

@@ -84,11 +84,11 @@ pub(crate) async fn list(
 
         let alerts = read_latest(&api, page.iter(), &latest);
         let mut undelivered = undelivered(&api);
-        let mut findings = Vec::new();
+        let mut texts = Vec::new();
         for entry in page {
             let alert = alerts.get(&entry.fingerprint);
             let receivers = undelivered.remove(&entry.fingerprint).unwrap_or_default();
-            findings.push(finding_json(entry, alert, receivers, now));
+            texts.push(finding_json(entry, alert, receivers, now));
         }
 
         let next_cursor = (end < total).then(|| end.to_string());
@@ -99,7 +99,7 @@ pub(crate) async fn list(
             head: head.to_string(),
             complete,
         };
-        splice(&document, "findings", &format!("[{}]", findings.join(",")))
+        splice(&document, "findings", &format!("[{}]", texts.join(",")))
     });
     Ok(Text::new(page.await.map_err(|_| STOPPING)?))
 }

@@ -1,4 +1,5 @@
-//! Handlers of our own API, one file for each resource. They never use each other.
+//! The handlers of Tiercel's own API, one module for each resource. These modules never use each
+//! other: shared code is in `resources`.
 
 pub(crate) mod action_links;
 pub(crate) mod agent_tokens;

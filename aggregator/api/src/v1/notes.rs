@@ -37,26 +37,18 @@ pub(crate) async fn list(
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::Notes>, ApiError> {
     consistency.wait(&api).await?;
-    let mut notes = Vec::new();
+
+    let about = query.about.as_deref();
+    let subject = query.subject.as_deref();
     let is_wanted = |note: &rest::Note| {
-        query
-            .about
-            .as_ref()
-            .is_none_or(|about| about == note.about.as_str())
-            && query
-                .subject
-                .as_ref()
-                .is_none_or(|subject| *subject == note.subject)
+        about.is_none_or(|about| about == note.about.as_str())
+            && subject.is_none_or(|subject| subject == note.subject)
     };
+
+    let mut notes = Vec::new();
     api.view.read(&mut |state| {
-        notes.extend(
-            state
-                .notes()
-                .rev()
-                .map(describe)
-                .filter(is_wanted)
-                .take(NOTES_MAX),
-        )
+        let newest_first = state.notes().rev().map(describe);
+        notes.extend(newest_first.filter(is_wanted).take(NOTES_MAX));
     });
     Ok(Json(rest::Notes { notes }))
 }
@@ -76,6 +68,7 @@ pub(crate) async fn add(
         return Err(ApiError::parameter("text", "empty", "the text of the note"));
     }
     let text = bounded_text("text", text)?.into();
+
     let subject = match about {
         rest::NoteSubjectKind::Finding => NoteSubject::Finding(parse_fingerprint(&subject)?),
         rest::NoteSubjectKind::Alert => {
@@ -94,6 +87,8 @@ pub(crate) async fn add(
             ));
         }
     };
+
+    // The author and the time are set when the action is applied.
     let note = Note {
         subject,
         author: "".into(),

@@ -51,9 +51,8 @@ pub(crate) async fn list(
 pub(crate) async fn resend(
     State(api): State<Arc<Api>>,
     principal: Principal,
-    Json(resend): Json<Resend>,
+    Json(Resend { ids, all, receiver }): Json<Resend>,
 ) -> Result<Json<Resent>, ApiError> {
-    let Resend { ids, all, receiver } = resend;
     if ids.is_empty() && !all && receiver.is_none() {
         return Err(ApiError::parameter(
             "body",
@@ -61,15 +60,12 @@ pub(crate) async fn resend(
             "set ids, receiver, or all: true",
         ));
     }
-    let failed = notifications(
-        &api,
-        &ListQuery {
-            receiver,
-            state: Some(NotificationState::Failed),
-        },
-        usize::MAX,
-    )
-    .0;
+
+    let query = ListQuery {
+        receiver,
+        state: Some(NotificationState::Failed),
+    };
+    let (failed, _) = notifications(&api, &query, usize::MAX);
     let chosen = failed
         .iter()
         .map(|notification| notification.id)
@@ -82,6 +78,7 @@ pub(crate) async fn resend(
             hint: "`tiercelctl notifications list --failed` shows the IDs",
         });
     }
+
     apply_user_action(&api, &principal, UserAction::Resend { ids }).await?;
     tracing::info!(count, author = %principal.author, "resending failed notifications");
     Ok(Json(Resent { resent: count }))
@@ -94,26 +91,21 @@ pub(crate) async fn about(
     Path(id): Path<String>,
 ) -> Result<Json<AlertNotifications>, ApiError> {
     let alert = alerts::by_id(&api, &principal, &id).await?;
-    // A duplicate triggered no notification, so those about the first alert are shown.
-    let since = match alert.outcome {
-        AlertOutcome::Duplicate { of } => alerts::find(&api, &principal, of, "")
-            .await
-            .map_or(alert.cursor, |first| first.cursor),
-        AlertOutcome::Notified { .. }
-        | AlertOutcome::RateLimited
-        | AlertOutcome::NoRoute
-        | AlertOutcome::Acknowledged { .. }
-        | AlertOutcome::Inhibited { .. }
-        | AlertOutcome::Muted { .. }
-        | AlertOutcome::Expected { .. }
-        | AlertOutcome::Silenced { .. } => alert.cursor,
-    };
+
+    // A duplicate triggered no notification, so the notifications about the first alert are shown.
+    let mut since = alert.cursor;
+    if let AlertOutcome::Duplicate { of } = alert.outcome
+        && let Ok(first) = alerts::find(&api, &principal, of, "").await
+    {
+        since = first.cursor;
+    }
+
     let mut notifications = Vec::new();
     api.view.read(&mut |state| {
         let found = state.notifications_about(&alert.rule, alert.fingerprint, since.received_at);
         notifications = found
             .iter()
-            .map(|(id, it)| logged(*id, it, state.receiver_of(*id).is_some()))
+            .map(|(id, notification)| logged(*id, notification, state.receiver_of(*id).is_some()))
             .collect();
     });
     Ok(Json(AlertNotifications {
@@ -122,7 +114,8 @@ pub(crate) async fn about(
     }))
 }
 
-/// Returns the steps up to the one that decided, in the order of their evaluation.
+/// Returns the steps that an alert has passed, in the order of their evaluation. The last step is
+/// the one that decided the outcome.
 fn steps(outcome: &AlertOutcome) -> Vec<Step> {
     const KINDS: [StepKind; 8] = [
         StepKind::Silence,
@@ -134,6 +127,7 @@ fn steps(outcome: &AlertOutcome) -> Vec<Step> {
         StepKind::RateLimit,
         StepKind::Route,
     ];
+
     let (decided, by, id) = match outcome {
         AlertOutcome::Silenced { by, author } => {
             (StepKind::Silence, author.to_string(), Some(by.to_string()))
@@ -151,19 +145,22 @@ fn steps(outcome: &AlertOutcome) -> Vec<Step> {
         AlertOutcome::NoRoute => (StepKind::Route, String::new(), None),
         AlertOutcome::Notified { receivers } => (StepKind::Route, receivers.join(", "), None),
     };
-    let before = KINDS.into_iter().take_while(|kind| *kind != decided);
-    let before = before.map(|kind| Step {
-        kind,
-        ..Step::default()
+
+    let mut steps: Vec<Step> = KINDS
+        .into_iter()
+        .take_while(|kind| *kind != decided)
+        .map(|kind| Step {
+            kind,
+            ..Step::default()
+        })
+        .collect();
+    steps.push(Step {
+        kind: decided,
+        decided: true,
+        by,
+        id,
     });
-    before
-        .chain([Step {
-            kind: decided.clone(),
-            decided: true,
-            by,
-            id,
-        }])
-        .collect()
+    steps
 }
 
 fn logged(
@@ -171,12 +168,14 @@ fn logged(
     notification: &LoggedNotification,
     is_pending: bool,
 ) -> AlertNotification {
+    // The latest attempt decides the state. Its result is the time at which it ended and its error.
     let state = match notification.attempts.back().map(|attempt| &attempt.result) {
         Some(None) => tiercel_rest::NotificationState::Sending,
         Some(Some((_, None))) => tiercel_rest::NotificationState::Delivered,
         Some(Some((_, Some(_)))) if !is_pending => tiercel_rest::NotificationState::Failed,
         Some(Some((_, Some(_)))) | None => tiercel_rest::NotificationState::Pending,
     };
+
     let attempt = |attempt: &triage::Attempt| Attempt {
         started_at: rfc3339(attempt.started_at),
         ended_at: attempt.result.as_ref().map(|(at, _)| rfc3339(*at)),
@@ -185,6 +184,7 @@ fn logged(
             .as_ref()
             .and_then(|(_, error)| error.as_deref().map(str::to_owned)),
     };
+
     AlertNotification {
         id: id.0,
         receiver: notification.receiver.to_string(),
@@ -195,7 +195,7 @@ fn logged(
     }
 }
 
-/// Returns the first matching notifications, and the number of all.
+/// Returns up to `notifications_max` matching notifications, and the total number that match.
 fn notifications(
     api: &Api,
     query: &ListQuery,

@@ -1,5 +1,5 @@
-//! `/api/v1/alerts/{id}/process-tree`: which process started the one that caused an alert, and what
-//! else it started.
+//! `/api/v1/alerts/{id}/process-tree`: the ancestors of the process that caused an alert, and their
+//! other descendants with alerts.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::{Api, ApiError};
 /// continues in the trees of its later alerts.
 const WINDOW_MS: u64 = 3_600_000;
 
-/// Limit for related alerts. A tree with more of them cannot be read.
+/// Limit for related alerts. Nobody could read a larger tree.
 const RELATED_MAX: usize = 500;
 
 /// Returns the process tree of an alert.
@@ -35,6 +35,8 @@ pub(crate) async fn tree(
             ..rest::ProcessTree::default()
         }));
     }
+
+    // Related alerts come from the same sender and have a process in common with this alert.
     let query = Query {
         filter: Filter {
             processes: Some(ProcessFilter {
@@ -51,6 +53,7 @@ pub(crate) async fn tree(
         ..Query::default()
     };
     let mut page = search::run(&api, query.clone(), |history, query| history.query(query)).await?;
+
     if let Some(id) = alert.incident {
         // Deeply nested processes have no known ancestor in common, but the same incident and tree.
         let query = Query {
@@ -68,6 +71,7 @@ pub(crate) async fn tree(
         page.alerts.sort_by_key(|alert| Reverse(alert.cursor));
         page.alerts.dedup_by_key(|alert| alert.cursor);
     }
+
     let (processes, own) =
         process_tree::build(std::slice::from_ref(&alert), page.alerts.iter().rev());
     let complete = page.next_cursor.is_none() && page.missing.is_none();

@@ -148,8 +148,8 @@ fn items<'a>(
 }
 
 /// Combines items with the same activity into rows. The rows are sorted by priority, then by the
-/// number of tactics, then by their latest alert. The number of alerts is ignored, because noise has
-/// the most alerts.
+/// number of tactics, then by their latest alert. The number of alerts is ignored, because noise
+/// has the most alerts.
 fn rows(mut items: Vec<Item<'_>>) -> Vec<Row<'_>> {
     items.sort_by_key(|item| (Reverse(item.last_at), item.first_finding().fingerprint));
 

@@ -28,7 +28,7 @@ const RESENT_MAX: usize = 1_000;
 /// minute.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Tests at the same time. People read their results, and receivers often have limits.
+/// Permits one test at a time, because receivers often have rate limits.
 static TESTS: Semaphore = Semaphore::const_new(1);
 
 /// Lists receivers with their pending notifications and the attempts of this node.
@@ -37,11 +37,13 @@ pub(crate) async fn list(
     UrlQuery(query): UrlQuery<Consistency>,
 ) -> Result<Json<rest::Receivers>, ApiError> {
     query.wait(&api).await?;
+
     let mut listed = describe(&api.config.get().receivers, &api.view.replicated_counters());
     let now = api.view.now();
     let mut delivered = Default::default();
     api.view
         .read(&mut |state| delivered = state.deliveries(now));
+
     let health = api.view.health();
     for receiver in &mut listed {
         let component = health
@@ -49,13 +51,16 @@ pub(crate) async fn list(
             .iter()
             .find(|component| component.receiver() == Some(&receiver.name));
         receiver.health = component.map(|component| components::describe(None, component));
-        // Archives have no errors in the replicated state.
-        if let Some(health) = receiver.health.as_ref().filter(|it| {
-            receiver.mode != rest::ReceiverMode::Notify && it.state != rest::ComponentState::Ok
-        }) {
-            (receiver.last_error, receiver.last_error_at) =
-                (Some(health.reason.clone()), Some(health.since.clone()));
+
+        // The replicated state has no errors of archives, so their health provides the last error.
+        if let Some(health) = &receiver.health
+            && receiver.mode != rest::ReceiverMode::Notify
+            && health.state != rest::ComponentState::Ok
+        {
+            receiver.last_error = Some(health.reason.clone());
+            receiver.last_error_at = Some(health.since.clone());
         }
+
         let Some(deliveries) = delivered.get(&*receiver.name) else {
             continue;
         };
@@ -77,42 +82,16 @@ pub(crate) async fn test(
         .receivers
         .get(&name)
         .ok_or_else(|| unknown(format!("no notifying receiver `{name}`")))?;
+
     let _permit = TESTS.try_acquire().map_err(|_| ApiError::Rejected {
         message: "another test is in progress".to_owned(),
         hint: "retry when it has ended".to_owned(),
     })?;
-    let text = format!(
-        "{} tests the receiver {name}. No action is required.",
-        principal.confirmed_author(&api)?
-    );
-    let alert = internal_alert(TEST_RULE, Priority::Informational, &text, api.view.now());
-    let failed = || ApiError::Internal {
-        message: "failed to create the test notification",
-    };
-    let alert = api
-        .config
-        .get()
-        .route_alert(
-            (&alert).into(),
-            tiercel_state::Sender::cluster(),
-            api.view.now(),
-        )
-        .map_err(|_| failed())?;
-    let id = direct_id(&alert, Sequence(0));
-    let receiver = name.as_str().into();
-    let notification =
-        Notification::about(id, &alert, receiver, api.view.now()).map_err(|_| failed())?;
-    // Otherwise receivers that detect duplicates would ignore the second test.
-    let notification = Notification {
-        key: Uuid::new_v4(),
-        ..notification
-    };
-    audit::record(
-        &api,
-        &principal.author,
-        Change::new("test receiver", &name, "", ""),
-    )
-    .await;
+
+    let notification = test_notification(&api, &principal, &name)?;
+    let change = Change::new("test receiver", &name, "", "");
+    audit::record(&api, &principal.author, change).await;
+
     let started = Instant::now();
     let response = notifier.deliver_within(Duration::MAX, &notification).await;
     Ok(Json(rest::ReceiverTest {
@@ -127,6 +106,36 @@ pub(crate) async fn test(
     }))
 }
 
+fn test_notification(
+    api: &Api,
+    principal: &Principal,
+    name: &str,
+) -> Result<Notification, ApiError> {
+    let failed = || ApiError::Internal {
+        message: "failed to create the test notification",
+    };
+
+    let author = principal.confirmed_author(api)?;
+    let text = format!("{author} tests the receiver {name}. No action is required.");
+    let alert = internal_alert(TEST_RULE, Priority::Informational, &text, api.view.now());
+    let sender = tiercel_state::Sender::cluster();
+    let alert = api
+        .config
+        .get()
+        .route_alert((&alert).into(), sender, api.view.now())
+        .map_err(|_| failed())?;
+
+    let id = direct_id(&alert, Sequence(0));
+    let notification =
+        Notification::about(id, &alert, name.into(), api.view.now()).map_err(|_| failed())?;
+
+    // Without a new key, receivers that detect duplicates would ignore the second test.
+    Ok(Notification {
+        key: Uuid::new_v4(),
+        ..notification
+    })
+}
+
 /// Sends the pending notifications of a receiver now, even if it has failed a moment ago.
 pub(crate) async fn retry(
     State(api): State<Arc<Api>>,
@@ -134,36 +143,38 @@ pub(crate) async fn retry(
     Path(name): Path<String>,
 ) -> Result<Json<rest::Resent>, ApiError> {
     Consistency::default().wait(&api).await?;
+
     let mut pending = 0;
-    let count = |state: &tiercel_state::State| {
-        state
+    api.view.read(&mut |state| {
+        pending = state
             .backlogs()
             .iter()
-            .find(|it| *it.receiver == *name)
-            .map_or(0, |it| it.pending)
-    };
-    api.view.read(&mut |state| pending = count(state));
+            .find(|backlog| *backlog.receiver == *name)
+            .map_or(0, |backlog| backlog.pending);
+    });
     if pending == 0 {
         return Err(unknown(format!(
             "no notifications are pending for receiver `{name}`"
         )));
     }
-    apply_user_action(
-        &api,
-        &principal,
-        UserAction::RetryNow {
-            receiver: name.as_str().into(),
-        },
-    )
-    .await?;
-    tracing::info!(receiver = %name, pending, author = %principal.author, "retrying pending notifications");
+
+    let action = UserAction::RetryNow {
+        receiver: name.as_str().into(),
+    };
+    apply_user_action(&api, &principal, action).await?;
+    tracing::info!(
+        receiver = %name,
+        pending,
+        author = %principal.author,
+        "retrying pending notifications"
+    );
     Ok(Json(rest::Resent {
         resent: usize::try_from(pending).unwrap_or(usize::MAX),
     }))
 }
 
-/// Sends alerts of the history to an archive again, from this node. Stops at the first one that it
-/// does not accept.
+/// Sends alerts of the history to an archive again, from this node. Stops at the first alert that
+/// the archive does not accept.
 pub(crate) async fn resend(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -175,6 +186,7 @@ pub(crate) async fn resend(
         .receivers
         .archive(&name)
         .ok_or_else(|| unknown(format!("no archive `{name}`")))?;
+
     let ids = posted.alerts;
     if !(1..=RESENT_MAX).contains(&ids.len()) {
         return Err(ApiError::parameter(
@@ -183,6 +195,8 @@ pub(crate) async fn resend(
             format!("1 to {RESENT_MAX} IDs"),
         ));
     }
+
+    // All alerts are checked before the first one is sent.
     let mut found = Vec::new();
     for id in &ids {
         let alert = alerts::by_id(&api, &principal, id)
@@ -201,6 +215,7 @@ pub(crate) async fn resend(
         }
         found.push(alert);
     }
+
     let change = Change::new(
         "resend alerts",
         &name,
@@ -208,6 +223,7 @@ pub(crate) async fn resend(
         format_args!("{} alerts from {}", ids.len(), ids[0]),
     );
     audit::record(&api, &principal.confirmed_author(&api)?, change).await;
+
     let started = Instant::now();
     for (id, alert) in ids.iter().zip(found) {
         if started.elapsed() > RESEND_TIMEOUT {
@@ -217,6 +233,7 @@ pub(crate) async fn resend(
                 hint,
             });
         }
+
         let reason = match store_out_of_order(&**archive, &alert).await {
             Ok(rejected) => rejected.map(|rejected| rejected.reason),
             Err(error) => Some(error.to_string()),
@@ -237,7 +254,8 @@ pub(crate) async fn resend(
 fn unknown(message: String) -> ApiError {
     ApiError::NotFound {
         message,
-        hint: "`tiercelctl receiver list` shows the receivers; archives get each alert, and are retried within 45 s",
+        hint: "`tiercelctl receiver list` shows the receivers; archives get each alert, and are \
+               retried within 45 s",
     }
 }
 
@@ -270,6 +288,7 @@ fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Recei
             ..rest::Receiver::default()
         }
     });
+
     let archives = receivers.archives().map(|(name, archive)| {
         let progress = sums.archives.get(name).copied().unwrap_or_default();
         rest::Receiver {
@@ -284,9 +303,11 @@ fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Recei
             ..rest::Receiver::default()
         }
     });
+
     let unavailable = receivers.unavailable().map(|name| rest::Receiver {
         name: name.to_owned(),
         ..Default::default()
     });
+
     notifying.chain(archives).chain(unavailable).collect()
 }

@@ -23,18 +23,15 @@ pub(crate) async fn list(
     consistency.wait(&api).await?;
     let mut revocations = Vec::new();
     api.view.read(&mut |state| {
-        revocations.extend(
-            state
-                .revocations()
-                .iter()
-                .map(|((role, name), revocation)| rest::Revocation {
-                    role: to_rest::certificate_role(*role),
-                    name: name.to_string(),
-                    revoked_at: rfc3339(revocation.at),
-                    author: revocation.author.to_string(),
-                    reason: revocation.reason.to_string(),
-                }),
-        );
+        for ((role, name), revocation) in state.revocations().iter() {
+            revocations.push(rest::Revocation {
+                role: to_rest::certificate_role(*role),
+                name: name.to_string(),
+                revoked_at: rfc3339(revocation.at),
+                author: revocation.author.to_string(),
+                reason: revocation.reason.to_string(),
+            });
+        }
     });
     Ok(Json(rest::Revocations { revocations }))
 }
@@ -57,8 +54,8 @@ pub(crate) async fn revoke_client(
     revoke(&api, &principal, Role::Client, &name, body).await
 }
 
-/// A member would stay a voter that nobody listens to, and in the Helm chart all members have the
-/// same name.
+/// Revokes the certificate of a former member. A current member is rejected: it would stay a voter
+/// that no other member talks to, and in the Helm chart all members have the same name.
 pub(crate) async fn revoke_member(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -66,13 +63,8 @@ pub(crate) async fn revoke_member(
     Json(body): Json<rest::NewRevocation>,
 ) -> Result<Json<rest::Empty>, ApiError> {
     api.operations.catch_up().await?;
-    if let Some(member) = api
-        .view
-        .status()
-        .members
-        .iter()
-        .find(|it| it.member.name == *name)
-    {
+    let members = api.view.status().members;
+    if let Some(member) = members.iter().find(|known| known.member.name == *name) {
         let message = format!(
             "node {} is a member with the certificate of {name}",
             member.node
@@ -102,20 +94,22 @@ async fn revoke(
             format!("at most {REASON_BYTES_MAX} bytes"),
         ));
     }
+
     let mut is_known = false;
     api.view.read(&mut |state| {
         let client = Author::new(AuthorKind::Certificate, name);
         let is_active = match role {
             Role::Agent => state.agents().get(name).is_some(),
             Role::Client => state.audit_log().any(|entry| entry.author == client),
-            // The entry of its removal.
+            // The audit log has an entry for the removal of a member, which ends with its name.
             Role::Aggregator => state
                 .audit_log()
                 .any(|entry| entry.change.object.ends_with(&format!(" ({name})"))),
         };
         is_known = is_active || state.revocations().get(role, name).is_some();
     });
-    // With a misspelt name, the thief would stay in.
+
+    // A misspelt name would revoke nothing, and a stolen certificate would stay valid.
     if !is_known && !force {
         let message = format!("neither the list of agents nor the audit log has the {role} {name}");
         return Err(ApiError::NotFound {
@@ -123,6 +117,7 @@ async fn revoke(
             hint: "if the name is right, use --force",
         });
     }
+
     let shared_token = api.auth.agent_token.as_ref().map(|token| token.hash);
     let revocation = NewRevocation {
         role,

@@ -17,7 +17,7 @@ use crate::resources::search::STOPPING;
 use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
-/// Limit for a decompressed rule set. That of the default rules has 500 KiB.
+/// Limit for the decompressed description of a rule set. The default rules need 500 KiB.
 const DESCRIPTION_BYTES_MAX: u64 = 8 << 20;
 
 /// Limit for the agents that are listed for a definition.
@@ -78,10 +78,12 @@ struct MacroDetails {
     macros: Vec<String>,
 }
 
+/// The rule sets of all agents that have not stopped.
 #[derive(Debug, Default)]
 struct Fleet {
-    /// The rule sets, that of most agents first.
+    /// The set that most agents use comes first.
     sets: Vec<UsedSet>,
+    /// Whether the rule set of every agent is known.
     complete: bool,
 }
 
@@ -98,12 +100,14 @@ pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Rules
     let list = move || {
         let Fleet { sets, complete } = Fleet::read(&api);
         let alerts = count_alerts(&api.history);
+
         let mut rules: BTreeMap<&str, rest::Rule> = BTreeMap::new();
         for name in sets.iter().flat_map(|set| set.rules.keys()) {
             if !rules.contains_key(name.as_str()) {
                 rules.insert(name, summary(name, &definitions(&sets, name), &alerts));
             }
         }
+
         let mut rules: Vec<_> = rules.into_values().collect();
         rules.sort_by_key(|rule| Priority::from_name(rule.priority.as_str()));
         rest::Rules {
@@ -120,7 +124,7 @@ pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     Path(name): Path<String>,
 ) -> Result<Json<rest::RuleDetails>, ApiError> {
-    let wanted = String::clone(&name);
+    let wanted = name.clone();
     let show = move || {
         let definitions = definitions(&Fleet::read(&api).sets, &wanted);
         let (alerts, last_alert_at) = counted(&count_alerts(&api.history), &wanted);
@@ -132,6 +136,7 @@ pub(crate) async fn show(
         }
     };
     let details = spawn_blocking(show).await.map_err(|_| STOPPING)?;
+
     if details.definitions.is_empty() {
         return Err(ApiError::NotFound {
             message: format!("no agent has a rule {name}"),
@@ -143,7 +148,7 @@ pub(crate) async fn show(
 
 impl Fleet {
     fn read(api: &Api) -> Self {
-        let mut found = Vec::new();
+        let mut found: Vec<(RuleSet, Vec<Text>)> = Vec::new();
         let mut complete = true;
         api.view.read(&mut |cluster| {
             let mut used: BTreeMap<&Text, Vec<Text>> = BTreeMap::new();
@@ -156,6 +161,7 @@ impl Fleet {
                     .or_default()
                     .push(name.clone());
             }
+
             for (sha256, agents) in used {
                 match cluster.rule_sets().get(sha256) {
                     Some(set) => found.push((set.clone(), agents)),
@@ -163,15 +169,21 @@ impl Fleet {
                 }
             }
         });
-        let parse = |(set, agents): (RuleSet, Vec<Text>)| match UsedSet::parse(&set, agents) {
-            Ok(used) => Some(used),
-            Err(error) => {
-                tracing::warn!(sha256 = &*set.sha256, %error, "failed to read the rules of an agent");
-                complete = false;
-                None
+
+        let mut sets = Vec::new();
+        for (set, agents) in found {
+            match UsedSet::parse(&set, agents) {
+                Ok(used) => sets.push(used),
+                Err(error) => {
+                    tracing::warn!(
+                        sha256 = &*set.sha256,
+                        %error,
+                        "failed to read the rules of an agent"
+                    );
+                    complete = false;
+                }
             }
-        };
-        let mut sets: Vec<_> = found.into_iter().filter_map(parse).collect();
+        }
         sets.sort_by_key(|set| std::cmp::Reverse(set.agents.len()));
         Self { sets, complete }
     }
@@ -189,17 +201,17 @@ impl UsedSet {
                 .collect(),
             macros: macros
                 .into_iter()
-                .map(|it| (it.info.name.clone(), it))
+                .map(|described| (described.info.name.clone(), described))
                 .collect(),
             agents,
         })
     }
 }
 
-/// Returns the different definitions of a rule, that of most agents first. A rule at another
-/// position is the same.
+/// Returns the different definitions of a rule. The definition that most agents use comes first.
+/// Definitions that differ only in their file and line count as the same.
 fn definitions(sets: &[UsedSet], name: &str) -> Vec<rest::RuleDefinition> {
-    let mut found: Vec<(&DescribedRule, Vec<rest::Macro>, rest::RuleDefinition)> = Vec::new();
+    let mut found: Vec<(&DescribedRule, rest::RuleDefinition)> = Vec::new();
     for UsedSet {
         sha256,
         rules,
@@ -210,27 +222,28 @@ fn definitions(sets: &[UsedSet], name: &str) -> Vec<rest::RuleDefinition> {
         let Some(rule) = rules.get(name) else {
             continue;
         };
+
         let macros = macros_of(macros, &rule.details.macros);
-        let same = found.iter_mut().find(|(known, known_macros, _)| {
-            known.info == rule.info && known.details == rule.details && *known_macros == macros
+        let same = found.iter().position(|(known, definition)| {
+            known.info == rule.info && known.details == rule.details && definition.macros == macros
         });
-        let definition = match same {
-            Some((_, _, definition)) => definition,
-            None => {
-                found.push((rule, macros.clone(), define(rule, macros)));
-                &mut found.last_mut().expect("it was just added").2
-            }
-        };
+        let index = same.unwrap_or(found.len());
+        if same.is_none() {
+            found.push((rule, define(rule, macros)));
+        }
+
+        let (_, definition) = &mut found[index];
         definition.rules_sha256.push(sha256.to_string());
-        let listed = AGENTS_MAX - definition.agents.len();
+        let room = AGENTS_MAX - definition.agents.len();
         definition
             .agents
-            .extend(agents.iter().take(listed).map(ToString::to_string));
+            .extend(agents.iter().take(room).map(ToString::to_string));
         definition.agents_total += agents.len();
     }
+
     let mut definitions: Vec<_> = found
         .into_iter()
-        .map(|(_, _, definition)| definition)
+        .map(|(_, definition)| definition)
         .collect();
     definitions.sort_by_key(|definition| std::cmp::Reverse(definition.agents_total));
     definitions
@@ -258,19 +271,22 @@ fn define(rule: &DescribedRule, macros: Vec<rest::Macro>) -> rest::RuleDefinitio
     }
 }
 
-/// Returns these macros and the ones in their conditions, sorted by name.
+/// Returns the named macros and all macros that they use in turn, sorted by name.
 fn macros_of(all: &BTreeMap<String, DescribedMacro>, names: &[String]) -> Vec<rest::Macro> {
     let mut found = BTreeMap::new();
     let mut pending: Vec<&String> = names.iter().collect();
     while let Some(name) = pending.pop() {
-        let Some(it) = all.get(name) else { continue };
-        if found.insert(name, it).is_none() {
-            pending.extend(&it.details.macros);
+        let Some(described) = all.get(name) else {
+            continue;
+        };
+        if found.insert(name, described).is_none() {
+            pending.extend(&described.details.macros);
         }
     }
-    let define = |it: &DescribedMacro| rest::Macro {
-        name: it.info.name.clone(),
-        condition: it.info.condition.clone(),
+
+    let define = |described: &DescribedMacro| rest::Macro {
+        name: described.info.name.clone(),
+        condition: described.info.condition.clone(),
     };
     found.into_values().map(define).collect()
 }

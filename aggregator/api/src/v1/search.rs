@@ -52,12 +52,12 @@ pub(crate) async fn histogram(
     let HistogramParameters { steps, baseline } = parameters;
     let steps = steps.unwrap_or(STEPS_DEFAULT).clamp(1, STEPS_MAX);
     let until = end(&api, &query, now);
-    Ok(Json(
-        run(&api, query, move |history, query| {
-            history.histogram(query, until, steps, baseline)
-        })
-        .await?,
-    ))
+
+    let histogram = run(&api, query, move |history, query| {
+        history.histogram(query, until, steps, baseline)
+    })
+    .await?;
+    Ok(Json(histogram))
 }
 
 /// Parameters of facets. `field` can be repeated.
@@ -107,12 +107,25 @@ pub(crate) async fn facets(
         wall_clock(),
         scope,
     )?;
+    let wanted = parse_facets(parameters)?;
+
+    let counted: Vec<String> = wanted.fields.iter().chain(&wanted.by).cloned().collect();
+    add_findings(&api, &mut query, &counted);
+    let facets = run(&api, query, move |history, query| {
+        history.facets(query, &wanted)
+    })
+    .await?;
+    Ok(Json(facets))
+}
+
+fn parse_facets(parameters: FacetParameters) -> Result<FacetQuery, ApiError> {
     let FacetParameters {
         field: fields,
         by,
         prefix,
         top,
     } = parameters;
+
     if !(1..=FIELDS_MAX).contains(&fields.len()) {
         let hint = format!("1 to {FIELDS_MAX} fields, such as field=rule&field=hostname");
         return Err(ApiError::parameter(
@@ -121,11 +134,15 @@ pub(crate) async fn facets(
             hint,
         ));
     }
-    fields
-        .iter()
-        .try_for_each(|field| query::check_field("field", field))?;
+    for field in &fields {
+        query::check_field("field", field)?;
+    }
+
     let by = Some(by).filter(|by| !by.is_empty());
-    by.iter().try_for_each(|by| query::check_field("by", by))?;
+    if let Some(by) = &by {
+        query::check_field("by", by)?;
+    }
+
     let top = if top.is_empty() {
         Some(TOP_DEFAULT)
     } else {
@@ -139,18 +156,11 @@ pub(crate) async fn facets(
             format!("a number from 1 to {TOP_MAX}"),
         )
     })?;
-    let counted: Vec<String> = fields.iter().chain(&by).cloned().collect();
-    add_findings(&api, &mut query, &counted);
-    let wanted = FacetQuery {
+
+    Ok(FacetQuery {
         fields,
         by,
         prefix,
         top,
-    };
-    Ok(Json(
-        run(&api, query, move |history, query| {
-            history.facets(query, &wanted)
-        })
-        .await?,
-    ))
+    })
 }

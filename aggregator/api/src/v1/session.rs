@@ -6,6 +6,7 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tiercel_alert::Text;
 use tiercel_rest as rest;
 use tiercel_state::{AccountChange, Author, AuthorKind, LoginMethod, UserAction};
 
@@ -32,6 +33,7 @@ pub(crate) async fn log_in(
         let proved = verify_password(&api, &request, &name, password).await?;
         return replace_password(&api, &request, &name, proved, new_password).await;
     }
+
     let method = verify_login(&api, &request, &name, password).await?;
     start_session(&api, &name, method).await
 }
@@ -42,39 +44,41 @@ pub(crate) async fn log_in_with_link(
     request: Parts,
     Json(login): Json<rest::LinkLogin>,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
-    let rest::LinkLogin {
-        link: rest::Secret(link),
-        password,
-    } = login;
+    let rest::Secret(link) = login.link;
     api.operations.catch_up().await?;
-    let now = api.view.now();
-    let known = parse_secret(&link).and_then(|(name, secret)| {
-        let is_valid = |login: &LoginMethod| matches!(login, LoginMethod::Link { hash, expires_at } if *hash == secret && now < *expires_at);
-        read_user(&api, &name, |user| is_valid(&user.login).then(|| (name.clone(), user.login.clone())))
-    });
-    let (name, proved) = known.ok_or(ApiError::LoginFailed {
+
+    let (name, proved) = verify_link(&api, &link).ok_or(ApiError::LoginFailed {
         message: "the link is invalid, used or expired",
     })?;
-    replace_password(&api, &request, &name, proved, password).await
+    replace_password(&api, &request, &name, proved, login.password).await
 }
 
-/// Changes the own password.
+/// Returns the name and the login method of the user to whom a valid one-time link belongs.
+fn verify_link(api: &Api, link: &str) -> Option<(Text, LoginMethod)> {
+    let now = api.view.now();
+    let (name, secret) = parse_secret(link)?;
+    let login = read_user(api, &name, |user| Some(user.login.clone()))?;
+
+    let is_valid = matches!(
+        &login,
+        LoginMethod::Link { hash, expires_at } if *hash == secret && now < *expires_at
+    );
+    is_valid.then_some((name, login))
+}
+
+/// Changes the password of the user who sends the request.
 pub(crate) async fn change_password(
     State(api): State<Arc<Api>>,
     principal: Principal,
     request: Parts,
     Json(change): Json<rest::PasswordChange>,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
-    let rest::PasswordChange {
-        current_password,
-        password,
-    } = change;
     let name = principal.user()?;
-    let proved = verify_password(&api, &request, name, current_password).await?;
-    replace_password(&api, &request, name, proved, password).await
+    let proved = verify_password(&api, &request, name, change.current_password).await?;
+    replace_password(&api, &request, name, proved, change.password).await
 }
 
-/// Shows the sender and his permissions.
+/// Shows who sends the request, and with which permissions.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -98,15 +102,13 @@ pub(crate) async fn log_out(
 ) -> Result<WithCookie<rest::Empty>, ApiError> {
     let user = principal.user()?.clone();
     let session = principal.secret.filter(|_| !parameters.everywhere);
-    apply_user_action(
-        &api,
-        &principal,
-        UserAction::ChangeAccount(AccountChange::LogOut { user, session }),
-    )
-    .await?;
+    let action = UserAction::ChangeAccount(AccountChange::LogOut { user, session });
+    apply_user_action(&api, &principal, action).await?;
     Ok(WithCookie(rest::Empty {}, set_session_cookie(None)))
 }
 
+/// Sets a new password and starts a session. `proved` is the login method that the user has just
+/// passed.
 async fn replace_password(
     api: &Api,
     request: &Parts,
@@ -114,12 +116,10 @@ async fn replace_password(
     proved: LoginMethod,
     password: rest::Secret,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
-    let hash = api
-        .auth
-        .passwords
-        .hash(api.auth.client_address(request), password)
-        .await?;
+    let address = api.auth.client_address(request);
+    let hash = api.auth.passwords.hash(address, password).await?;
     let login = LoginMethod::Password(hash);
+
     let change = AccountChange::SetLogin {
         user: name.into(),
         proved: Some(proved),
@@ -149,9 +149,11 @@ async fn start_session(
     api.view
         .apply_user_action(author.clone(), UserAction::ChangeAccount(change))
         .await??;
+
     api.operations.catch_up().await?;
     let access = read_user(api, name, |user| Some(user.access.clone())).unwrap_or_default();
     tracing::info!(user = name, "logged in");
+
     let principal = Principal {
         author,
         access,
@@ -166,18 +168,21 @@ async fn start_session(
 
 fn describe(api: &Api, principal: &Principal) -> rest::Session {
     let Principal { author, access, .. } = principal;
-    let permissions =
-        Permission::all().filter(|it| *it != Permission::Public && principal.permits(*it));
+    let permissions = Permission::all()
+        .filter(|permission| *permission != Permission::Public && principal.permits(*permission));
     let at_provider = principal
         .user()
         .ok()
-        .and_then(|user| read_user(api, user, |it| Some(it.oidc()?.name.clone())));
+        .and_then(|name| read_user(api, name, |user| Some(user.oidc()?.name.clone())));
+
     rest::Session {
         kind: to_rest::author_kind(author.kind),
         name: author.name.to_string(),
         display_name: at_provider.as_ref().unwrap_or(&author.name).to_string(),
         role: to_rest::role(access.role),
-        permissions: permissions.map(|it| it.name().to_owned()).collect(),
+        permissions: permissions
+            .map(|permission| permission.name().to_owned())
+            .collect(),
         scope: access.scope.to_string(),
     }
 }

@@ -17,8 +17,8 @@ use crate::server::endpoint::Redirect;
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Cookie with a login that has started. Unlike that of a session, it must be part of the request
-/// with which the provider returns the user.
+/// The cookie that holds a login in progress. Unlike the session cookie it has `SameSite=Lax`,
+/// because the browser must send it when the provider redirects the user back.
 const LOGIN_COOKIE: &str = "__Host-tiercel-login";
 
 /// Where to continue after the login.
@@ -93,7 +93,7 @@ async fn log_in(
     callback: &Callback,
 ) -> anyhow::Result<Redirect> {
     if let Some(error) = &callback.error {
-        // Anybody can send it, so it must not look like further lines of the log.
+        // Anybody can send this text, so it is escaped: it must not look like further log lines.
         anyhow::bail!("the provider reports: {error:?}");
     }
     let login =
@@ -102,15 +102,17 @@ async fn log_in(
     let (identity, access) = oidc
         .finish(base, login, &callback.state, &callback.code)
         .await?;
+
     api.operations.catch_up().await?;
     let mut known = None;
     api.view.read(&mut |state| {
         known = state
             .users()
-            .find(|(_, it)| it.is(&identity))
+            .find(|(_, user)| user.is(&identity))
             .map(|(name, _)| name.clone())
     });
     let user = known.unwrap_or_else(|| new_oidc_name(&identity.name));
+
     let (secret, session) = new_secret(&user);
     let author = Author::new(AuthorKind::User, user.clone());
     let change = AccountChange::LogInWithOidc {
@@ -124,6 +126,7 @@ async fn log_in(
         .apply_user_action(author, UserAction::ChangeAccount(change))
         .await?;
     result.with_context(|| format!("user {user} is disabled or cannot be added"))?;
+
     tracing::info!(user = &*user, "logged in with OpenID Connect");
     Ok(Redirect {
         location,

@@ -40,17 +40,14 @@ pub(crate) async fn status(
     let components = health
         .components_of_cluster(status.node)
         .into_iter()
-        .map(|(node, it)| describe(node, it));
+        .map(|(node, component)| describe(node, component));
+
     if !principal.access.scope.is_empty() {
-        // Names of receivers, reasons and the rest are about the whole cluster.
-        let hide = |it: Component| Component {
-            name: it.name.split('/').next().unwrap_or_default().to_owned(),
-            reason: "ask an administrator".to_owned(),
-            ..it
-        };
+        // A user with a scope sees only which kinds of components have a problem. The names of
+        // receivers, the reasons and the other values are about the whole cluster.
         let components = components
-            .filter(|it| it.state != ComponentState::Ok)
-            .map(hide)
+            .filter(|component| component.state != ComponentState::Ok)
+            .map(without_details)
             .collect();
         return Ok(Json(Status {
             node,
@@ -61,6 +58,7 @@ pub(crate) async fn status(
             ..Status::default()
         }));
     }
+
     let history = api.history.stats();
     let members = status.members.into_iter().map(|member| Member {
         id: member.node,
@@ -77,6 +75,7 @@ pub(crate) async fn status(
         raft: member.raft.to_string(),
         ingest: member.ingest.to_string(),
     });
+
     Ok(Json(Status {
         node,
         cluster_id: status.cluster_id.map(|id| id.to_string()),
@@ -110,6 +109,21 @@ pub(crate) async fn status(
             .collect(),
         components: components.collect(),
     }))
+}
+
+/// Removes the reason from a component, and the part of its name after the kind.
+fn without_details(component: Component) -> Component {
+    let kind = component
+        .name
+        .split('/')
+        .next()
+        .unwrap_or_default()
+        .to_owned();
+    Component {
+        name: kind,
+        reason: "ask an administrator".to_owned(),
+        ..component
+    }
 }
 
 fn rejected((at, sender, rejection): (UnixMillis, Text, Rejection)) -> RejectedAlert {
@@ -146,8 +160,8 @@ pub(crate) async fn readyz(State(api): State<Arc<Api>>, url: axum::http::Uri) ->
     readiness::answer(&*api.view, &url)
 }
 
-/// `accepted` is `notified` and all of `suppressed`. `routed` and `notifications` add up in the
-/// same way.
+/// Converts the counters for a response. `accepted` is the sum of `notified` and all values of
+/// `suppressed`. The parts of `routed` and of `notifications` add up to their totals too.
 fn counters_of(sums: &ReplicatedCounters, applied_index: Option<u64>) -> Counters {
     let counters = &sums.counters;
     Counters {

@@ -31,7 +31,7 @@ use crate::server::query;
 use crate::server::stream_permits::StreamPermit;
 use crate::{Api, ApiError};
 
-/// How often a stream checks for new events. The history is written as often.
+/// How often a stream checks for new events. The history is written at the same interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often the status is computed.
@@ -78,6 +78,7 @@ pub(crate) async fn stream(
     UrlQuery(mut pairs): UrlQuery<Vec<(String, String)>>,
 ) -> Result<Events, ApiError> {
     let permit = api.streams.acquire(principal.author.person())?;
+
     let after = pairs
         .extract_if(.., |(name, _)| *name == "after")
         .next()
@@ -86,7 +87,8 @@ pub(crate) async fn stream(
         limit: ALERTS_MAX,
         ..query::parse(pairs, &[], api.view.now(), principal.scope()?)?
     };
-    // Browsers send it when they connect again.
+
+    // A browser sends this header when it connects again.
     let last = request
         .headers
         .get("last-event-id")
@@ -95,6 +97,7 @@ pub(crate) async fn stream(
         Some(text) => Position::parse(text, &api)?,
         None => Position::current(&api),
     };
+
     let now = Instant::now();
     let reader = Reader {
         api,
@@ -163,6 +166,7 @@ impl Reader {
             {
                 return None;
             }
+
             let batch = self.read().await.ok()?;
             let text = if !batch.0.is_empty() {
                 batch.render(self.position)
@@ -190,13 +194,15 @@ impl Reader {
             add_alerts(page.alerts, &mut batch);
             self.position.alerts = page.head.max(self.position.alerts);
         }
-        // The rest is about all alerts.
+
+        // Findings, notes and the status are about all alerts, so users with a scope get none.
         if !self.principal.access.scope.is_empty() {
             return Ok(batch);
         }
         if !self.add_changes(&mut batch) {
             return Ok(self.skip());
         }
+
         if self.status.is_none() || self.status_at.elapsed() > STATUS_INTERVAL {
             let status = Some(status(&self.api));
             self.status_at = Instant::now();
@@ -208,7 +214,8 @@ impl Reader {
         Ok(batch)
     }
 
-    /// Returns `None` if there are too many. A slow search ends early, and is continued.
+    /// Reads the alerts after the position. Returns `None` if there are too many. A slow search
+    /// ends early with a partial page, so there can be several pages.
     async fn new_alerts(&self) -> Result<Option<Page>, ApiError> {
         let mut found = Page::default();
         while found.alerts.len() < ALERTS_MAX {
@@ -225,6 +232,7 @@ impl Reader {
                 |history, query| history.query(query),
             )
             .await?;
+
             found.alerts.extend(page.alerts);
             // Later pages have a newer head, but not the alerts before it.
             found.head = found.head.or(page.head);
@@ -251,18 +259,24 @@ impl Reader {
         let mut changed = Some(Vec::new());
         let mut notes = Vec::new();
         let position = &mut self.position;
+
         self.api.view.read(&mut |state| {
             if state.last_finding_change() > position.finding_change {
                 let fingerprints = state.findings_changed_after(position.finding_change);
                 let fingerprints = fingerprints.map(BTreeSet::from_iter);
                 let entry = |fingerprint: Fingerprint| {
                     let finding = state.tracked_finding(fingerprint)?;
-                    Some((fingerprint, finding.clone(), state.status_of(finding, now)))
+                    Some(findings::Entry {
+                        fingerprint,
+                        finding: finding.clone(),
+                        status: state.status_of(finding, now),
+                    })
                 };
                 changed =
                     fingerprints.map(|changed| changed.into_iter().filter_map(entry).collect());
                 position.finding_change = state.last_finding_change();
             }
+
             notes.extend(
                 state
                     .notes()
@@ -272,11 +286,14 @@ impl Reader {
             );
             position.note = position.note.max(last_note(state));
         });
+
         let Some(changed) = changed else { return false };
-        changed
-            .iter()
-            .for_each(|entry| batch.add("finding", &findings::describe(entry, now)));
-        notes.iter().rev().for_each(|note| batch.add("note", note));
+        for entry in &changed {
+            batch.add("finding", &findings::describe(entry, now));
+        }
+        for note in notes.iter().rev() {
+            batch.add("note", note);
+        }
         true
     }
 }
@@ -317,13 +334,13 @@ fn status(api: &Api) -> rest::StreamStatus {
         let by_status = state.findings_by_status(now);
         status.open_findings = by_status
             .iter()
-            .filter(|(it, _)| *it == FindingStatus::Open)
+            .filter(|(status, _)| *status == FindingStatus::Open)
             .map(|(_, count)| count)
             .sum();
         status.offline_agents = state
             .agents()
             .iter()
-            .filter(|(_, it)| it.state == AgentState::Offline)
+            .filter(|(_, agent)| agent.state == AgentState::Offline)
             .count();
         status.failed_notifications = state.dead_letters_len();
     });

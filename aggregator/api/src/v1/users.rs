@@ -22,7 +22,7 @@ use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Default and limit for the lifetime of a token. A forgotten one must not be valid for ever.
+/// Default and limit for the lifetime of a token. A forgotten token must not be valid for ever.
 const TOKEN_VALID_DEFAULT: Duration = Duration::from_hours(90 * 24);
 const TOKEN_VALID_MAX: Duration = Duration::from_hours(366 * 24);
 
@@ -40,7 +40,7 @@ pub(crate) async fn list(
     Ok(Json(rest::Users { users }))
 }
 
-/// Adds a user, who gets a one-time link unless he has a password.
+/// Adds a user. If no password is given, the response has a one-time link to set one.
 pub(crate) async fn add(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -58,6 +58,7 @@ pub(crate) async fn add(
         role: parse_role(&role)?,
         scope: check_scope(scope)?,
     };
+
     let (login, link) = first_login(&api, &request, &name, password).await?;
     let change = AccountChange::AddUser {
         user: name.into(),
@@ -81,6 +82,7 @@ pub(crate) async fn update(
         disabled,
     } = body;
     check_is_other(&principal, &name)?;
+
     Consistency::default().wait(&api).await?;
     let user = read_user(&api, &name, |user| Some(user.clone())).ok_or_else(|| unknown(&name))?;
     let access = Access {
@@ -88,6 +90,7 @@ pub(crate) async fn update(
         scope: scope.map_or(Ok(user.access.scope), check_scope)?,
     };
     let is_disabled = disabled.unwrap_or(user.is_disabled);
+
     let change = AccountChange::UpdateUser {
         user: name.into(),
         access,
@@ -114,12 +117,12 @@ pub(crate) async fn reset_password(
     State(api): State<Arc<Api>>,
     principal: Principal,
     request: Parts,
-    Path(path): Path<String>,
+    Path(name): Path<String>,
     Json(body): Json<rest::PasswordReset>,
 ) -> Result<Json<rest::PasswordLink>, ApiError> {
-    let (login, link) = first_login(&api, &request, &path, body.password).await?;
+    let (login, link) = first_login(&api, &request, &name, body.password).await?;
     let change = AccountChange::SetLogin {
-        user: path.into(),
+        user: name.into(),
         proved: None,
         login,
     };
@@ -135,6 +138,7 @@ pub(crate) async fn tokens(
 ) -> Result<Json<rest::Tokens>, ApiError> {
     consistency.wait(&api).await?;
     let is_admin = principal.manages_users();
+
     let mut tokens = Vec::new();
     api.view.read(&mut |state| {
         let users = state
@@ -155,8 +159,8 @@ pub(crate) async fn tokens(
     Ok(Json(rest::Tokens { tokens }))
 }
 
-/// Creates a token. The state limits it to its user, who is the sender unless that is an admin
-/// without a scope.
+/// Creates a token, which never has more permissions than its user. Only an admin without a scope
+/// can create a token for another user.
 pub(crate) async fn add_token(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -170,13 +174,18 @@ pub(crate) async fn add_token(
         expires_in,
     } = body;
     check_name(&name)?;
-    let user = user.map_or_else(|| principal.user().map(ToString::to_string), Ok)?;
+    let user = match user {
+        Some(user) => user,
+        None => principal.user()?.to_string(),
+    };
     check_owner(&principal, &user)?;
+
     let role = role.map_or(Ok(ClientRole::Viewer), |role| parse_role(&role))?;
     let access = Access {
         role,
         scope: check_scope(scope)?,
     };
+
     let now = api.view.now();
     let hint = "a time such as 12h or 90days, at most a year";
     let lifetime = query::parse_duration(
@@ -187,6 +196,7 @@ pub(crate) async fn add_token(
         hint,
     )?;
     let expires_at = now.plus(lifetime);
+
     let (secret, hash) = new_secret(&user);
     let token = ApiToken {
         hash,
@@ -211,9 +221,8 @@ pub(crate) async fn add_token(
 pub(crate) async fn remove_token(
     State(api): State<Arc<Api>>,
     principal: Principal,
-    Path(path): Path<(String, String)>,
+    Path((user, name)): Path<(String, String)>,
 ) -> Result<Json<rest::Empty>, ApiError> {
-    let (user, name) = path;
     check_owner(&principal, &user)?;
     let change = AccountChange::RemoveToken {
         user: user.into(),
@@ -231,11 +240,8 @@ async fn first_login(
     password: Option<rest::Secret>,
 ) -> Result<(LoginMethod, rest::PasswordLink), ApiError> {
     if let Some(password) = password {
-        let hash = api
-            .auth
-            .passwords
-            .hash(api.auth.client_address(request), password)
-            .await?;
+        let address = api.auth.client_address(request);
+        let hash = api.auth.passwords.hash(address, password).await?;
         return Ok((LoginMethod::Password(hash), rest::PasswordLink::default()));
     }
     Ok(new_link(name, api.view.now()))
@@ -248,10 +254,10 @@ fn describe(name: &str, user: &User, now: UnixMillis) -> rest::User {
         scope: user.access.scope.to_string(),
         disabled: user.is_disabled,
         login: to_rest::login_method(&user.login),
-        oidc: user.oidc().map(|it| rest::OidcIdentity {
-            issuer: it.issuer.to_string(),
-            subject: it.subject.to_string(),
-            name: it.name.to_string(),
+        oidc: user.oidc().map(|identity| rest::OidcIdentity {
+            issuer: identity.issuer.to_string(),
+            subject: identity.subject.to_string(),
+            name: identity.name.to_string(),
         }),
         created_at: rfc3339(user.created_at),
         last_used_at: user.last_used_at.map(rfc3339),
@@ -273,7 +279,8 @@ fn check_name(name: &str) -> Result<(), ApiError> {
     }
 }
 
-/// The last admin must not lock everybody out by mistake.
+/// Fails if users try to change their own account: the last admin must not lock everybody out by
+/// mistake.
 fn check_is_other(principal: &Principal, name: &str) -> Result<(), ApiError> {
     if principal.user().is_ok_and(|own| **own == *name) {
         let message = "you cannot delete, disable or change your own user".to_owned();

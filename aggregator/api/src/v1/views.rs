@@ -14,8 +14,8 @@ use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
-/// Lists the views of the user, and those that others share. These name what is outside a scope, so
-/// users with one get none.
+/// Lists the views of the user, and the views that others share. Users with a scope get no shared
+/// views, because a view can name what is outside of their scope.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -24,6 +24,7 @@ pub(crate) async fn list(
     consistency.wait(&api).await?;
     let user = principal.author.to_string();
     let sees_shared = principal.access.scope.is_empty();
+
     let mut views = Vec::new();
     api.view.read(&mut |state| {
         views.extend(
@@ -42,9 +43,8 @@ pub(crate) async fn save(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(name): Path<String>,
-    Json(posted): Json<rest::NewView>,
+    Json(rest::NewView { url, shared }): Json<rest::NewView>,
 ) -> Result<Json<rest::Empty>, ApiError> {
-    let rest::NewView { url, shared } = posted;
     if shared && (principal.access.role < ClientRole::Analyst || !principal.access.scope.is_empty())
     {
         return Err(ApiError::Forbidden {
@@ -52,6 +52,7 @@ pub(crate) async fn save(
             hint: "save it without sharing, and send its link to others".to_owned(),
         });
     }
+
     // Others open a shared view with a click, so it must not lead to another site.
     // Browsers ignore control characters and read `\` as `/`.
     if !url.starts_with('/')
@@ -64,6 +65,7 @@ pub(crate) async fn save(
             "a path such as /alerts?q=...",
         ));
     }
+
     let view = View {
         name: bounded_text("name", name)?.into(),
         owner: "".into(),
@@ -80,12 +82,8 @@ pub(crate) async fn remove(
     principal: Principal,
     Path(name): Path<String>,
 ) -> Result<Json<rest::Empty>, ApiError> {
-    apply_user_action(
-        &api,
-        &principal,
-        UserAction::RemoveView { name: name.into() },
-    )
-    .await?;
+    let action = UserAction::RemoveView { name: name.into() };
+    apply_user_action(&api, &principal, action).await?;
     Ok(Json(rest::Empty {}))
 }
 

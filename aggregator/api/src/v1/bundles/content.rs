@@ -13,16 +13,18 @@ use tiercel_rest::RuleBundleAdded;
 /// The built-in rules of agents of this release.
 static BUILTIN: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../detection/rules");
 
-/// Time for comparing two files. After it, the difference is correct but longer than necessary.
+/// Time limit for comparing two files. After this time, the diff is still correct but may be longer
+/// than necessary.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Loads the rules and runs their examples, as agents will. Returns their numbers and the warnings,
-/// or all errors.
+/// Loads the rules and runs their examples, as the agents will. Returns the number of rules, the
+/// number of examples and the warnings, or else all errors.
 pub(super) fn check(bundle: &Bundle) -> Result<RuleBundleAdded, Vec<String>> {
     let mut names = BTreeSet::new();
     if let Some(file) = bundle.files.iter().find(|file| !names.insert(&file.name)) {
         return Err(vec![format!("two files have the name {}", file.name)]);
     }
+
     let mut files = if bundle.builtin {
         builtin()
     } else {
@@ -32,6 +34,7 @@ pub(super) fn check(bundle: &Bundle) -> Result<RuleBundleAdded, Vec<String>> {
         name: file.name.clone(),
         text: file.text.clone(),
     }));
+
     let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
     if !report.is_ok() {
         return Err(report.errors().map(ToString::to_string).collect());
@@ -39,11 +42,13 @@ pub(super) fn check(bundle: &Bundle) -> Result<RuleBundleAdded, Vec<String>> {
     if report.rules_enabled == 0 {
         return Err(vec!["no rule is enabled".to_owned()]);
     }
+
     let context = OutputContext::new("".into(), TimeZone::UTC);
     let (examples, failures) = Engine::new(rules, context).check_examples();
     if !failures.is_empty() {
         return Err(failures.iter().map(ToString::to_string).collect());
     }
+
     let warnings = report.warnings().map(ToString::to_string).collect();
     Ok(RuleBundleAdded {
         rules: report.rules_enabled,
@@ -62,8 +67,8 @@ fn builtin() -> Vec<RuleFile> {
     let files: BTreeMap<_, _> = files
         .filter_map(|file| Some((file.path(), file.contents_utf8()?)))
         .collect();
-    let files = files.into_iter();
     files
+        .into_iter()
         .map(|(path, text)| RuleFile {
             name: format!("built-in/{}", path.display()),
             text: text.to_owned(),
@@ -73,29 +78,29 @@ fn builtin() -> Vec<RuleFile> {
 
 /// Returns the changes of the files and of their order, as `diff -u`.
 pub(super) fn diff(before: &Bundle, after: &Bundle) -> String {
-    let compare = |name: &str, before: &str, after: &str| {
-        let lines = TextDiff::configure()
-            .timeout(DIFF_TIMEOUT)
-            .diff_lines(before, after);
-        lines
-            .unified_diff()
-            .missing_newline_hint(false)
-            .header(name, name)
-            .to_string()
-    };
     let names: BTreeSet<_> = before
         .files
         .iter()
         .chain(&after.files)
         .map(|file| &file.name)
         .collect();
-    let files = names
-        .into_iter()
-        .map(|name| compare(name, text_of(before, name), text_of(after, name)));
-    [compare("(files)", &order(before), &order(after))]
-        .into_iter()
-        .chain(files)
-        .collect()
+
+    let mut diff = diff_text("(files)", &order(before), &order(after));
+    for name in names {
+        diff += &diff_text(name, text_of(before, name), text_of(after, name));
+    }
+    diff
+}
+
+fn diff_text(name: &str, before: &str, after: &str) -> String {
+    let lines = TextDiff::configure()
+        .timeout(DIFF_TIMEOUT)
+        .diff_lines(before, after);
+    lines
+        .unified_diff()
+        .missing_newline_hint(false)
+        .header(name, name)
+        .to_string()
 }
 
 fn text_of<'a>(bundle: &'a Bundle, name: &str) -> &'a str {
@@ -106,6 +111,7 @@ fn text_of<'a>(bundle: &'a Bundle, name: &str) -> &'a str {
         .map_or("", |file| &file.text)
 }
 
+/// Returns the names of the files in the order in which they are loaded, one in each line.
 fn order(bundle: &Bundle) -> String {
     let builtin = bundle.builtin.then_some("(built-in rules)");
     builtin

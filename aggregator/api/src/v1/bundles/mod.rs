@@ -71,26 +71,24 @@ pub(crate) async fn diff(
         .map(Json)
 }
 
-/// Validates a bundle and starts its rollout. Only agents know which keys are trusted.
+/// Validates a bundle and starts its rollout. Only the agents can decide whether to trust its
+/// signature, because only they know the trusted keys.
 pub(crate) async fn push(
     sender: Principal,
     State(api): State<Arc<Api>>,
     Json(body): Json<rest::NewRuleBundle>,
 ) -> Result<Json<rest::RuleBundleAdded>, ApiError> {
     api.operations.catch_up().await?;
+
     let dry_run = body.dry_run;
     let reader = api.clone();
     let (bundle, added) = spawn_blocking(move || validate(&reader, &body))
         .await
         .map_err(|_| STOPPING)??;
+
     if !dry_run && !added.unchanged {
-        apply(
-            &api,
-            &sender,
-            BundleChange::Push(bundle),
-            "another bundle was pushed meanwhile; push again",
-        )
-        .await?;
+        let outdated = "another bundle was pushed meanwhile; push again";
+        apply(&api, &sender, BundleChange::Push(bundle), outdated).await?;
     }
     Ok(Json(added))
 }
@@ -102,14 +100,8 @@ pub(crate) async fn release(
     Path(version): Path<u64>,
 ) -> Result<Json<rest::Empty>, ApiError> {
     let change = BundleChange::Release { version };
-    apply(
-        &api,
-        &sender,
-        change,
-        "the bundle is already released or withdrawn",
-    )
-    .await
-    .map(Json)
+    let outdated = "the bundle is already released or withdrawn";
+    apply(&api, &sender, change, outdated).await.map(Json)
 }
 
 /// Withdraws a bundle.
@@ -128,7 +120,8 @@ pub(crate) async fn rollback(
         .map(Json)
 }
 
-/// Commits a change. `outdated` is the message if it does not fit the state.
+/// Commits a change. `outdated` is the error message for a change that no longer fits the state of
+/// the rollout.
 async fn apply(
     api: &Api,
     sender: &Principal,
@@ -139,14 +132,10 @@ async fn apply(
         message: message.into(),
         hint: hint.into(),
     };
-    match api
-        .view
-        .apply_user_action(
-            sender.confirmed_author(api)?,
-            UserAction::ChangeBundles(change),
-        )
-        .await?
-    {
+
+    let author = sender.confirmed_author(api)?;
+    let action = UserAction::ChangeBundles(change);
+    match api.view.apply_user_action(author, action).await? {
         Ok(()) => Ok(rest::Empty {}),
         Err(UserActionError::Unknown) => Err(not_found()),
         Err(UserActionError::Outdated) => Err(rejected(outdated, STATUS_HINT)),
@@ -174,6 +163,8 @@ fn open(api: &Api, find: impl Fn(&RuleBundles) -> Option<&Rollout>) -> Option<v1
     signed?.open().ok().map(|(bundle, _)| bundle)
 }
 
+/// Parses and tests a new bundle, and compares it with the bundles of its pool. This function
+/// blocks.
 fn validate(
     api: &Api,
     new: &rest::NewRuleBundle,
@@ -181,16 +172,21 @@ fn validate(
     let (bundle, content) = parse(new)?;
     let checked = content::check(&content).map_err(|errors| ApiError::InvalidParameter {
         message: format!("the bundle is invalid:\n{}", errors.join("\n")),
-        hint: "the rules of the agents have not changed; files that extend the built-in rules need --builtin"
+        hint: "the rules of the agents have not changed; files that extend the built-in rules \
+               need --builtin"
             .to_owned(),
     })?;
+
+    // If only the version differs from the latest bundle of the pool, nothing is rolled out.
     let latest = open(api, |bundles| bundles.of_pool(&bundle.selector).next());
     let equal = latest.filter(|latest| {
-        v1::Bundle {
+        let renumbered = v1::Bundle {
             version: content.version,
             ..latest.clone()
-        } == content
+        };
+        renumbered == content
     });
+
     let current = open(api, |bundles| bundles.current(&bundle.selector)).unwrap_or_default();
     let added = rest::RuleBundleAdded {
         version: equal.as_ref().unwrap_or(&content).version,
@@ -214,6 +210,7 @@ fn parse(new: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError> {
     let (content, _) = signed
         .open()
         .map_err(|error| ApiError::parameter("content", error, "use `tiercelctl rules push`"))?;
+
     check_length("comment", &new.comment)?;
     let bundle = Bundle {
         version: content.version,
@@ -266,6 +263,7 @@ fn describe(
         .copied()
         .filter(|(_, report)| report.assigned == *version)
         .collect();
+
     let is_current = bundles
         .current(selector)
         .is_some_and(|current| current.bundle.version == *version);
@@ -278,12 +276,14 @@ fn describe(
         Stage::Released(_) => (rest::RolloutState::Active, progress(&assigned)),
         Stage::Withdrawn(reason) => (rest::RolloutState::Withdrawn, reason.to_string()),
     };
+
     let failures = assigned
         .iter()
         .filter_map(|(agent, report)| match &report.result {
             BundleResult::Failed(reason) => Some((agent.to_string(), reason.to_string())),
             BundleResult::Pending | BundleResult::Passed => None,
         });
+
     rest::RuleBundle {
         version: *version,
         selector: selector.to_string(),
@@ -301,7 +301,8 @@ fn describe(
     }
 }
 
-/// Names the agents on which a bundle has failed, or else those without a result.
+/// Describes the progress of a rollout. The text names an agent on which the bundle has failed, or
+/// else an agent that has not reported a result yet.
 fn progress(assigned: &[(&Text, &BundleReport)]) -> String {
     let open = assigned
         .iter()
@@ -314,6 +315,7 @@ fn progress(assigned: &[(&Text, &BundleReport)]) -> String {
     } else {
         ("failed on", failed)
     };
+
     match &agents[..] {
         [] if assigned.is_empty() => "assigned to no agent".to_owned(),
         [] => String::new(),

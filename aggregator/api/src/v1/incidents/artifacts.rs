@@ -35,8 +35,8 @@ const VALUE_BYTES_MAX: usize = 512;
 /// Limit for the other hosts, and for the other workloads, that are named for an artifact.
 const NAMES_MAX: usize = 3;
 
-/// An artifact that occurs only on the hosts of an incident still counts as new if it first appeared
-/// this long before the incident. The first steps of an attack may have caused no warning.
+/// An artifact that occurs only on the hosts of an incident still counts as new if it first
+/// appeared this long before the incident. The first steps of an attack may have caused no warning.
 const NEW_MS: u64 = 3_600_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, JsonSchema)]
@@ -79,8 +79,8 @@ pub(super) async fn find(
     }
 
     if api.backend.is_remote() {
-        // Without this condition, the database would send the values of all alerts. If the condition
-        // is too long to parse, the search is slower but still correct.
+        // Without this condition, the database would send the values of all alerts. If the
+        // condition is too long to parse, the search is slower but still correct.
         let conditions: Vec<String> = artifacts.iter().map(Artifact::condition).collect();
         let any_artifact = SearchCondition::parse(&conditions.join(" or "));
         filter.conditions.extend(any_artifact.ok());

@@ -52,7 +52,8 @@ impl Report {
         })
         .await?;
 
-        // The incident in the replicated state includes alerts that a user with a scope may not see.
+        // The incident in the replicated state includes alerts that a user with a scope may not
+        // see.
         let mut incident = if has_scope {
             let visible = stored.visible.as_ref();
             visible
@@ -196,7 +197,8 @@ impl Entry {
 /// What the history has of the findings of an incident.
 struct StoredFindings {
     counts: HashMap<Fingerprint, FindingCounts>,
-    /// The first and the latest alert of each finding, for the [`ENTRIES_MAX`] most severe findings.
+    /// The first and the latest alert of each finding, for the [`ENTRIES_MAX`] most severe
+    /// findings.
     alerts: Vec<HistoryAlert>,
     /// The counts of the part of the incident that a user with a scope may see.
     visible: Option<IncidentCounts>,
@@ -260,7 +262,8 @@ impl StoredFindings {
             ))
         } else if stored < expected {
             Some(format!(
-                "the history has {stored} of its {expected} alerts: the others are too new or too old"
+                "the history has {stored} of its {expected} alerts: \
+                 the others are too new or too old"
             ))
         } else {
             None
