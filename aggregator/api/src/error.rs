@@ -34,13 +34,13 @@ pub enum ApiError {
     /// Too many logins have failed, or too many wait.
     #[error("too many logins; retry in {} s", retry_after.as_secs().max(1))]
     TooManyLogins {
-        /// When the next one is permitted.
+        /// The time until the next login is permitted.
         retry_after: Duration,
     },
     /// The object does not exist.
     #[error("{message}")]
     NotFound {
-        /// The object.
+        /// Names the object that was not found.
         message: String,
         /// Where to find existing objects.
         hint: &'static str,
@@ -51,9 +51,9 @@ pub enum ApiError {
     /// The permission is missing.
     #[error("{message}")]
     Forbidden {
-        /// The permission.
+        /// Names the missing permission.
         message: String,
-        /// How to get it.
+        /// Says how to get the permission.
         hint: String,
     },
     /// The state of the cluster does not permit the change.
@@ -117,7 +117,9 @@ impl ApiError {
         match self {
             Self::InvalidParameter { hint, .. } => hint,
             Self::Unauthorized { .. } => {
-                "log in, use a certificate from `tiercel-certs issue client NAME`, or send `Authorization: Bearer TOKEN` with a token from `tiercelctl token create` or api.tokens"
+                "log in, use a certificate from `tiercel-certs issue client NAME`, or send \
+                 `Authorization: Bearer TOKEN` with a token from `tiercelctl token create` or \
+                 api.tokens"
             }
             Self::LoginFailed { .. } => {
                 "for a new link, ask an admin to run `tiercelctl user reset-password NAME`"

@@ -3,7 +3,8 @@
 //! The aggregator fills an [`Api`] with what the handlers need, and passes it to [`serve`] or
 //! [`serve_proxies`]. Handlers reach the cluster only through the traits [`ClusterView`] and
 //! [`Operations`], so tests can run them without Raft. They read alerts from the history, and
-//! everything else from the replicated state. A failure is an [`ApiError`] with a hint for the user.
+//! everything else from the replicated state. A failure is an [`ApiError`] with a hint for the
+//! user.
 //!
 //! Requests need a login, a client certificate or a bearer token. The static files of the web UI
 //! are public.
@@ -80,8 +81,8 @@ pub struct Api {
 }
 
 impl Api {
-    /// Adds the alerts with these IDs to `found`, if they exist and match the filter. The history of
-    /// this node is searched first, because it works without the database and has new alerts
+    /// Adds the alerts with these IDs to `found`, if they exist and match the filter. The history
+    /// of this node is searched first, because it works without the database and has new alerts
     /// earlier. This function blocks.
     fn find_alerts(
         &self,

@@ -50,9 +50,16 @@ pub(crate) fn v1() -> Vec<Endpoint> {
         ("session", session()),
         ("users", users()),
     ];
-    tags.into_iter()
-        .flat_map(|(tag, all)| all.into_iter().map(move |it| Endpoint { tag, ..it }))
-        .collect()
+
+    let mut all = Vec::new();
+    for (tag, endpoints) in tags {
+        all.extend(
+            endpoints
+                .into_iter()
+                .map(|endpoint| Endpoint { tag, ..endpoint }),
+        );
+    }
+    all
 }
 
 fn alerts() -> Vec<Endpoint> {

@@ -1,20 +1,21 @@
-//! Limit for wrong passwords.
+//! Delays further login attempts after several wrong passwords.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Wrong passwords in a row without a delay. The delay doubles with each further one.
+/// This many wrong passwords in a row cause the first delay. Each further failure doubles the
+/// delay.
 const FREE: u32 = 5;
 const DELAY_MAX: Duration = Duration::from_secs(900);
 
-/// Limit for the entries. Beyond it, the one with the fewest failures is evicted: otherwise
-/// attempts for invented users would remove the delay for a real one.
+/// Limit for the entries. When it is reached, the entry with the fewest failures is evicted.
+/// Otherwise attempts for invented users could remove the delay for a real user.
 const ENTRIES_MAX: usize = 10_000;
 
-/// The recent failures of each address for each user. An attacker at another address cannot lock
-/// out a user, and one at the same address only from there.
+/// The recent failures for each pair of address and user. So an attacker can lock a user out only
+/// at the attacker's own address.
 #[derive(Debug, Default)]
 pub(crate) struct FailedLogins(Mutex<HashMap<(IpAddr, String), Failures>>);
 
@@ -25,6 +26,11 @@ struct Failures {
 }
 
 impl Failures {
+    /// Whether these failures still count. Older failures are ignored.
+    fn is_recent(self, now: Instant) -> bool {
+        now.duration_since(self.last_at) < 2 * DELAY_MAX
+    }
+
     fn delay(self) -> Duration {
         match self.count.checked_sub(FREE) {
             None => Duration::ZERO,
@@ -34,8 +40,8 @@ impl Failures {
 }
 
 impl FailedLogins {
-    /// Counts an attempt as failed, until [`Self::succeeded`]. Returns the remaining delay if it is
-    /// too early.
+    /// Counts an attempt as failed, until [`Self::succeeded`] is called. If the attempt comes too
+    /// early, it is not counted, and the error is the remaining delay.
     pub(crate) fn attempt(
         &self,
         address: IpAddr,
@@ -44,27 +50,35 @@ impl FailedLogins {
     ) -> Result<(), Duration> {
         let key = (network(address), user.to_owned());
         let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = failures
+
+        let recent = failures
             .get(&key)
             .copied()
-            .filter(|it| now.duration_since(it.last_at) < 2 * DELAY_MAX);
-        let remaining = known.and_then(|it| it.delay().checked_sub(now.duration_since(it.last_at)));
-        if let Some(remaining) = remaining.filter(|it| !it.is_zero()) {
-            return Err(remaining);
+            .filter(|known| known.is_recent(now));
+        if let Some(recent) = recent {
+            let remaining = recent
+                .delay()
+                .saturating_sub(now.duration_since(recent.last_at));
+            if !remaining.is_zero() {
+                return Err(remaining);
+            }
         }
+
         if failures.len() >= ENTRIES_MAX && !failures.contains_key(&key) {
-            let is_recent = |it: &Failures| now.duration_since(it.last_at) < 2 * DELAY_MAX;
-            let least = failures
+            let least_important = failures
                 .iter()
-                .min_by_key(|(_, it)| (is_recent(it), it.count, it.last_at));
-            least
-                .map(|(key, _)| key.clone())
-                .and_then(|key| failures.remove(&key));
+                .min_by_key(|(_, known)| (known.is_recent(now), known.count, known.last_at))
+                .map(|(key, _)| key.clone());
+            if let Some(evicted) = least_important {
+                failures.remove(&evicted);
+            }
         }
+
+        let count = recent.map_or(0, |recent| recent.count) + 1;
         failures.insert(
             key,
             Failures {
-                count: known.map_or(0, |it| it.count) + 1,
+                count,
                 last_at: now,
             },
         );
@@ -80,8 +94,8 @@ impl FailedLogins {
     }
 }
 
-/// The address, or the first half of an IPv6 address: one customer of a provider has all others of
-/// that network.
+/// Returns an IPv4 address as it is, and the /64 network of an IPv6 address, because a single
+/// client can use all addresses in that network.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -11,7 +11,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::login::new_link;
-use super::{hash_password, is_name};
+use super::password::hash_password;
+use super::secret::is_name;
 use crate::ClusterView;
 
 const NAME_DEFAULT: &str = "admin";
@@ -39,17 +40,18 @@ impl FirstUser {
             is_name(&name),
             "invalid `api.admin_name`: use letters, digits and the characters ._-+@"
         );
+
         let Some(path) = &settings.admin_password_file else {
             return Ok(Self { name, login: None });
         };
+
         let hash = read_secret(path)
             .map_err(anyhow::Error::msg)
-            .and_then(|password| Ok(hash_password(&password)?));
+            .and_then(|password| Ok(hash_password(&password)?))
+            .context("failed to load `api.admin_password_file`")?;
         Ok(Self {
             name,
-            login: Some(LoginMethod::Password(
-                hash.context("failed to load `api.admin_password_file`")?,
-            )),
+            login: Some(LoginMethod::Password(hash)),
         })
     }
 }
@@ -80,31 +82,16 @@ pub async fn add_first_user(
             user: name.as_str().into(),
             login,
         };
-        match view
-            .apply_user_action(author.clone(), UserAction::ChangeAccount(change))
-            .await
-        {
+
+        let action = UserAction::ChangeAccount(change);
+        match view.apply_user_action(author.clone(), action).await {
             Ok(Ok(())) => {
-                return match link {
-                    Some(Secret(link)) => {
-                        let url = config
-                            .get()
-                            .external_url
-                            .clone()
-                            .unwrap_or_else(|| format!("https://{address}"));
-                        let link = format!("{}/{link}", url.trim_end_matches('/'));
-                        warn!(
-                            link,
-                            "nobody can log in yet: set the password of user {name} with this one-time link, which is valid for 24 h"
-                        );
-                    }
-                    None => {
-                        info!("added user {name} with the password in `api.admin_password_file`")
-                    }
-                };
+                log_added(&name, link, &config, &address);
+                return;
             }
             // Another user exists.
             Ok(Err(_)) => return,
+            // The cluster cannot commit yet.
             Err(_) => {
                 tokio::select! {
                     () = tokio::time::sleep(RETRY_INTERVAL) => {}
@@ -113,4 +100,21 @@ pub async fn add_first_user(
             }
         }
     }
+}
+
+/// Logs how the first user can log in.
+fn log_added(name: &str, link: Option<Secret>, config: &CurrentConfig, address: &str) {
+    let Some(Secret(link)) = link else {
+        info!("added user {name} with the password in `api.admin_password_file`");
+        return;
+    };
+
+    let external_url = config.get().external_url.clone();
+    let url = external_url.unwrap_or_else(|| format!("https://{address}"));
+    let link = format!("{}/{link}", url.trim_end_matches('/'));
+    warn!(
+        link,
+        "nobody can log in yet: set the password of user {name} with this one-time link, which is \
+         valid for 24 h"
+    );
 }

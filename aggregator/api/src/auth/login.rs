@@ -6,7 +6,9 @@ use axum::http::request::Parts;
 use tiercel_rest as rest;
 use tiercel_state::{LoginMethod, UnixMillis, rfc3339};
 
-use super::{is_name, is_too_short, new_secret, read_user};
+use super::password::is_too_short;
+use super::secret::{is_name, new_secret};
+use super::users::read_user;
 use crate::{Api, ApiError};
 
 /// Like [`verify_password`], but rejects a password that only permits setting a new one.
@@ -33,7 +35,8 @@ pub(crate) async fn verify_password(
     name: &str,
     password: rest::Secret,
 ) -> Result<LoginMethod, ApiError> {
-    // No user has another name. Without this, the texts of attackers would fill the memory.
+    // Invalid names all count as one name. Otherwise attackers could fill the memory with long
+    // names.
     let name = if is_name(name) { name } else { "" };
     let address = api.auth.client_address(request);
     let delayed = |retry_after| ApiError::TooManyLogins { retry_after };
@@ -41,6 +44,7 @@ pub(crate) async fn verify_password(
         .failed_logins
         .attempt(address, name, Instant::now())
         .map_err(delayed)?;
+
     api.operations.catch_up().await?;
     let hash = read_user(api, name, |user| match &user.login {
         LoginMethod::Password(hash) if !user.is_disabled => Some(hash.clone()),
@@ -49,6 +53,7 @@ pub(crate) async fn verify_password(
         | LoginMethod::Link { .. }
         | LoginMethod::Oidc(_) => None,
     });
+
     let is_right = api
         .auth
         .passwords
@@ -60,18 +65,19 @@ pub(crate) async fn verify_password(
             message: "wrong user name or password",
         });
     };
+
     api.auth.failed_logins.succeeded(address, name);
     Ok(LoginMethod::Password(hash))
 }
 
-/// One-time links expire after this time: the user gets it the same day.
+/// One-time links expire after this time. A user is expected to get the link on the same day.
 const LINK_VALID: Duration = Duration::from_hours(24);
 
 /// Creates a one-time link.
 pub(crate) fn new_link(name: &str, now: UnixMillis) -> (LoginMethod, rest::PasswordLink) {
     let (rest::Secret(secret), hash) = new_secret(name);
     let expires_at = now.plus(LINK_VALID);
-    // Browsers do not send what follows `#`, so it appears in no log.
+    // Browsers do not send what follows `#`, so the secret appears in no access log.
     let link = Some(rest::Secret(format!("login#link={secret}")));
     (
         LoginMethod::Link { hash, expires_at },

@@ -10,6 +10,7 @@ mod permission;
 mod proxy;
 mod secret;
 mod token;
+mod users;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,20 +25,24 @@ use tiercel_alert::Text;
 use tiercel_detection::search::{SearchCondition, SearchError};
 use tiercel_http_server::remote_address;
 use tiercel_rest::Secret;
-use tiercel_state::{Access, AccountChange, Author, AuthorKind, SecretHash, User, UserAction};
+use tiercel_state::{Access, AccountChange, Author, AuthorKind, SecretHash, UserAction};
 use tiercel_tls::Peer;
 use tokio::sync::Semaphore;
 
 use failed_logins::FailedLogins;
 pub use first_user::{FirstUser, add_first_user};
 pub(crate) use oidc::{Oidc, OidcLogin};
-pub(crate) use password::{Passwords, hash_password, is_too_short};
+pub(crate) use password::Passwords;
+#[cfg(test)]
+pub(crate) use password::hash_password;
 pub(crate) use permission::Permission;
 use proxy::Proxies;
 pub(crate) use secret::{
     cookie, is_name, new_oidc_name, new_secret, parse_secret, set_session_cookie, sha256,
 };
 pub use token::{Token, TokenError};
+use users::enabled_access;
+pub(crate) use users::read_user;
 
 use tiercel_aggregator_config::{ApiProxy, ApiSettings};
 use tiercel_history::Filter;
@@ -46,7 +51,8 @@ use self::login::verify_login;
 use super::server::extract::is_json;
 use super::{Api, ApiError};
 
-/// Limit for simultaneous questions to the leader whether an unknown secret is valid.
+/// Limit for the requests that wait for the leader at the same time because their secret is unknown
+/// to this node.
 const LOOKUPS_MAX: usize = 8;
 
 /// Ways to authenticate, besides client certificates and the users in the replicated state.
@@ -142,8 +148,8 @@ impl Principal {
         }
     }
 
-    /// Whether the sender has a permission. A stolen token must not create another one or a user,
-    /// which would remain when it is revoked.
+    /// Whether the sender has a permission. Tokens cannot manage accounts: a stolen token must not
+    /// create a token or a user that would remain after the stolen token is revoked.
     pub(crate) fn permits(&self, permission: Permission) -> bool {
         let is_for_tokens = !matches!(
             permission,
@@ -153,8 +159,8 @@ impl Principal {
             && permission.role() <= self.access.role
     }
 
-    /// Whether the sender can manage the tokens of others. With a scope he cannot, because theirs
-    /// could see all alerts.
+    /// Whether the sender can manage the tokens of other users. A sender with a scope cannot,
+    /// because the tokens of other users could see all alerts.
     pub(crate) fn manages_users(&self) -> bool {
         self.permits(Permission::ManageUsers) && self.access.scope.is_empty()
     }
@@ -162,8 +168,15 @@ impl Principal {
     /// Returns the condition that all alerts in the response must match.
     pub(crate) fn scope(&self) -> Result<Option<SearchCondition>, ApiError> {
         parse_scope(&self.access.scope).map_err(|error| {
-            tracing::error!(author = %self.author, scope = &*self.access.scope, error = %error.message, "invalid scope");
-            ApiError::Internal { message: "the scope of the user is invalid; an admin can set a new one" }
+            tracing::error!(
+                author = %self.author,
+                scope = &*self.access.scope,
+                error = %error.message,
+                "invalid scope"
+            );
+            ApiError::Internal {
+                message: "the scope of the user is invalid; an admin can set a new one",
+            }
         })
     }
 
@@ -187,7 +200,8 @@ impl Principal {
             }
             // A proxy has authenticated the user.
             (None, AuthorKind::User) => enabled_access(api, user),
-            // `api.tokens` are valid until the restart.
+            // A certificate is valid until it is revoked, and a token from `api.tokens` is valid
+            // until the node restarts.
             (None, _) => {
                 return self
                     .certificate
@@ -198,8 +212,8 @@ impl Principal {
         access.as_ref() == Some(&self.access)
     }
 
-    /// Returns the author for a change. The sender was authenticated before the body was read, and
-    /// can delay it.
+    /// Returns the author for a change, after checking the permissions again. The sender was
+    /// authenticated before the body was read, and could have delayed the body for a long time.
     pub(crate) fn confirmed_author(&self, api: &Api) -> Result<Author, ApiError> {
         let message = "the permissions have changed during the request";
         self.is_valid(api)
@@ -207,7 +221,7 @@ impl Principal {
             .ok_or(ApiError::Unauthorized { message })
     }
 
-    /// Returns the name of the user, if the sender is one who has logged in.
+    /// Returns the name of the user. Fails if the sender is not a user who has logged in.
     pub(crate) fn user(&self) -> Result<&Text, ApiError> {
         match self.author.kind {
             AuthorKind::User => Ok(&self.author.name),
@@ -302,23 +316,28 @@ fn check_permission(
 ) -> Result<(), ApiError> {
     let name = permission.name();
     let role = permission.role();
+
     if !principal.permits(permission) && principal.access.role >= role {
         return Err(ApiError::Forbidden {
             message: format!("tokens do not have permission `{name}`"),
             hint: "log in, or use a client certificate".to_owned(),
         });
     }
+
     if !principal.permits(permission) {
         return Err(ApiError::Forbidden {
             message: format!("this requires role {role} (permission `{name}`)"),
             hint: format!(
-                "ask an admin for the role, or use a certificate from `tiercel-certs issue client NAME --role {role}`"
+                "ask an admin for the role, or use a certificate from \
+                 `tiercel-certs issue client NAME --role {role}`"
             ),
         });
     }
+
     if !obeys_scope && !principal.access.scope.is_empty() {
         return Err(ApiError::Forbidden {
-            message: "users with a scope cannot use this, because it shows all alerts or changes their handling"
+            message: "users with a scope cannot use this, because it shows all alerts or changes \
+                      their handling"
                 .to_owned(),
             hint: format!("the scope is: {}", principal.access.scope),
         });
@@ -450,16 +469,18 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
         };
         return Some(Principal::new(AuthorKind::Token, &*token.name, access));
     }
+
     let (user, secret) = parse_secret(text)?;
     let find = |now| read_user(api, &user, |known| known.authenticate(&secret, now));
     let mut found = find(api.view.now());
     if found.is_none() {
-        // It may have been created through another member a moment ago.
+        // The secret may have been created through another member a moment ago.
         let _lookup = api.auth.lookups.try_acquire().ok()?;
         api.operations.catch_up().await.ok()?;
         found = find(api.view.now());
     }
     let found = found?;
+
     let (kind, name) = match found.token {
         Some(token) => (AuthorKind::Token, format!("{user}/{token}").into()),
         None => (AuthorKind::User, user.clone()),
@@ -468,12 +489,13 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
         secret: Some(secret),
         ..Principal::new(kind, name, found.access)
     };
+
     if found.is_use_due
         && let Ok(recording) = api.auth.uses.clone().try_acquire_owned()
     {
         let api = api.clone();
         let author = principal.author.clone();
-        // Not awaited: without a quorum, users can still read.
+        // The request does not wait for this change, so that users can still read without a quorum.
         tokio::spawn(async move {
             let change = UserAction::ChangeAccount(AccountChange::Use { user, secret });
             if let Err(error) = api.view.apply_user_action(author, change).await {
@@ -483,21 +505,6 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
         });
     }
     Some(principal)
-}
-
-/// Reads a user of the replicated state.
-pub(crate) fn read_user<T>(api: &Api, name: &str, read: impl Fn(&User) -> Option<T>) -> Option<T> {
-    let mut found = None;
-    api.view
-        .read(&mut |state| found = state.user(name).and_then(&read));
-    found
-}
-
-/// Returns the permissions of a user who is not disabled.
-fn enabled_access(api: &Api, name: &str) -> Option<Access> {
-    read_user(api, name, |user| {
-        (!user.is_disabled).then(|| user.access.clone())
-    })
 }
 
 /// Rejects changes that a page of another site makes a browser send with the certificate of its
@@ -516,7 +523,8 @@ fn check_origin(api: &Api, request: &Parts) -> Result<(), ApiError> {
     if !is_same_origin {
         return Err(ApiError::Forbidden {
             message: "the request comes from a page of another origin".to_owned(),
-            hint: "use the web UI of this cluster; behind a proxy, set external_url to the URL in the browser"
+            hint: "use the web UI of this cluster; behind a proxy, set external_url to the URL in \
+                   the browser"
                 .to_owned(),
         });
     }
@@ -532,7 +540,7 @@ fn check_origin(api: &Api, request: &Parts) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Whether an origin is the host that the request was sent to, or that of `external_url`.
+/// Whether an origin is the host that the request was sent to, or the host of `external_url`.
 fn is_our_origin(api: &Api, request: &Parts, origin: &str) -> bool {
     // HTTP/2 has the host in the URL instead of a header.
     let authority = request.uri.authority().map(|authority| authority.as_str());

@@ -25,11 +25,11 @@ use tiercel_state::{Access, OidcIdentity};
 /// Path of the redirect URI below `external_url`.
 const CALLBACK: &str = "api/v1/login/oidc/callback";
 
-/// Without `user_claim`, the name is the first of these that the provider sends, or else the
-/// subject.
+/// Unless `user_claim` is configured, the name of a user is the first of these claims that the
+/// provider sends, or else the subject.
 const NAME_CLAIMS: [&str; 2] = ["preferred_username", "email"];
 
-/// Limit for `sub` (OpenID Connect Core, section 2). Longer names are cut to it.
+/// Limit for the claim `sub` (OpenID Connect Core, section 2). Longer names are cut to this length.
 const CLAIM_BYTES_MAX: usize = 255;
 
 /// Limit for the path to return to. Browsers drop cookies above 4 KiB.
@@ -50,23 +50,22 @@ type IdToken = openidconnect::IdToken<
     CoreJwsSigningAlgorithm,
 >;
 
-/// Claims by name, because the configuration selects them.
+/// All claims by their names, because the configuration decides which claims are used.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 struct Claims(Map<String, Value>);
 
 impl AdditionalClaims for Claims {}
 
-/// An OpenID Connect provider. Its configuration and keys are read for each login, so it can change
-/// them at any time.
+/// An OpenID Connect provider. Its metadata and keys are read for each login, so the provider can
+/// change them at any time.
 #[derive(Debug)]
 pub(crate) struct Oidc {
     settings: OidcSettings,
     http: HttpClient,
 }
 
-/// A login that has started. The browser keeps it in a cookie, so that it can continue on any
-/// member.
+/// A login in progress. The browser keeps it in a cookie, so that any member can finish the login.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct OidcLogin {
     state: CsrfToken,
@@ -121,6 +120,7 @@ impl Oidc {
             .filter(|scope| *scope != "openid")
             .cloned()
             .map(Scope::new);
+
         let client = self.discover(base).await?;
         let flow = CoreAuthenticationFlow::AuthorizationCode;
         let request = client.authorize_url(flow, CsrfToken::new_random, Nonce::new_random);
@@ -129,25 +129,24 @@ impl Oidc {
             .set_pkce_challenge(challenge)
             .url();
         check_tls(&url)?;
+
         let is_page = |path: &String| {
             path.starts_with('/')
                 && path.len() <= RETURN_BYTES_MAX
                 && path.bytes().all(|byte| byte.is_ascii_graphic())
         };
         let return_to = return_to.filter(is_page).unwrap_or_else(|| "/".to_owned());
-        Ok((
-            url,
-            OidcLogin {
-                state,
-                nonce,
-                verifier,
-                return_to,
-            },
-        ))
+        let login = OidcLogin {
+            state,
+            nonce,
+            verifier,
+            return_to,
+        };
+        Ok((url, login))
     }
 
-    /// Returns the person and the permissions, for the `state` and `code` with which the provider
-    /// returned the browser.
+    /// Finishes a login with the `state` and the `code` that the provider has given to the browser.
+    /// Returns the identity and the permissions of the user.
     pub(crate) async fn finish(
         &self,
         base: &Url,
@@ -159,6 +158,7 @@ impl Oidc {
             state == login.state.secret(),
             "the browser has started another login"
         );
+
         let client = self.discover(base).await?;
         let request = client
             .exchange_code(AuthorizationCode::new(code.to_owned()))?
@@ -167,6 +167,7 @@ impl Oidc {
             .request_async(self)
             .await
             .context("failed to get the ID token")?;
+
         let claims = self.claims(&client, &tokens, &login.nonce).await?;
         let identity = self.identity(&claims)?;
         let access = self
@@ -219,7 +220,7 @@ impl Oidc {
 
         let mut claims = Claims::default();
         let mut is_email_unverified = token.email_verified() == Some(false);
-        // The endpoint is optional.
+        // Not every provider has an endpoint for the user info.
         if let Ok(request) =
             client.user_info(tokens.access_token().clone(), Some(token.subject().clone()))
         {
@@ -243,6 +244,7 @@ impl Oidc {
             .text("sub")
             .filter(|subject| subject.len() <= CLAIM_BYTES_MAX);
         let subject = subject.context("invalid claim `sub`: empty or too long")?;
+
         let name = match &self.settings.user_claim {
             Some(claim) => claims.text(claim).with_context(|| {
                 format!("claim `{claim}` is missing or not verified; change `api.oidc.user_claim`")
@@ -252,6 +254,7 @@ impl Oidc {
                 .find_map(|claim| claims.text(claim))
                 .unwrap_or(subject),
         };
+
         let name = &name[..name.floor_char_boundary(CLAIM_BYTES_MAX)];
         Ok(OidcIdentity {
             issuer: self.settings.issuer_url.as_str().into(),
@@ -260,10 +263,12 @@ impl Oidc {
         })
     }
 
-    /// Returns the permissions of the first entry for a group of the user.
+    /// Returns the permissions of the first entry in `api.oidc.roles` that matches a group of the
+    /// user.
     fn access(&self, Claims(claims): &Claims) -> anyhow::Result<Access> {
         let claim = &self.settings.groups_claim;
-        // As Entra ID does above 200 groups.
+
+        // Entra ID sends only a reference if the user has more than 200 groups.
         let is_reference = claims
             .get("_claim_names")
             .is_some_and(|names| names.get(claim).is_some());
@@ -271,19 +276,18 @@ impl Oidc {
             !is_reference,
             "the provider sent only a reference to claim `{claim}`; make it send fewer groups"
         );
-        let has = |group: &str| match claims.get(claim) {
-            Some(Value::Array(groups)) => groups.iter().any(|it| it == group),
-            groups => groups.is_some_and(|it| it == group),
+
+        let is_in_group = |wanted: &str| match claims.get(claim) {
+            Some(Value::Array(groups)) => groups.iter().any(|group| group == wanted),
+            single => single.is_some_and(|group| group == wanted),
         };
         let role = self
             .settings
             .roles
             .iter()
-            .find(|role| role.group.as_deref().is_none_or(has));
-        Ok(role
-            .with_context(|| format!("no role in `api.oidc.roles` matches claim `{claim}`"))?
-            .access
-            .clone())
+            .find(|role| role.group.as_deref().is_none_or(is_in_group))
+            .with_context(|| format!("no role in `api.oidc.roles` matches claim `{claim}`"))?;
+        Ok(role.access.clone())
     }
 
     /// Sends a request of the library, with our trusted CAs, proxies, and limits for time and size.
@@ -297,13 +301,10 @@ impl Oidc {
             .headers(head.headers)
             .body(body);
         let response = self.http.send(request).await.map_err(io::Error::other)?;
+
         let headers = response.headers().clone();
-        let mut converted = HttpResponse::new(
-            read_text(response)
-                .await
-                .map_err(io::Error::other)?
-                .into_bytes(),
-        );
+        let text = read_text(response).await.map_err(io::Error::other)?;
+        let mut converted = HttpResponse::new(text.into_bytes());
         *converted.headers_mut() = headers;
         Ok(converted)
     }

@@ -16,23 +16,25 @@ use crate::ApiError;
 
 /// Shorter passwords can be guessed from their hash.
 const CHARACTERS_MIN: usize = 12;
-/// Limit for the work of a request.
+/// Limit for the length of a password, and so for the work that a request can cause.
 const BYTES_MAX: usize = 1024;
 
-/// Each computation takes 20 MiB and about 20 ms of a core, which alerts need too.
+/// Limit for the hashes that are computed at the same time. Each hash takes 20 MiB and about 20 ms
+/// of a core, and the node needs its cores for alerts.
 const PARALLEL_MAX: usize = 2;
-/// Addresses share this many queues, so that the logins of one attacker do not delay those of all
-/// others.
+/// Addresses are spread over this many queues, so that the logins of one attacker do not delay the
+/// logins of everybody else.
 const QUEUES: usize = 64;
 /// Limit for waiting logins in a queue.
 const QUEUED_MAX: usize = 4;
 /// When to retry if the queue is full.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Compared with the password of unknown users, so that they are as slow as others.
+/// The password of an unknown user is compared with this hash, so that the login takes as long as
+/// for a known user.
 const OF_NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5bm9ib2R5bm9ib2Q$tXWnCCG9GQ3kPOtyKKBy2hYaYd4RkSm+rwEFFIbHLbQ";
 
-/// Computes hashes, some at a time.
+/// Computes the hashes of passwords, with limits for how many run and wait.
 #[derive(Debug)]
 pub(crate) struct Passwords {
     running: Arc<Semaphore>,
@@ -80,9 +82,9 @@ impl Passwords {
                 .as_ref()
                 .map_or(OF_NOBODY, |PasswordHash(text)| &**text);
             let parsed = phc::PasswordHash::new(text);
-            let is_equal = parsed.is_ok_and(|it| {
+            let is_equal = parsed.is_ok_and(|parsed| {
                 Argon2::default()
-                    .verify_password(password.as_bytes(), &it)
+                    .verify_password(password.as_bytes(), &parsed)
                     .is_ok()
             });
             is_equal && hash.is_some()
@@ -108,9 +110,13 @@ impl Passwords {
             .acquire_owned()
             .await
             .map_err(|_| FAILED)?;
-        // The permit moves, because the computation continues when the client disconnects.
-        let computed = spawn_blocking(move || (compute(), drop(running)).0).await;
-        computed.map_err(|_| FAILED)
+
+        // The thread owns the permit, because it continues even if the client disconnects.
+        let computed = spawn_blocking(move || {
+            let _running = running;
+            compute()
+        });
+        computed.await.map_err(|_| FAILED)
     }
 }
 
@@ -118,8 +124,8 @@ const FAILED: ApiError = ApiError::Internal {
     message: "failed to compute the hash of a password",
 };
 
-/// Returns whether users cannot choose this password. The first user can have one from the
-/// configuration.
+/// Returns whether a password is too short for users to choose. The configured password of the
+/// first user may be this short, but must then be changed at the first login.
 pub(crate) fn is_too_short(Secret(password): &Secret) -> bool {
     password.chars().count() < CHARACTERS_MIN
 }

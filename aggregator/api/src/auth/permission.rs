@@ -6,12 +6,11 @@ use tiercel_tls::ClientRole;
 /// audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Permission {
-    /// Nothing: the route is for those who log in.
+    /// The route needs no authentication, as for a login.
     Public,
-    /// Alerts, agents, receivers, the cluster and the audit log. Also permits to save views of
-    /// one's own.
+    /// Read alerts, agents, receivers, the cluster and the audit log, and save personal views.
     Read,
-    /// Change the own password, and create and revoke own tokens.
+    /// Change one's own password, and create and revoke one's own tokens.
     ManageOwnAccount,
     /// Create and expire silences.
     Silence,
@@ -37,7 +36,7 @@ pub(crate) enum Permission {
     FinalizeUpgrade,
 }
 
-/// The permissions that each role adds to those of the previous one.
+/// The permissions that each role has in addition to the permissions of the role before it.
 const ADDED: [(ClientRole, &[Permission]); 3] = [
     (
         ClientRole::Viewer,
@@ -75,7 +74,7 @@ impl Permission {
         ADDED.iter().flat_map(|(_, added)| *added).copied()
     }
 
-    /// Returns the role with the fewest permissions that has this one.
+    /// Returns the lowest role that has this permission.
     pub(crate) fn role(self) -> ClientRole {
         let role = ADDED.iter().find(|(_, added)| added.contains(&self));
         role.map_or(ClientRole::Admin, |(role, _)| *role)

@@ -26,8 +26,9 @@ impl Proxies {
         if !self.contains(peer) {
             return peer;
         }
-        // Each proxy adds the address of its client at the end. What is before the first unknown
-        // one can be forged.
+
+        // Each proxy appends the address of its client, so the list is read from the end. The
+        // client can forge everything before the last address that is not a trusted proxy.
         let texts = headers
             .get_all(FORWARDED_FOR)
             .iter()

@@ -13,14 +13,14 @@ const SESSION_COOKIE: &str = "__Host-tiercel-session";
 /// Limit for names of users and tokens.
 const NAME_BYTES_MAX: usize = 64;
 
-/// Returns whether a user or a token can have this name. It is part of secrets and paths.
+/// Returns whether a user or a token can have this name. Names become part of secrets and URLs.
 pub(crate) fn is_name(text: &str) -> bool {
     let is_permitted = |byte: u8| byte.is_ascii_alphanumeric() || b"._-+@".contains(&byte);
     (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_permitted)
 }
 
-/// Returns the name for a new account of single sign-on, such as `ada~5f0c2b1e`. [`is_name`]
-/// rejects it, so it is not the name of a user with a password or of a proxy.
+/// Returns the name for a new single sign-on account, such as `ada~5f0c2b1e`. [`is_name`] rejects
+/// the `~`, so the name cannot collide with a user who logs in with a password or through a proxy.
 pub(crate) fn new_oidc_name(name: &str) -> Text {
     let is_permitted = |next: &char| is_name(next.encode_utf8(&mut [0; 4]));
     let start: String = name
@@ -28,13 +28,10 @@ pub(crate) fn new_oidc_name(name: &str) -> Text {
         .filter(is_permitted)
         .take(NAME_BYTES_MAX)
         .collect();
-    // A shell would replace `~` at the start.
-    format!(
-        "{}~{:08x}",
-        if start.is_empty() { "user" } else { &start },
-        rand::random::<u32>()
-    )
-    .into()
+
+    // The name must not begin with `~`, which a shell would expand.
+    let start = if start.is_empty() { "user" } else { &start };
+    format!("{start}~{:08x}", rand::random::<u32>()).into()
 }
 
 /// Creates a secret of a user. Only its hash is stored.

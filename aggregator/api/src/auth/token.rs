@@ -24,7 +24,8 @@ pub enum TokenError {
     },
     /// The token is too short.
     #[error(
-        "invalid token file {}: the token has {length} bytes, expected at least {TOKEN_BYTES_MIN}; create one with: openssl rand -hex 32",
+        "invalid token file {}: the token has {length} bytes, expected at least \
+         {TOKEN_BYTES_MIN}; create one with: openssl rand -hex 32",
         path.display()
     )]
     TooShort { path: PathBuf, length: usize },
@@ -56,6 +57,7 @@ impl Token {
             path: path.clone(),
             source,
         })?;
+
         let text = text.trim();
         if text.len() < TOKEN_BYTES_MIN {
             return Err(TokenError::TooShort {

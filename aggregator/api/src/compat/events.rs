@@ -27,13 +27,14 @@ const EVENTS_MAX: usize = 10_000;
 /// Limit for the values of a field in a response.
 const VALUES_MAX: usize = 10_000;
 
-/// An event with the outputs of falcosidekick, which are ignored.
+/// An event as falcosidekick posts it. The list of outputs in the same request is ignored.
 #[derive(Debug, Deserialize)]
 pub(crate) struct NewEvent {
     event: Value,
 }
 
-/// Filters of all searches. Several values of one of the first five are separated by commas.
+/// The filters of all searches. Each of the first five filters can have several values, separated
+/// by commas.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Filters {
@@ -52,37 +53,26 @@ pub(crate) struct Filters {
 impl Filters {
     /// Translates the filters for our search.
     fn query(&self, principal: &Principal) -> Result<Query, ApiError> {
-        let Self {
-            priority,
-            rule,
-            source,
-            hostname,
-            tags,
-            filter,
-            since,
-            ..
-        } = self;
         let fields = [
-            ("priority", priority),
-            ("rule", rule),
-            ("source", source),
-            ("hostname", hostname),
-            ("tags", tags),
+            ("priority", &self.priority),
+            ("rule", &self.rule),
+            ("source", &self.source),
+            ("hostname", &self.hostname),
+            ("tags", &self.tags),
         ];
-        let fields = fields
-            .into_iter()
-            .filter(|(_, values)| !values.is_empty())
-            .map(|(name, values)| {
-                format!(
-                    "{name} in ({})",
-                    values.split(',').map(quote).collect::<Vec<_>>().join(", ")
-                )
-            });
-        let terms: Vec<_> = fields.chain(filter.split_whitespace().map(quote)).collect();
-        // `W` is a week there.
+        let mut terms = Vec::new();
+        for (name, values) in fields {
+            if !values.is_empty() {
+                let quoted: Vec<String> = values.split(',').map(quote).collect();
+                terms.push(format!("{name} in ({})", quoted.join(", ")));
+            }
+        }
+        terms.extend(self.filter.split_whitespace().map(quote));
+
+        // falcosidekick-ui writes a week as `W`.
         let parameters = [
             ("condition", terms.join(" and ")),
-            ("since", since.replace('W', "w")),
+            ("since", self.since.replace('W', "w")),
         ];
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value));
         query::parse(parameters.into(), &[], wall_clock(), principal.scope()?)
@@ -102,6 +92,7 @@ pub(crate) async fn add(
     if alert.time == Timestamp(0) {
         alert.time = Timestamp(wall_clock().0.saturating_mul(1_000_000));
     }
+
     let sender = tiercel_state::Sender {
         kind: SenderKind::HttpInput,
         name: principal.confirmed_author(&api)?.to_string().into(),
@@ -139,13 +130,14 @@ pub(crate) async fn count_by(
             "priority, rule, source, tags or hostname",
         ));
     }
+
     let counted = facets(&api, filters.query(&principal)?, Some(field)).await?;
     let values = counted.facets.into_iter().flat_map(|facet| facet.values);
-    let results: serde_json::Map<String, Value> =
-        values.map(|it| (it.value, it.alerts.into())).collect();
-    Ok(Json(
-        json!({"statistics": {"distincts": results.len(), "all": counted.alerts}, "results": results}),
-    ))
+    let results: serde_json::Map<String, Value> = values
+        .map(|counted| (counted.value, counted.alerts.into()))
+        .collect();
+    let statistics = json!({"distincts": results.len(), "all": counted.alerts});
+    Ok(Json(json!({"statistics": statistics, "results": results})))
 }
 
 /// Returns one page of events, the latest first.
@@ -165,12 +157,14 @@ pub(crate) async fn search(
             "use GET /api/v1/alerts/export",
         )
     })?;
+
     let all = facets(&api, query.clone(), None).await?.alerts;
     let query = Query {
         limit: end,
         ..query
     };
     let found = search::run(&api, query, |history, query| history.query(query)).await?;
+
     let events: Vec<String> = found.alerts.iter().skip(end - limit).map(event).collect();
     let statistics = json!({"returned": events.len(), "all": all});
     let body = format!(
@@ -180,7 +174,7 @@ pub(crate) async fn search(
     Ok(Text::new(body))
 }
 
-/// Returns an alert with the ID that its clients expect.
+/// Returns an alert as JSON, with the UUID that the clients of falcosidekick-ui expect.
 fn event(alert: &tiercel_history::HistoryAlert) -> String {
     let id = Uuid::new_v5(&Uuid::nil(), alert.alert_id.to_string().as_bytes());
     format!("{{\"uuid\":\"{id}\",{}", &alert_json(alert)[1..])

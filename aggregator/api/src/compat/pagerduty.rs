@@ -38,6 +38,7 @@ pub(crate) async fn report(
         message: format!("no receiver `{receiver}` with `webhook_secret_file`"),
         hint: "`tiercelctl receiver list` shows the receivers",
     })?;
+
     let signatures = request
         .headers
         .get(SIGNATURE)
@@ -50,6 +51,7 @@ pub(crate) async fn report(
                 .to_owned(),
         });
     }
+
     let event: Value = serde_json::from_slice(&body).unwrap_or_default();
     let text = |pointer| {
         event
@@ -62,18 +64,21 @@ pub(crate) async fn report(
             note: "".into(),
             idle_timeout_ms: UNTIL_RESOLVED_MS,
         },
-        // PagerDuty has no classifications. This one does not suggest an exception from the rule.
+        // PagerDuty has no classifications. A true positive is the safe choice, because it does not
+        // suggest an exception from the rule.
         "incident.resolved" => NewStatus::Resolved {
             classification: Classification::TruePositive,
             note: "".into(),
         },
         _ => return Ok(Json(rest::Empty {})),
     };
+
     let fingerprints = findings_of(&api, &receiver, text("/event/data/incident_key"));
-    // The other agents are services, such as ourselves.
+    // Only decisions of people count. Other events come from services, such as Tiercel itself.
     if fingerprints.is_empty() || text("/event/agent/type") != "user_reference" {
         return Ok(Json(rest::Empty {}));
     }
+
     let author = Author::new(
         AuthorKind::PagerDuty,
         bounded_text("agent", text("/event/agent/summary").to_owned())?,
@@ -90,11 +95,11 @@ pub(crate) async fn report(
     Ok(Json(rest::Empty {}))
 }
 
+/// Returns the findings that a PagerDuty incident is about. Its key is either the key of a group,
+/// or the fingerprint of the finding that opened the incident.
 fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<Fingerprint> {
-    let Some(Ok(Fingerprint(key))) = incident_key
-        .strip_prefix(GROUP_KEY_PREFIX)
-        .map(parse_fingerprint)
-    else {
+    let group_key = incident_key.strip_prefix(GROUP_KEY_PREFIX);
+    let Some(Ok(Fingerprint(key))) = group_key.map(parse_fingerprint) else {
         let Ok(root) = parse_fingerprint(incident_key) else {
             return Vec::new();
         };
@@ -103,11 +108,12 @@ fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<Fingerprint
             .read(&mut |state| replies.extend(state.replies_to(root, receiver)));
         return [vec![root], unresolved(api, replies)].concat();
     };
+
     let mut fingerprints = Vec::new();
     api.view
         .read(&mut |state| fingerprints = state.findings_in_message(receiver, GroupKey(key)));
     if fingerprints.is_empty() {
-        // An error would make PagerDuty disable the subscription.
+        // This is only logged: an error response would make PagerDuty disable the subscription.
         tracing::warn!(
             receiver,
             incident_key,

@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
-use crate::resources::findings::{self, Order};
+use crate::resources::findings::{self, Entry, Order};
 use crate::resources::search;
 use crate::resources::to_rest;
 use crate::server::body::{TEXT_BYTES_MAX, bounded_text};
@@ -36,8 +36,8 @@ const MATCHERS_MAX: usize = 32;
 const PREVIEW_TOP_MAX: usize = 10;
 /// Limit for the findings that a preview counts: the cluster tracks no more.
 const PREVIEW_FINDINGS_MAX: usize = 100_000;
-/// Steps of the histogram in a preview: a quarter of an hour each for a day, which begins and ends
-/// within a step.
+/// The steps of the histogram in a preview. A day has 96 quarters of an hour, and one more is
+/// needed because the day begins and ends within a step.
 const PREVIEW_STEPS: u64 = 97;
 
 /// A silence as a client writes it. `createdBy`, which Alertmanager's clients send, is ignored: the
@@ -96,16 +96,17 @@ pub(crate) async fn list(
         .filter(|(name, _)| name == "filter")
         .map(|(_, text)| parse_filter(text));
     let filters = filters.collect::<Result<Vec<_>, _>>()?;
+
     let now = api.view.now();
     let mut silences = silences(&api);
     silences.retain(|silence| filters.iter().all(|filter| has(silence, filter)));
     silences.sort_by_key(|silence| (position(silence.state(now)), silence.ends_at, silence.id));
-    Ok(Json(
-        silences
-            .iter()
-            .map(|silence| describe(silence, now))
-            .collect::<Vec<_>>(),
-    ))
+
+    let described: Vec<_> = silences
+        .iter()
+        .map(|silence| describe(silence, now))
+        .collect();
+    Ok(Json(described))
 }
 
 /// Shows one silence.
@@ -115,11 +116,7 @@ pub(crate) async fn show(
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<impl IntoResponse, PlainError> {
     consistency.wait(&api).await?;
-    let id = parse_id(&id)?;
-    let silence = silences(&api)
-        .into_iter()
-        .find(|silence| silence.id == id)
-        .ok_or_else(|| no_silence(id))?;
+    let silence = find(&api, parse_id(&id)?)?;
     Ok(Json(describe(&silence, api.view.now())))
 }
 
@@ -133,38 +130,41 @@ pub(crate) async fn set(
     // The body is unwrapped here, so that its error gets the format of Alertmanager too.
     let Json(posted) = posted?;
     if posted.id.is_some() {
-        // It may have been created through another node.
+        // The silence may have been created through another node.
         Consistency::default().wait(&api).await?;
     }
-    let replaced = posted.id.map(|id| {
-        silences(&api)
-            .into_iter()
-            .find(|it| it.id == id)
-            .ok_or_else(|| no_silence(id))
-    });
+    let replaced = posted.id.map(|id| find(&api, id));
     let mut silence = posted.check(parameters.force)?;
     let now = api.view.now();
-    if let Some(replaced) = replaced.transpose()? {
-        // A silence counts the alerts that it matched, so other matchers need a new silence.
-        let stays =
-            replaced.state(now) != SilenceState::Expired && replaced.matchers == silence.matchers;
-        silence.id = if stays { replaced.id } else { silence.id };
-        apply_user_action(&api, &principal, UserAction::SetSilence(silence.clone())).await?;
-        if !stays && replaced.state(now) != SilenceState::Expired {
-            apply_user_action(
-                &api,
-                &principal,
-                UserAction::ExpireSilence { id: replaced.id },
-            )
-            .await?;
+
+    // A silence counts the alerts that it has matched, so only a silence with the same matchers is
+    // updated. With other matchers, a new silence is created and the old one expires.
+    let mut outdated = None;
+    if let Some(replaced) = replaced.transpose()?
+        && replaced.state(now) != SilenceState::Expired
+    {
+        if replaced.matchers == silence.matchers {
+            silence.id = replaced.id;
+        } else {
+            outdated = Some(replaced.id);
         }
-    } else {
-        apply_user_action(&api, &principal, UserAction::SetSilence(silence.clone())).await?;
+    }
+
+    apply_user_action(&api, &principal, UserAction::SetSilence(silence.clone())).await?;
+    if let Some(id) = outdated {
+        apply_user_action(&api, &principal, UserAction::ExpireSilence { id }).await?;
     }
     findings::silence(&api, &principal.author, &silence).await;
+
     let id = silence.id;
     let until = rfc3339(silence.ends_at);
-    tracing::info!(silence = %id, author = %principal.author, matchers = %silence.matchers, until, "silence set");
+    tracing::info!(
+        silence = %id,
+        author = %principal.author,
+        matchers = %silence.matchers,
+        until,
+        "silence set"
+    );
     let matchers: Vec<Matcher> = silence.matchers.iter().cloned().collect();
     Ok(Json(rest::SilenceAdded {
         silence_id: id.to_string(),
@@ -184,7 +184,8 @@ pub(crate) async fn end(
     Ok(Json(rest::Empty {}))
 }
 
-/// Counts the alerts of the history that matchers match, and the open findings among them.
+/// Shows what a silence with these matchers would match: the alerts in the history, and the open
+/// findings among them.
 pub(crate) async fn preview(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -195,6 +196,7 @@ pub(crate) async fn preview(
     let query = query::parse(pairs, &[], now, principal.scope()?)?;
     let warnings = query::warnings(&matchers);
     let selective = Matchers::new(matchers).are_selective();
+
     let until = search::end(&api, &query, now);
     let fields = ["rule", "outcome", "notified", "fingerprint"]
         .map(str::to_owned)
@@ -211,54 +213,30 @@ pub(crate) async fn preview(
         ))
     });
     let (facets, histogram) = counted.await?;
-    let counts = |field: &str| {
-        let facet = facets.facets.iter().find(|facet| facet.field == field);
-        facet
-            .into_iter()
-            .flat_map(|facet| &facet.values)
-            .map(|value| (value.value.clone(), value.alerts))
-    };
-    let (mut resources, mut open) = (BTreeMap::<String, u64>::new(), Vec::new());
-    api.view.read(&mut |state| {
-        for (fingerprint, alerts) in counts("fingerprint") {
-            let Ok(fingerprint) = findings::parse_fingerprint(&fingerprint) else {
-                continue;
-            };
-            let Some(finding) = state.tracked_finding(fingerprint) else {
-                continue;
-            };
-            *resources.entry(finding.resource.to_string()).or_default() += alerts;
-            let status = state.status_of(finding, now);
-            if status == Some(FindingStatus::Open) {
-                open.push((fingerprint, Arc::clone(finding), status));
-            }
-        }
-    });
+
+    let (mut top_resources, mut open) = affected(&api, &facets, now);
+    let resources = top_resources.len();
+    top_resources.truncate(PREVIEW_TOP_MAX);
+
+    // The counts of a finding must not include alerts outside of the user's scope.
     let visible = Query {
         filter: principal.filter()?,
         ..Query::default()
     };
     let (_, is_counted) = findings::count_within(&api, &visible, &mut open).await?;
     findings::sort_by(&mut open, Order::Priority);
-    let mut top_resources: Vec<_> = resources
-        .into_iter()
-        .map(|(resource, alerts)| rest::TopResource { resource, alerts })
-        .collect();
-    // The sort is stable, so resources with the same number of alerts stay in alphabetical order.
-    top_resources.sort_by_key(|it| Reverse(it.alerts));
-    let resources = top_resources.len();
-    top_resources.truncate(PREVIEW_TOP_MAX);
-    let top_rules = counts("rule")
+
+    let top_rules = counts(&facets, "rule")
         .take(PREVIEW_TOP_MAX)
         .map(|(rule, alerts)| rest::TopRule { rule, alerts });
     Ok(Json(rest::Preview {
         alerts: facets.alerts,
-        notified: counts("outcome")
+        notified: counts(&facets, "outcome")
             .filter(|(outcome, _)| outcome == "notified")
             .map(|(_, alerts)| alerts)
             .sum(),
-        receivers: counts("notified").collect(),
-        rules: counts("rule").count(),
+        receivers: counts(&facets, "notified").collect(),
+        rules: counts(&facets, "rule").count(),
         top_rules: top_rules.collect(),
         resources,
         top_resources,
@@ -275,7 +253,56 @@ pub(crate) async fn preview(
     }))
 }
 
+/// Returns the values of a field, each with its number of alerts.
+fn counts(facets: &rest::Facets, field: &str) -> impl Iterator<Item = (String, u64)> {
+    let facet = facets.facets.iter().find(|facet| facet.field == field);
+    facet
+        .into_iter()
+        .flat_map(|facet| &facet.values)
+        .map(|value| (value.value.clone(), value.alerts))
+}
+
+/// Returns the resources of the counted alerts, the one with the most alerts first, and the open
+/// findings among these alerts.
+fn affected(
+    api: &Api,
+    facets: &rest::Facets,
+    now: UnixMillis,
+) -> (Vec<rest::TopResource>, Vec<Entry>) {
+    let mut by_resource: BTreeMap<String, u64> = BTreeMap::new();
+    let mut open = Vec::new();
+    api.view.read(&mut |state| {
+        for (fingerprint, alerts) in counts(facets, "fingerprint") {
+            let Ok(fingerprint) = findings::parse_fingerprint(&fingerprint) else {
+                continue;
+            };
+            let Some(finding) = state.tracked_finding(fingerprint) else {
+                continue;
+            };
+            *by_resource.entry(finding.resource.to_string()).or_default() += alerts;
+
+            let status = state.status_of(finding, now);
+            if status == Some(FindingStatus::Open) {
+                open.push(Entry {
+                    fingerprint,
+                    finding: Arc::clone(finding),
+                    status,
+                });
+            }
+        }
+    });
+
+    let mut resources: Vec<_> = by_resource
+        .into_iter()
+        .map(|(resource, alerts)| rest::TopResource { resource, alerts })
+        .collect();
+    // The sort is stable, so resources with the same number of alerts stay in alphabetical order.
+    resources.sort_by_key(|resource| Reverse(resource.alerts));
+    (resources, open)
+}
+
 impl PostableSilence {
+    /// Validates the request and converts it to a silence with a new ID.
     fn check(self, force: bool) -> Result<Silence, ApiError> {
         if self.matchers.len() > MATCHERS_MAX {
             return Err(ApiError::parameter(
@@ -284,6 +311,7 @@ impl PostableSilence {
                 format!("at most {MATCHERS_MAX}"),
             ));
         }
+
         let matchers = self
             .matchers
             .into_iter()
@@ -297,6 +325,7 @@ impl PostableSilence {
                 "add a matcher such as rule = \"...\", or use ?force=true (tiercelctl: --force)",
             ));
         }
+
         Ok(Silence {
             id: Uuid::new_v4(),
             matchers,
@@ -319,7 +348,7 @@ fn parse_recurrence(
     let parse = |text| {
         humantime::parse_duration(text)
             .ok()
-            .and_then(|it| u64::try_from(it.as_millis()).ok())
+            .and_then(|duration| u64::try_from(duration.as_millis()).ok())
     };
     match (parse(every).and_then(NonZeroU64::new), parse(duration)) {
         (Some(every_ms), Some(duration_ms)) if (1_000..every_ms.get()).contains(&duration_ms) => {
@@ -349,15 +378,14 @@ impl PostableMatcher {
                 is_regex,
                 is_equal,
             } => {
-                // Alertmanager has no order operators: they are part of the value, in responses
-                // too.
-                if let Some(order) = value
-                    .split_once(' ')
-                    .map(|(order, _)| order)
-                    .filter(|it| ORDERS.contains(it))
+                // Alertmanager has no operators such as `<=`, so clients send them at the start of
+                // the value. Responses do the same.
+                if let Some((order, _)) = value.split_once(' ')
+                    && ORDERS.contains(&order)
                 {
                     return parse_matcher(&format!("{name} {order} {}", &value[order.len()..]));
                 }
+
                 let operator = match (is_regex, is_equal) {
                     (false, true) => "=",
                     (false, false) => "!=",
@@ -433,13 +461,13 @@ fn describe(silence: &Silence, now: UnixMillis) -> rest::Silence {
         created_by: silence.author.to_string(),
         comment: silence.comment.to_string(),
         alerts: silence.alerts,
-        recurrence: silence.recurrence.map(|it| {
+        recurrence: silence.recurrence.map(|recurrence| {
             let text = |milliseconds| {
                 humantime::format_duration(Duration::from_millis(milliseconds)).to_string()
             };
             rest::Recurrence {
-                every: text(it.every_ms.get()),
-                duration: text(it.duration_ms),
+                every: text(recurrence.every_ms.get()),
+                duration: text(recurrence.duration_ms),
             }
         }),
     }
@@ -450,6 +478,11 @@ fn silences(api: &Api) -> Vec<Silence> {
     api.view
         .read(&mut |state| silences.extend(state.silences().cloned()));
     silences
+}
+
+fn find(api: &Api, id: Uuid) -> Result<Silence, ApiError> {
+    let found = silences(api).into_iter().find(|silence| silence.id == id);
+    found.ok_or_else(|| no_silence(id))
 }
 
 /// Returns whether the silence has a matcher for this field with a value that the filter accepts.

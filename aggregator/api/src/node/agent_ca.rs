@@ -36,8 +36,8 @@ impl AgentCa {
         Ok(Self { ca, ca_file })
     }
 
-    /// Issues a certificate, followed by that of the CA. Its validity begins after the last
-    /// revocation of the name.
+    /// Issues a certificate, and returns it followed by the certificate of the CA. Its validity
+    /// begins after the last revocation of the agent's name.
     pub fn issue(
         &self,
         agent: &str,
@@ -49,19 +49,18 @@ impl AgentCa {
         validity.not_before = validity
             .not_before
             .max(SystemTime::UNIX_EPOCH + next_second);
-        let dns_names = Vec::new();
-        let addresses = Vec::new();
+
         let request = Request {
             role: Role::Agent,
             name: agent.to_owned(),
-            dns_names,
-            addresses,
+            dns_names: Vec::new(),
+            addresses: Vec::new(),
             validity,
         };
         self.ca.sign(&request, signing_request)
     }
 
-    /// Adds to a secret what a new host needs to verify the aggregators.
+    /// Returns the join token for a secret. The token also lets a new host verify the aggregators.
     pub fn token(&self, secret: &str) -> Result<String, CertsError> {
         token_with_ca(secret, &self.ca_file)
     }

@@ -70,22 +70,20 @@ pub struct ReplicatedCounters {
 
 impl ReplicatedCounters {
     fn of(state: &State, now: UnixMillis) -> Self {
-        let silences = SilenceState::ALL.map(|at| {
-            (
-                at,
-                state.silences().filter(|it| it.state(now) == at).count(),
-            )
+        let silences = SilenceState::ALL.map(|wanted| {
+            let matching = state
+                .silences()
+                .filter(|silence| silence.state(now) == wanted);
+            (wanted, matching.count())
         });
-        let agents = AgentState::ALL.map(|at| {
-            (
-                at,
-                state
-                    .agents()
-                    .iter()
-                    .filter(|(_, it)| it.state == at)
-                    .count(),
-            )
+        let agents = AgentState::ALL.map(|wanted| {
+            let matching = state
+                .agents()
+                .iter()
+                .filter(|(_, agent)| agent.state == wanted);
+            (wanted, matching.count())
         });
+
         Self {
             as_of: state.now(),
             counters: state.counters().clone(),

@@ -13,7 +13,7 @@ use tiercel_state::UnixMillis;
 /// Limit for the rejections that are kept. Older ones are in the log.
 const REJECTIONS_MAX: usize = 20;
 
-/// Requests to this process.
+/// Counts the requests to the HTTP input since this process has started.
 #[derive(Debug, Default)]
 pub struct InputStats {
     accepted: AtomicU64,
@@ -25,7 +25,7 @@ pub struct InputStats {
 #[derive(Debug, Default)]
 struct Rejections {
     alerts: [u64; RejectionReason::ALL.len()],
-    /// With the time and the address of the sender, newest first.
+    /// The latest rejections, newest first, each with its time and the address of its sender.
     latest: VecDeque<(UnixMillis, Text, Rejection)>,
 }
 
@@ -69,7 +69,7 @@ impl RejectionReason {
     }
 }
 
-/// A rejected alert, or several of one request.
+/// A rejected alert, or several alerts of one request that were rejected together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejection {
     /// Why it was rejected.

@@ -21,7 +21,7 @@ use crate::ApiError;
 /// Built by `npm run build` in `aggregator/web`.
 static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../web/dist");
 
-/// Files that become smaller, by path.
+/// The files of the web UI compressed with gzip, by path. Fonts are already compressed.
 static COMPRESSED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
     let files = FILES
         .get_dir("assets")
@@ -36,7 +36,9 @@ static COMPRESSED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
 
 /// Permits only files of this server, no inline scripts and no frames: alerts contain text chosen
 /// by attackers.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; \
+                      connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; \
+                      frame-ancestors 'none'";
 
 /// Adds the security headers that a response does not set itself.
 pub(crate) async fn add_security_headers(mut response: Response) -> Response {

@@ -25,7 +25,8 @@ pub(crate) struct Endpoint {
     pub(crate) tag: &'static str,
     pub(crate) summary: &'static str,
     pub(crate) permission: Permission,
-    /// Whether users who may see only some alerts can use it: the route shows them no others.
+    /// Whether users with a scope can use the route, because it shows no alerts outside of the
+    /// scope.
     pub(crate) obeys_scope: bool,
     pub(crate) is_paged: bool,
     pub(crate) describe: fn(&mut Operation<'_>),

@@ -50,17 +50,20 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
         .for_serialize()
         .with_transform(RecursiveTransform(remove_default))
         .into_generator();
+
     let mut paths = json!({});
     for endpoint in endpoints {
         let path = format!("{prefix}{}", endpoint.path);
         paths[&path][endpoint.method.as_str().to_lowercase()] =
             operation(&endpoint, &path, &mut requests, &mut responses);
     }
+
     let mut schemas = responses.take_definitions(true);
     schemas.extend(requests.take_definitions(true));
-    schemas
-        .iter_mut()
-        .for_each(|(name, schema)| name_variants(name, schema));
+    for (name, schema) in &mut schemas {
+        name_variants(name, schema);
+    }
+
     let document = json!({
         "openapi": "3.1.0",
         // Relative to this document, so that it also holds behind a proxy that adds a path.
@@ -69,21 +72,24 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
         "paths": paths,
         "components": {
             "schemas": schemas,
-            "securitySchemes": {"certificate": {"type": "mutualTLS"}, "token": {"type": "http", "scheme": "bearer"}},
+            "securitySchemes": {
+                "certificate": {"type": "mutualTLS"},
+                "token": {"type": "http", "scheme": "bearer"},
+            },
         },
         "security": [{"certificate": []}, {"token": []}],
     });
     serde_json::from_value(document).expect("the document is an object")
 }
 
-/// Responses contain all fields: the defaults are for clients that read responses of another
-/// release.
+/// Removes the default value from a schema. Responses contain all fields; their defaults exist only
+/// so that clients can read the responses of another release.
 fn remove_default(schema: &mut Schema) {
     schema.remove("default");
 }
 
-/// Names each variant of a union after the union and its tag. Generators number them otherwise, and
-/// need unique names.
+/// Names each variant of a union after the union and its tag. Code generators need unique names,
+/// and would otherwise number the variants.
 fn name_variants(union: &str, schema: &mut Value) {
     for variant in schema
         .get_mut("oneOf")
@@ -98,8 +104,8 @@ fn name_variants(union: &str, schema: &mut Value) {
     }
 }
 
-/// A client leaves out an optional value. With `null` or a default, generators make it a union or
-/// require it.
+/// Removes `null` and the default from the schema of an optional input, which a client simply
+/// leaves out. Code generators would otherwise turn the value into a union, or require it.
 fn simplify_input(schema: &mut Schema) {
     remove_default(schema);
     if let Some([kind, null]) = schema
@@ -129,7 +135,9 @@ fn operation(
 ) -> Value {
     let error =
         json!({"application/json": {"schema": responses.subschema_for::<rest::ErrorResponse>()}});
-    // A form of another web page cannot send JSON, so every POST needs it.
+
+    // Every POST needs a JSON body, even an empty one, because a form on another site cannot send
+    // JSON.
     let body = (endpoint.method == Method::POST).then(|| requests.subschema_for::<rest::Empty>());
     let mut described = Operation {
         requests,
@@ -143,24 +151,29 @@ fn operation(
     if endpoint.is_paged {
         described.add_query::<rest::PageQuery>();
     }
+
     let content: Map<_, _> = described
         .content
         .iter()
-        .map(|(kind, it)| ((*kind).to_owned(), json!({"schema": it})))
+        .map(|(kind, schema)| ((*kind).to_owned(), json!({"schema": schema})))
         .collect();
     let (status, success) = if content.is_empty() {
         ("303", json!({"description": "Redirect"}))
     } else {
         ("200", json!({"description": "Success", "content": content}))
     };
+
+    let mut parameters = path_parameters(path, described.path);
+    parameters.extend(query_parameters(described.queries));
     let mut operation = json!({
         "operationId": operation_id(endpoint.summary),
         "summary": endpoint.summary,
         "tags": [endpoint.tag],
         "description": format!("Requires role {}.", endpoint.permission.role()),
-        "parameters": ([path_parameters(path, described.path), query_parameters(described.queries)].concat()),
+        "parameters": parameters,
         "responses": {status: success, "default": {"description": "Error", "content": error}},
     });
+
     if endpoint.permission == Permission::Public {
         operation["description"] = "Requires no authentication.".into();
         operation["security"] = json!([]);
@@ -172,6 +185,7 @@ fn operation(
     operation
 }
 
+/// Converts a summary such as `List alerts` to camel case: `listAlerts`.
 fn operation_id(summary: &str) -> String {
     let summary = summary.to_ascii_lowercase();
     let mut words = summary.split([' ', '-']).filter(|word| !word.is_empty());
@@ -183,17 +197,23 @@ fn operation_id(summary: &str) -> String {
 
 fn path_parameters(path: &str, schema: Option<Schema>) -> Vec<Value> {
     let schema = schema.map(Schema::to_value).unwrap_or_default();
-    let ends = path.match_indices('}').map(|(end, _)| &path[..=end]);
-    let parameter = |(index, start): (usize, &str)| {
-        json!({
+    let mut parameters = Vec::new();
+    for (index, (end, _)) in path.match_indices('}').enumerate() {
+        // The path up to and including this parameter, such as `/api/v1/alerts/{id}`.
+        let start = &path[..=end];
+        let description = PATH_PARAMETERS
+            .iter()
+            .find(|(suffix, _)| start.ends_with(suffix))
+            .map(|(_, text)| text);
+        parameters.push(json!({
             "name": start.trim_end_matches('}').rsplit('{').next(),
             "in": "path",
             "required": true,
-            "description": PATH_PARAMETERS.iter().find(|(end, _)| start.ends_with(end)).map(|(_, text)| text),
+            "description": description,
             "schema": schema["prefixItems"].get(index).unwrap_or(&schema),
-        })
-    };
-    ends.enumerate().map(parameter).collect()
+        }));
+    }
+    parameters
 }
 
 fn query_parameters(queries: Vec<Schema>) -> Vec<Value> {
@@ -202,11 +222,16 @@ fn query_parameters(queries: Vec<Schema>) -> Vec<Value> {
         RecursiveTransform(simplify_input).transform(&mut query);
         let query = query.to_value();
         for (name, schema) in query["properties"].as_object().into_iter().flatten() {
-            let description = &schema["description"];
             let required = query["required"]
                 .as_array()
-                .is_some_and(|names| names.iter().any(|it| it == name));
-            let parameter = json!({"name": name, "in": "query", "required": required, "description": description, "schema": schema});
+                .is_some_and(|names| names.iter().any(|required| required == name));
+            let parameter = json!({
+                "name": name,
+                "in": "query",
+                "required": required,
+                "description": schema["description"],
+                "schema": schema,
+            });
             parameters.insert(name.clone(), parameter);
         }
     }

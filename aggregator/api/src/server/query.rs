@@ -16,7 +16,7 @@ use crate::ApiError;
 /// Default number of alerts per page.
 const LIMIT_DEFAULT: usize = 100;
 
-/// Limit for the alerts per page, which have about 2 MiB.
+/// Limit for the alerts per page. This many alerts have about 2 MiB.
 const LIMIT_MAX: usize = 1000;
 
 /// Parameters that select alerts.
@@ -40,8 +40,9 @@ const PAGE_NAMES: [&str; 2] = ["limit", "cursor"];
 /// Limit for the matchers of a search.
 const MATCHERS_MAX: usize = 32;
 
-/// Parses the parameters of a search. Empty parameters are ignored, because forms send them, and so
-/// are those in `others`, which the caller reads. `scope` is that of the sender.
+/// Parses the parameters of a search. Empty parameters are ignored, because forms send them. The
+/// parameters named in `others` are ignored too, because the caller reads them. The search is
+/// limited to `scope`, which is the scope of the sender.
 pub(crate) fn parse(
     pairs: Vec<(String, String)>,
     others: &[&str],
@@ -53,6 +54,7 @@ pub(crate) fn parse(
         .into_iter()
         .filter(|(name, _)| name != "match" && !others.contains(&name.as_str()));
     let mut parameters = Parameters::new(pairs, &[&NAMES, others].concat())?;
+
     let conditions = [
         scope,
         parameters.take_condition()?,
@@ -63,6 +65,7 @@ pub(crate) fn parse(
         parameters.take("fingerprint", parse_fingerprint)?,
         parameters.take("text", |text| SearchCondition::parse(&quote(text)))?,
     ];
+
     Ok(Query {
         filter: Filter {
             conditions: conditions.into_iter().flatten().chain(matchers).collect(),
@@ -87,13 +90,11 @@ pub(crate) fn parse_page(
         .into_iter()
         .filter(|name| !others.contains(name))
         .collect();
-    let mut page = Parameters::new(
-        pairs
-            .iter()
-            .filter(|(name, _)| names.contains(&name.as_str()))
-            .cloned(),
-        &names,
-    )?;
+    let page_pairs = pairs
+        .iter()
+        .filter(|(name, _)| names.contains(&name.as_str()));
+    let mut page = Parameters::new(page_pairs.cloned(), &names)?;
+
     Ok(Query {
         cursor: page.take("cursor", FromStr::from_str)?,
         limit: page.take("limit", parse_limit)?.unwrap_or(LIMIT_DEFAULT),
@@ -101,6 +102,7 @@ pub(crate) fn parse_page(
     })
 }
 
+/// The parameters of a request that have not been parsed yet, by name.
 struct Parameters(BTreeMap<String, String>);
 
 impl Parameters {
@@ -136,25 +138,19 @@ impl Parameters {
     }
 
     fn take_condition(&mut self) -> Result<Option<SearchCondition>, ApiError> {
-        let Some(text) = self
-            .0
-            .remove("condition")
-            .filter(|text| !text.trim().is_empty())
-        else {
+        let text = self.0.remove("condition").unwrap_or_default();
+        if text.trim().is_empty() {
             return Ok(None);
-        };
-        SearchCondition::parse_or_words(&text)
-            .map(Some)
-            .map_err(|error| {
-                let hint = error.hint.unwrap_or_else(|| {
-                    "see GET /api/v1/fields and POST /api/v1/conditions/check".to_owned()
-                });
-                ApiError::parameter(
-                    "condition",
-                    format!("{} at offset {}", error.message, error.offset),
-                    hint,
-                )
-            })
+        }
+
+        let condition = SearchCondition::parse_or_words(&text).map_err(|error| {
+            let reason = format!("{} at offset {}", error.message, error.offset);
+            let hint = error.hint.unwrap_or_else(|| {
+                "see GET /api/v1/fields and POST /api/v1/conditions/check".to_owned()
+            });
+            ApiError::parameter("condition", reason, hint)
+        })?;
+        Ok(Some(condition))
     }
 }
 
@@ -170,7 +166,8 @@ fn unknown(name: &str, names: &[&str]) -> ApiError {
 fn hint(name: &str) -> &'static str {
     match name {
         "priority" => {
-            "one of emergency, alert, critical, error, warning, notice, informational, debug: that one and all worse"
+            "one of emergency, alert, critical, error, warning, notice, informational, debug: \
+             that one and all worse"
         }
         "since" | "until" => {
             "an RFC 3339 time such as 2026-01-31T12:00:00Z, or an age such as 15m, 24h or 7days"
@@ -208,6 +205,7 @@ pub(crate) fn matchers(pairs: &[(String, String)]) -> Result<Vec<Matcher>, ApiEr
             expected,
         ));
     }
+
     let texts = pairs
         .iter()
         .map(|(_, text)| text.trim())
@@ -290,14 +288,15 @@ fn parse_limit(text: &str) -> Result<usize, String> {
     limit.ok_or_else(|| format!("`{text}` is not a number from 1 to {LIMIT_MAX}"))
 }
 
-/// Parses the cursor of a list in the state: the number of items before the page.
+/// Parses the cursor of a list in the replicated state. That cursor is the number of items before
+/// the page.
 pub(crate) fn parse_offset(cursor: Option<&str>) -> Result<usize, ApiError> {
     let text = cursor.filter(|text| !text.is_empty()).unwrap_or("0");
     text.parse()
         .map_err(|_| ApiError::parameter("cursor", format!("`{text}` is invalid"), hint("cursor")))
 }
 
-/// Parses the parameter `since` of another list.
+/// Parses the parameter `since` of a list that is not a search, such as the audit log.
 pub(crate) fn parse_since(text: &str, now: UnixMillis) -> Result<UnixMillis, ApiError> {
     parse_moment(text, now).map_err(|error| ApiError::parameter("since", error, hint("since")))
 }
@@ -315,10 +314,8 @@ fn parse_moment(text: &str, now: UnixMillis) -> Result<UnixMillis, String> {
 }
 
 fn before(now: UnixMillis, age: Duration) -> UnixMillis {
-    UnixMillis(
-        now.0
-            .saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
-    )
+    let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+    UnixMillis(now.0.saturating_sub(age_ms))
 }
 
 #[cfg(test)]

@@ -16,8 +16,8 @@ use crate::{Api, ApiError, ClusterView};
 /// second.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 
-/// Below both of these, writes of the log will soon fail. The share alone would stop a node with
-/// 200 GB of 10 TB left.
+/// The disk check fails if the free space is below both of these limits, because writes of the log
+/// will soon fail. The percentage alone would stop a node that has 200 GB of 10 TB left.
 const DISK_FREE_MIN_PERCENT: u64 = 2;
 const DISK_FREE_MIN_BYTES: u64 = 1 << 30;
 /// Below this free disk space, the check warns.
@@ -108,6 +108,7 @@ pub fn answer(view: &dyn ClusterView, url: &Uri) -> Response {
         .into_iter()
         .filter(|check| !excluded.contains(&&*check.name))
         .collect::<Vec<_>>();
+
     let fault = checks.iter().find(|check| check.state == State::Fail);
     let mut document = json!({"status": if fault.is_some() { "not ready" } else { "ok" }});
     if let Some(fault) = fault {
@@ -211,6 +212,7 @@ fn disk(health: &Health) -> Check {
             detail: "free disk space is unknown".to_owned(),
         };
     };
+
     let percent = disk.free_bytes.saturating_mul(100) / disk.total_bytes.max(1);
     let state = match percent {
         DISK_FREE_LOW_PERCENT.. => State::Ok,
@@ -228,27 +230,19 @@ fn disk(health: &Health) -> Check {
 }
 
 fn certificate(health: &Health) -> Check {
-    let left = health.certificate_ends_at.since_ms(health.now);
-    let (state, detail) = match (&health.certificate_error, left / 3_600_000) {
-        (Some(error), _) => (State::Fail, error.clone()),
-        (None, hours @ 0..48) => (
-            State::Warn,
-            format!("the certificate of this node expires in {hours} hours"),
-        ),
-        (None, hours) => {
-            let state = if left < CERTIFICATE_LOW_MS {
-                State::Warn
-            } else {
-                State::Ok
-            };
-            (
-                state,
-                format!(
-                    "the certificate of this node expires in {} days",
-                    hours / 24
-                ),
-            )
-        }
+    let left_ms = health.certificate_ends_at.since_ms(health.now);
+    let hours = left_ms / 3_600_000;
+    let left = if hours < 48 {
+        format!("{hours} hours")
+    } else {
+        format!("{} days", hours / 24)
+    };
+    let expiry = format!("the certificate of this node expires in {left}");
+
+    let (state, detail) = match &health.certificate_error {
+        Some(error) => (State::Fail, error.clone()),
+        None if left_ms < CERTIFICATE_LOW_MS => (State::Warn, expiry),
+        None => (State::Ok, expiry),
     };
     Check {
         name: "certificate".to_owned(),
@@ -263,21 +257,17 @@ fn component(component: &Component) -> Check {
         tiercel_health::State::Failed if component.is_fatal() => State::Fail,
         tiercel_health::State::Degraded | tiercel_health::State::Failed => State::Warn,
     };
-    // `/readyz` needs no login, and the response of a receiver can quote alerts.
-    let reason = component
-        .reason
-        .split_once(": ")
-        .filter(|_| component.receiver().is_some());
-    let reason = reason
-        .map_or(&*component.reason, |(start, _)| start)
-        .to_owned();
-    let detail = describe_component(
-        None,
-        &Component {
-            reason,
-            ..component.clone()
-        },
-    );
+
+    // The reason of a receiver ends with its response, which can quote alerts. That part is left
+    // out, because `/readyz` needs no login.
+    let mut public = component.clone();
+    if component.receiver().is_some()
+        && let Some((start, _)) = component.reason.split_once(": ")
+    {
+        public.reason = start.to_owned();
+    }
+    let detail = describe_component(None, &public);
+
     Check {
         name: component.name.clone(),
         state,

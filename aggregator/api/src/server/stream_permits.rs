@@ -7,9 +7,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::ApiError;
 
-/// Limit for a node: one for each visible tab of a large team. Each stream polls.
+/// Limit for the streams of a node, each of which polls for events. It is enough for one stream for
+/// each visible browser tab of a large team.
 const STREAMS_MAX: usize = 256;
-/// Limit for one user, so that others can open some too.
+/// Limit for the streams of one user, so that other users can open streams too.
 const STREAMS_OF_USER_MAX: usize = 32;
 
 /// The permits of this node. Clones share them.
@@ -39,11 +40,13 @@ impl StreamPermits {
     /// Returns a permit, unless the user or the node has too many streams.
     pub(crate) fn acquire(&self, user: &str) -> Result<StreamPermit, ApiError> {
         let mut by_user = self.by_user.lock().unwrap_or_else(PoisonError::into_inner);
+        // Users without a stream are removed.
         by_user.retain(|_, permits| permits.available_permits() < STREAMS_OF_USER_MAX);
         let own = by_user.entry(user.to_owned());
         let own = own
             .or_insert_with(|| Arc::new(Semaphore::new(STREAMS_OF_USER_MAX)))
             .clone();
+
         let too_many = |whose: &str, max: usize| ApiError::Rejected {
             message: format!("{whose} has {max} streams and exports already"),
             hint: "close other pages, or use another member".to_owned(),
