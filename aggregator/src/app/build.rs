@@ -15,11 +15,11 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::Runtimes;
 use super::credentials::Secrets;
 use super::data_dir::{NodeIdentity, open_history};
 use super::listeners::{Listener, Listeners};
 use super::running::Node;
+use super::runtimes::Runtimes;
 use crate::agents::{self, RULE_DRIFT_GRACE};
 use crate::dispatch::archives::{self, Archives};
 use crate::http_input::{self, HttpInput};
@@ -27,7 +27,7 @@ use crate::ingest::{self, AlertSubmitter, CustomData, MemorySpool, Parser};
 use crate::metrics::Metrics;
 use crate::{backups, dispatch, health, history, watchdog};
 
-/// The parts that all others use.
+/// The parts of the node that all other parts use.
 struct Core {
     cluster: Cluster,
     history: Arc<History>,
@@ -59,13 +59,8 @@ pub(super) async fn start(
         .node_name
         .clone()
         .unwrap_or_else(|| credentials.identity().name().to_owned());
-    let core = Core::start(
-        config,
-        cluster_config(config, identity, &listeners),
-        &credentials,
-        runtimes,
-    )
-    .await?;
+    let settings = cluster_config(config, identity, &listeners);
+    let core = Core::start(config, settings, &credentials, runtimes).await?;
 
     within(&runtimes.consensus, || {
         core.serve_peers(listeners.raft, &credentials)
@@ -73,12 +68,14 @@ pub(super) async fn start(
     let agents = within(&runtimes.ingest, || {
         core.serve_agents(listeners.ingest, &credentials, agent_ca.clone())
     })?;
+
     within(&runtimes.ingest, || {
         core.start_background_tasks(config, file)
     })?;
     within(&runtimes.ingest, || {
         core.add_first_user(&name, first_user, &listeners.api)
     });
+
     let dispatch = dispatch::start(core.cluster.clone(), core.config.clone());
     let archives = within(&runtimes.ingest, || core.start_archives());
 
@@ -113,19 +110,12 @@ pub(super) async fn start(
     );
 
     info!(node = identity.node, name, "aggregator started");
-    let Core {
-        cluster,
-        history,
-        submitter,
-        stop,
-        ..
-    } = core;
     Ok(Node {
         credentials,
-        cluster,
-        history,
-        submitter,
-        stop,
+        cluster: core.cluster,
+        history: core.history,
+        submitter: core.submitter,
+        stop: core.stop,
         agents,
         archives,
         dispatch,
@@ -146,10 +136,13 @@ impl Core {
         let history = Arc::new(open_history(config)?);
         let cluster =
             start_cluster(settings, credentials, &history, runtimes.consensus.handle()).await?;
+
         let custom = custom_data(config);
-        // The file applies only until the cluster has a version.
+        // The shared settings from the file apply only until the cluster has stored a version of
+        // them.
         let config = CurrentConfig::new(config.shared.clone());
         sync::use_version(&cluster, &config, false).await;
+
         let parser = Parser::new(config.clone()).with_custom_data(custom);
         let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()));
         Ok(Self {
@@ -197,6 +190,7 @@ impl Core {
             stop,
             ..
         } = self;
+
         if let Some(schedule) = config.backups.clone() {
             backups::start(
                 cluster.clone(),
@@ -205,6 +199,7 @@ impl Core {
                 stop.clone(),
             );
         }
+
         agents::start(cluster.clone(), submitter.clone(), stop.clone());
         health::start(
             cluster.clone(),
@@ -224,20 +219,14 @@ impl Core {
     }
 
     fn add_first_user(&self, node_name: &str, user: FirstUser, api: &Listener) {
-        let Self {
-            cluster,
-            config,
-            stop,
-            ..
-        } = self;
         let address = api.reachable_address();
         let add = add_first_user(
-            cluster.clone(),
+            self.cluster.clone(),
             node_name.to_owned(),
             user,
-            config.clone(),
+            self.config.clone(),
             address,
-            stop.clone(),
+            self.stop.clone(),
         );
         Handle::current().spawn(add);
     }
@@ -288,6 +277,7 @@ impl Core {
                 ClickHouse::new(options, Handle::current()).context("failed to use ClickHouse")?,
             ),
         };
+
         Ok(Api {
             node_name: node_name.into(),
             view: Arc::new(self.cluster.clone()),
@@ -332,22 +322,23 @@ fn custom_data(config: &Config) -> CustomData {
 fn cluster_config(config: &Config, identity: NodeIdentity, listeners: &Listeners) -> ClusterConfig {
     let NodeIdentity { node, has_joined } = identity;
     let cluster = &config.cluster;
-    let alone = cluster.members.is_empty() && !has_joined;
-    let here = || {
-        Member::at(
-            listeners.raft.address.to_string(),
-            listeners.ingest.address.to_string(),
-        )
+    let is_alone = cluster.members.is_empty() && !has_joined;
+
+    let members = if has_joined {
+        BTreeMap::new()
+    } else if is_alone {
+        let raft = listeners.raft.address.to_string();
+        let ingest = listeners.ingest.address.to_string();
+        BTreeMap::from([(node, Member::at(raft, ingest))])
+    } else {
+        cluster.members.clone()
     };
+
     ClusterConfig {
         node,
         data: config.data_dir.clone(),
-        members: match (has_joined, alone) {
-            (true, _) => BTreeMap::new(),
-            (false, true) => BTreeMap::from([(node, here())]),
-            (false, false) => cluster.members.clone(),
-        },
-        bootstrap: alone || (cluster.bootstrap && !has_joined),
+        members,
+        bootstrap: is_alone || (cluster.bootstrap && !has_joined),
         heartbeat: cluster.heartbeat_interval,
         election_timeout_min: cluster.election_timeout_min,
         election_timeout_max: cluster.election_timeout_max,

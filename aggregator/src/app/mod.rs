@@ -5,14 +5,13 @@ mod credentials;
 mod data_dir;
 mod listeners;
 mod running;
+mod runtimes;
 
 use std::path::Path;
 
-use anyhow::Context as _;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tiercel_aggregator_config::Config;
 use tiercel_raft::NodeId;
-use tokio::runtime::{Builder, Runtime};
 use tracing::{error, info, warn};
 
 pub use self::credentials::load_credentials;
@@ -21,30 +20,17 @@ pub use self::data_dir::{FIRST_NODE, continue_history, find_owner, open_history}
 use self::data_dir::{identify, join, read_join_token};
 use self::listeners::Listeners;
 use self::running::STEP_TIMEOUT;
-
-/// Threads for Raft, separate from all others so that many alerts cannot delay heartbeats between
-/// members.
-const CONSENSUS_THREADS: usize = 2;
-/// Threads for TLS and for parsing alerts of agents.
-const INGEST_THREADS: usize = 2;
-
-struct Runtimes {
-    consensus: Runtime,
-    ingest: Runtime,
-}
+use self::runtimes::Runtimes;
+pub use self::runtimes::runtime;
 
 /// Runs the node until it is asked to stop (`Ok`) or can no longer be a member of the cluster
 /// (`Err`). `file` is the configuration file.
 pub fn run(config: Config, file: &Path) -> anyhow::Result<()> {
     raise_open_files_limit();
-    let runtimes = Runtimes {
-        consensus: runtime("consensus", CONSENSUS_THREADS)?,
-        ingest: runtime("ingest", INGEST_THREADS)?,
-    };
+    let runtimes = Runtimes::start()?;
 
     let ended = actix::System::new().block_on(serve(&config, file, &runtimes));
-    runtimes.ingest.shutdown_timeout(STEP_TIMEOUT);
-    runtimes.consensus.shutdown_timeout(STEP_TIMEOUT);
+    runtimes.shut_down(STEP_TIMEOUT);
     ended
 }
 
@@ -108,14 +94,4 @@ pub fn join_now(config: &Config, token_file: &Path) -> anyhow::Result<NodeId> {
     }
     let credentials = load_credentials(&config.tls)?;
     runtime("join", 1)?.block_on(join(config, &credentials, token_file))
-}
-
-/// Creates a runtime with its own threads.
-pub fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
-    Builder::new_multi_thread()
-        .worker_threads(threads)
-        .thread_name(name)
-        .enable_all()
-        .build()
-        .with_context(|| format!("failed to start {name} threads"))
 }
