@@ -1,5 +1,5 @@
-//! Alert IDs: (spool ID, generation, lane, sequence), as producer ID, epoch, partition and sequence
-//! in Kafka.
+//! The IDs of alerts. An ID consists of spool ID, generation, lane and sequence, which correspond
+//! to producer ID, epoch, partition and sequence in Kafka.
 //!
 //! An ID is never reused, not even after a power cut that truncates the spool, because each start
 //! of the agent opens a new generation. The cluster therefore counts each alert exactly once with
@@ -63,8 +63,8 @@ impl FromStr for SpoolId {
     }
 }
 
-/// Number of agent starts with this spool. Persisted before the first alert of a run gets its
-/// sequence.
+/// The number of times that the agent has started with this spool. It is written to disk before the
+/// first alert of a run gets its sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Generation(pub u32);
 
@@ -229,11 +229,10 @@ fn number<N: FromStr + ToString>(text: &str) -> Option<N> {
         .filter(|number| number.to_string() == text)
 }
 
+/// An alert together with its permanent ID.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Envelope {
-    /// Permanent ID.
     pub id: AlertId,
-    /// Content.
     pub alert: Alert,
 }
 

@@ -42,7 +42,7 @@ const LIMITS: Limits = Limits {
     buffered_bytes_max: 8 * MESSAGE_BYTES_MAX,
 };
 
-/// Responds to [`Cluster::read_history`]. It may block.
+/// The function with which a member responds to [`Cluster::read_history`]. It may block.
 pub type ReadHistory = Arc<dyn Fn(&[u8]) -> Result<Bytes, String> + Send + Sync>;
 
 impl Cluster {
@@ -53,14 +53,16 @@ impl Cluster {
             .status()
             .members
             .into_iter()
-            .find(|it| it.node == node)
+            .find(|member| member.node == node)
             .ok_or("it is no member")?
             .member;
-        self.peer_statuses()
+
+        let last_probe = self
+            .peer_statuses()
             .remove(&node)
-            .ok_or("it was not probed yet")?
-            .response
-            .map_err(|it| it.to_string())?;
+            .ok_or("it was not probed yet")?;
+        last_probe.response.map_err(|error| error.to_string())?;
+
         self.inner
             .peers
             .read_history(node, &member, request)
@@ -134,8 +136,8 @@ impl Service {
         self.cluster.inner.peers.local_node.open_stored(body)
     }
 
-    /// Decodes a message of openraft. Rejects it until this node has verified its membership with
-    /// the peers that respond.
+    /// Decodes a message of openraft. Such messages are rejected until this node has verified its
+    /// membership with the peers that respond.
     fn consensus<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, WireError> {
         if !*self.cluster.inner.is_known.borrow() {
             return Err(WireError::new(
@@ -178,36 +180,28 @@ impl v1::raft_server::Raft for Service {
             .ok_or_else(|| Status::invalid_argument("snapshot is empty"))?;
         let SnapshotHeader { vote, meta } = self.consensus(&first.header)?;
         info!(snapshot = %meta.snapshot_id, "receiving snapshot");
+
         let receiving = self.raft().begin_receiving_snapshot().await;
         let file =
             receiving.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
+
         let mut next = Some(first.data);
         while let Some(data) = next {
             let file = (*file).clone();
             let written = tokio::task::spawn_blocking(move || file.append(&data)).await;
-            written
-                .map_err(std::io::Error::other)
-                .and_then(std::convert::identity)
-                .map_err(|error| {
-                    WireError::new(
-                        ErrorCode::Unavailable,
-                        format!("failed to write snapshot: {error}"),
-                    )
-                })?;
+            let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
+            written.map_err(|error| {
+                let message = format!("failed to write snapshot: {error}");
+                WireError::new(ErrorCode::Unavailable, message)
+            })?;
             next = chunks.message().await?.map(|chunk| chunk.data);
         }
-        answer(
-            &self
-                .raft()
-                .install_full_snapshot(
-                    vote,
-                    Snapshot {
-                        meta,
-                        snapshot: file,
-                    },
-                )
-                .await,
-        )
+
+        let snapshot = Snapshot {
+            meta,
+            snapshot: file,
+        };
+        answer(&self.raft().install_full_snapshot(vote, snapshot).await)
     }
 
     async fn propose(
@@ -233,18 +227,15 @@ impl v1::raft_server::Raft for Service {
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let name = tiercel_tls::peer(&request)?.identity.name().to_owned();
         let JoinRequest { node, token, disk } = decode(&request.into_inner().body)?;
-        let welcome = Operation::Join {
+
+        let operation = Operation::Join {
             node,
             token,
             name: name.clone(),
             disk,
         };
-        answer(
-            &self
-                .cluster
-                .operate(&Author::new(AuthorKind::Member, name), welcome)
-                .await,
-        )
+        let author = Author::new(AuthorKind::Member, name);
+        answer(&self.cluster.operate(&author, operation).await)
     }
 
     async fn change_membership(
@@ -278,12 +269,11 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let (author, action) = self.open_stored(&request.into_inner().body)?;
-        answer(
-            &self
-                .cluster
-                .apply_user_action_as_leader(author, action)
-                .await,
-        )
+        let result = self
+            .cluster
+            .apply_user_action_as_leader(author, action)
+            .await;
+        answer(&result)
     }
 
     async fn report_heartbeats(
@@ -298,8 +288,8 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let (request, history): (Bytes, _) =
-            (self.open(&request.into_inner().body)?, self.history.clone());
+        let request: Bytes = self.open(&request.into_inner().body)?;
+        let history = self.history.clone();
         let response = tokio::task::spawn_blocking(move || history(&request)).await;
         answer(&response.map_err(|_| Status::unavailable("node is stopping"))?)
     }

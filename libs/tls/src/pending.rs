@@ -1,8 +1,9 @@
 //! Connections whose peer is not authenticated yet.
 //!
 //! Opening a connection costs a peer nothing, so these connections have a limit of their own. When
-//! it is reached, a new connection replaces the oldest one of the network that has the most.
-//! Networks whose last peer was authenticated are replaced last.
+//! the limit is reached, a new connection replaces the oldest connection of the network that has
+//! the most connections. Known networks, whose last peer was authenticated, lose their connections
+//! last.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -16,13 +17,13 @@ use tokio::sync::oneshot;
 /// most 60 MiB.
 pub const PENDING_MAX: usize = 2048;
 
-/// How long a connection is protected after its ClientHello: the time for [`PENDING_MAX`]
-/// handshakes of 1 ms each. If they were evicted earlier, none would succeed while all agents
-/// reconnect at once.
+/// How long a connection is protected from eviction after its ClientHello: the time for
+/// [`PENDING_MAX`] handshakes of 1 ms each. Without this protection, no handshake would finish
+/// while all agents reconnect at once.
 const HANDSHAKE_PROTECTION: Duration = Duration::from_secs(2);
 
-/// Limit for known networks: a cluster has at most 10,000 agents. If it is reached, a new one
-/// replaces any other.
+/// Limit for known networks: a cluster has at most 10,000 agents. When the limit is reached, a new
+/// network replaces an arbitrary one.
 const KNOWN_NETWORKS_MAX: usize = 16_384;
 
 /// The unauthenticated connections of a listener.
@@ -73,7 +74,7 @@ impl PendingPeer {
         if let Some(connection) = table
             .networks
             .get_mut(&self.network)
-            .and_then(|them| them.get_mut(&self.id))
+            .and_then(|connections| connections.get_mut(&self.id))
         {
             connection.protected_until = Instant::now() + HANDSHAKE_PROTECTION;
         }
@@ -107,7 +108,7 @@ struct Table {
 #[derive(Debug)]
 struct Connection {
     protected_until: Instant,
-    /// Dropping it evicts the connection.
+    /// Dropping this sender tells the connection that it is evicted.
     _open: oneshot::Sender<()>,
 }
 
@@ -127,6 +128,7 @@ impl Table {
             let (network, id) = self.victim(network, now)?;
             self.fail(network, id);
         }
+
         let (open, evicted) = oneshot::channel();
         self.last_id += 1;
         self.count += 1;
@@ -141,8 +143,11 @@ impl Table {
         Some((self.last_id, evicted))
     }
 
-    /// Returns the connection that makes room for one of this network.
+    /// Returns the connection to evict for a new connection from the network `newcomer`. Returns
+    /// `None` if the new connection must be rejected instead.
     fn victim(&self, newcomer: IpAddr, now: Instant) -> Option<(IpAddr, u64)> {
+        // The network with the highest rank loses a connection. Among networks with the same rank,
+        // it is the network with the oldest connection.
         let rank = |network: &IpAddr, count: usize| (!self.known.contains(network), count);
         let (network, connections) =
             self.networks.iter().max_by_key(|(network, connections)| {
@@ -151,14 +156,17 @@ impl Table {
                     Reverse(connections.first_key_value().map(|(id, _)| *id)),
                 )
             })?;
+
         let unprotected = connections
             .iter()
             .find(|(_, connection)| connection.protected_until <= now);
-        // Protection does not help a network against those with fewer connections.
-        let own = self.networks.get(&newcomer).map_or(0, BTreeMap::len) + 1;
-        let has_priority = rank(&newcomer, own) < rank(network, connections.len());
-        let (id, _) =
-            unprotected.or_else(|| connections.first_key_value().filter(|_| has_priority))?;
+
+        // A protected connection is evicted only for a newcomer whose network has a lower rank.
+        let newcomer_count = self.networks.get(&newcomer).map_or(0, BTreeMap::len) + 1;
+        let has_priority = rank(&newcomer, newcomer_count) < rank(network, connections.len());
+        let oldest = connections.first_key_value().filter(|_| has_priority);
+
+        let (id, _) = unprotected.or(oldest)?;
         Some((*network, *id))
     }
 

@@ -65,6 +65,7 @@ impl ServerTls {
             .with_client_cert_verifier(Arc::new(verifier))
             .with_cert_resolver(Arc::new(CurrentCertificate(self.current.clone())));
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
+
         // Disables session resumption: a resumed session skips the certificate check, so it could
         // outlive expiration or a change of the CA.
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -81,14 +82,17 @@ pub(super) fn check_peer(
     accepted: &[Role],
 ) -> Result<Identity, HandshakeError> {
     let identity = Identity::from_certificate(certificate).map_err(HandshakeError::NoIdentity)?;
-    // The chain contains the issuer, or it could not have been verified.
-    let mut limits = intermediates.iter().filter_map(|issuer| role_of_ca(issuer));
-    if let Some(role) = limits.find(|role| role != identity.role().name()) {
+
+    // An intermediate CA can be limited to one role. The issuer is always among the intermediates,
+    // or else the chain could not have been verified.
+    let mut issuer_roles = intermediates.iter().filter_map(|issuer| role_of_ca(issuer));
+    if let Some(role) = issuer_roles.find(|role| role != identity.role().name()) {
         return Err(HandshakeError::NoIdentity(IdentityError::Issuer {
             identity: identity.to_string(),
             role,
         }));
     }
+
     if let Some(ours) = ours
         && ours.trust_domain() != identity.trust_domain()
     {
@@ -97,6 +101,7 @@ pub(super) fn check_peer(
             expected: ours.trust_domain().to_owned(),
         });
     }
+
     if !accepted.contains(&identity.role()) {
         return Err(HandshakeError::WrongRole {
             identity,
@@ -118,12 +123,9 @@ struct CurrentCertificate(CurrentCredentials);
 
 impl ResolvesServerCert for CurrentCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.0
-            .0
-            .load()
-            .key_pair
-            .as_ref()
-            .map(|key_pair| Arc::clone(&key_pair.certified))
+        let loaded = self.0.0.load();
+        let key_pair = loaded.key_pair.as_ref()?;
+        Some(Arc::clone(&key_pair.certified))
     }
 }
 
@@ -140,8 +142,8 @@ impl ClientCertVerifier for ClientVerifier {
         self.client_auth == ClientAuth::Required
     }
 
-    /// No hints: peers have a single certificate, and the returned list could not change with the
-    /// CA.
+    /// Sends no names of CAs to clients. Peers have only one certificate to choose from, and a
+    /// borrowed list could not change when the CA is reloaded.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -1,8 +1,8 @@
 //! Falco's gRPC API, for falco-exporter and other clients of Falco.
 //!
 //! Each client gets all alerts while it is connected. Alerts that no client has read are kept for
-//! the next one, so that a client misses nothing when it restarts. Overflow policy: a client that
-//! reads too slowly loses the oldest alerts, which are counted.
+//! the next client, so that a client misses nothing when it restarts. A client that reads too
+//! slowly loses the oldest alerts, and the lost alerts are counted.
 
 use std::fs;
 use std::os::unix::fs::FileTypeExt as _;
@@ -32,15 +32,15 @@ use super::stats::OutputStats;
 use crate::config::GrpcOutput;
 use crate::metrics::REJECTIONS;
 
-/// Alerts that a client may not have read yet: about 4 MB, one minute of a busy node while the
-/// client restarts.
+/// Limit for the alerts that a client has not read yet. They need about 4 MB, and cover one minute
+/// of a busy node while the client restarts.
 const QUEUE_ALERTS_MAX: usize = 4_096;
 
-/// More clients than there are programs that read the alerts of one node. Limits what a faulty one
-/// can cost.
+/// Limit for the clients. It is more than any node needs, and bounds the cost of a faulty program
+/// that keeps connecting.
 const CLIENTS_MAX: usize = 32;
 
-/// All requests of the API are empty, so this only leaves room for fields that it may get.
+/// Limit for a request. All requests of the API are empty today, so this is room for future fields.
 const REQUEST_BYTES_MAX: usize = 4 << 10;
 
 const LIMITS: Limits = Limits {
@@ -93,6 +93,7 @@ impl Grpc {
             let _entered = runtime.enter();
             opener.open()
         };
+        // An I/O error, such as a port that is in use, can go away, so it is retried.
         let mut attempt = match first_attempt {
             Err(error) if !error.is::<std::io::Error>() => return Err(error),
             attempt => attempt,
@@ -112,10 +113,14 @@ impl Grpc {
                 attempt = opener.open();
             }
         };
+        let finish_timeout = async move {
+            stopping.cancelled().await;
+            sleep(FINISH_TIMEOUT).await;
+        };
         let task = async move {
             tokio::select! {
                 () = serving => {}
-                () = async { stopping.cancelled().await; sleep(FINISH_TIMEOUT).await } => {}
+                () = finish_timeout => {}
             }
         };
 
@@ -128,7 +133,7 @@ impl Grpc {
     }
 
     pub(super) fn write(&self, alert: &Alert) {
-        // Fails only after the server has failed, which was logged.
+        // Sending fails only after the server has failed, and that failure was already logged.
         _ = self.queue.send(Arc::new(message(alert)));
     }
 }
@@ -155,10 +160,8 @@ impl Opener {
             GrpcOutput::Unix(path) => (server, listen(path)?.into()),
             GrpcOutput::Tcp { address, tls } => {
                 let tls = falco_config(&tls.certificate, &tls.key, &tls.ca)?;
-                (
-                    server.with_tls(tls),
-                    tiercel_http_server::bind(address)?.into(),
-                )
+                let listener = tiercel_http_server::bind(address)?;
+                (server.with_tls(tls), listener.into())
             }
         };
 
@@ -186,21 +189,23 @@ struct Queue {
 }
 
 impl Queue {
-    /// Returns the unread alerts, or only new ones if another client is connected.
+    /// Adds a client and returns its receiver, or `None` if there are too many clients. The first
+    /// client gets the unread alerts; further clients get only new alerts.
     fn connect(&mut self) -> Option<broadcast::Receiver<Arc<outputs::Response>>> {
         if self.clients == CLIENTS_MAX {
             return None;
         }
         self.clients += 1;
-        let new = self.unread.resubscribe();
-        Some(if self.clients == 1 {
-            std::mem::replace(&mut self.unread, new)
+
+        let only_new = self.unread.resubscribe();
+        if self.clients == 1 {
+            Some(std::mem::replace(&mut self.unread, only_new))
         } else {
-            new
-        })
+            Some(only_new)
+        }
     }
 
-    /// Keeps what the last client has not read.
+    /// Removes a client. If it was the last client, its unread alerts are kept for the next client.
     fn disconnect(&mut self, unread: broadcast::Receiver<Arc<outputs::Response>>) {
         self.clients -= 1;
         if self.clients == 0 {
@@ -218,8 +223,8 @@ struct AlertService {
 type Alerts = ReceiverStream<Result<outputs::Response, Status>>;
 
 impl AlertService {
-    /// Starts a task that sends alerts until `requests` ends. Without requests, it sends only the
-    /// alerts that are in the queue.
+    /// Starts a task that sends alerts to a client until the client's stream of `requests` ends.
+    /// Without such a stream, the task sends only the alerts that are already in the queue.
     fn send(
         &self,
         requests: Option<Streaming<outputs::Request>>,
@@ -230,6 +235,7 @@ impl AlertService {
             .unwrap_or_else(PoisonError::into_inner)
             .connect();
         let mut unread = unread.ok_or_else(|| Status::resource_exhausted("too many clients"))?;
+
         let (client, alerts) = mpsc::channel(1);
         let mut stats = self.stats.clone();
         tokio::spawn(async move {
@@ -259,7 +265,10 @@ async fn send_all(
                     stats.written();
                 }
                 Err(RecvError::Lagged(dropped)) => {
-                    (1..dropped).for_each(|_| stats.count_failed("queue_full"));
+                    // `failed` counts the last of the dropped alerts, and logs the reason.
+                    for _ in 1..dropped {
+                        stats.count_failed("queue_full");
+                    }
                     stats.failed("queue_full", &"a client reads too slowly");
                 }
                 Err(RecvError::Closed) => return,
@@ -269,8 +278,8 @@ async fn send_all(
     }
 }
 
-/// Waits until the client sends no more requests. They are empty: alerts are sent without waiting
-/// for the next one.
+/// Waits until the client ends its stream of requests, or returns at once if there is no stream.
+/// The requests are empty and are ignored: alerts are sent without waiting for a request.
 async fn ended(requests: &mut Option<Streaming<outputs::Request>>) {
     if let Some(requests) = requests {
         while let Ok(Some(_)) = requests.message().await {}
