@@ -11,6 +11,7 @@ use anyhow::Context;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
+use tiercel_proto::{AlertId, SpoolId};
 use tiercel_tests::harness::{
     Api, Cluster, ClusterSetup, Host, Network, Pki, SkewedClock, SmallDisk, wait_for,
 };
@@ -105,7 +106,7 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         grace_period: DELIVERY_LIMIT,
     };
     let running = fleet.start(seed, |spool| {
-        let is_known = || knows(&cluster, &spool.to_string()).then_some(());
+        let is_known = || knows(&cluster, spool).then_some(());
         wait_for("the first alerts of an agent", RECOVERY_LIMIT, is_known)
     })?;
 
@@ -325,7 +326,7 @@ fn run_episode(
 }
 
 /// Returns whether the history contains an alert of this spool.
-fn knows(cluster: &Cluster, spool: &str) -> bool {
+fn knows(cluster: &Cluster, spool: SpoolId) -> bool {
     let page = cluster
         .get(0, "/api/v1/alerts?limit=1000")
         .unwrap_or_default();
@@ -333,8 +334,8 @@ fn knows(cluster: &Cluster, spool: &str) -> bool {
         .as_array()
         .into_iter()
         .flatten()
-        .filter_map(|alert| alert["id"].as_str());
-    ids.any(|id| id.starts_with(spool))
+        .filter_map(|alert| alert["id"].as_str()?.parse::<AlertId>().ok());
+    ids.any(|id| id.spool == spool)
 }
 
 /// Returns whether a member serves linearizable reads, which need a leader with quorum.

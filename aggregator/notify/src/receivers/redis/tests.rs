@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use tiercel_proto::AlertId;
+
 use crate::testing::{Server, archive, certify, free_port, store};
 
 fn start(directory: &Path, port: u16) -> Option<Server> {
