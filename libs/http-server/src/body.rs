@@ -1,6 +1,7 @@
 //! The bodies of requests and responses, with their deadlines and their charges in the ledger.
 
 use std::future::Future as _;
+use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -31,7 +32,7 @@ pub enum BodyError {
 /// Handlers must use this function instead of the extractors of axum, which keep every piece of a
 /// body separately. A client that sends single bytes would occupy much more than it is charged.
 pub async fn read_body(mut body: Body, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
-    let mut bytes = Vec::new();
+    let mut blocks = Blocks::default();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| match error.into_inner().downcast() {
             Ok(error) => *error,
@@ -39,12 +40,51 @@ pub async fn read_body(mut body: Body, bytes_max: usize) -> Result<Vec<u8>, Body
         })?;
 
         let data = frame.data_ref().map_or(&[][..], |data| data);
-        if bytes.len() + data.len() > bytes_max {
+        if blocks.len() + data.len() > bytes_max {
             return Err(BodyError::TooLarge { bytes_max });
         }
-        bytes.extend_from_slice(data);
+        blocks.extend(data);
     }
-    Ok(bytes)
+    Ok(blocks.into_vec())
+}
+
+/// The size of the blocks in which a large body is collected.
+const BLOCK_BYTES: usize = 64 << 10;
+
+/// The part of a body that has arrived.
+///
+/// A single vector would occupy a multiple of what the client is charged, because the allocator
+/// keeps the large buffers that the vector has outgrown. Blocks of one size are used again at once.
+#[derive(Debug, Default)]
+struct Blocks {
+    /// Each of these blocks has [`BLOCK_BYTES`].
+    full: Vec<Vec<u8>>,
+    last: Vec<u8>,
+}
+
+impl Blocks {
+    fn len(&self) -> usize {
+        self.full.len() * BLOCK_BYTES + self.last.len()
+    }
+
+    fn extend(&mut self, mut data: &[u8]) {
+        while let Some((fitting, rest)) = data.split_at_checked(BLOCK_BYTES - self.last.len()) {
+            let mut block = mem::replace(&mut self.last, Vec::with_capacity(BLOCK_BYTES));
+            block.reserve_exact(fitting.len());
+            block.extend_from_slice(fitting);
+            self.full.push(block);
+            data = rest;
+        }
+        self.last.extend_from_slice(data);
+    }
+
+    fn into_vec(mut self) -> Vec<u8> {
+        if self.full.is_empty() {
+            return self.last;
+        }
+        self.full.push(self.last);
+        self.full.concat()
+    }
 }
 
 /// The body of a request, as the router sees it.
@@ -53,6 +93,9 @@ pub(crate) struct RequestBody {
     progress: Progress,
     /// The charge for the received bytes. The server keeps it until the handler has responded.
     charge: Arc<Charge>,
+    /// The limit for the charge of bytes that a client has only announced. A message that announces
+    /// more is rejected by its service, and must not make other clients lose their connections.
+    announced_bytes_max: usize,
     timeout: Duration,
     /// The deadline starts when the server first has to wait for the client.
     deadline: Option<Pin<Box<Sleep>>>,
@@ -81,6 +124,7 @@ impl RequestBody {
             inner,
             progress,
             charge,
+            announced_bytes_max: limits.buffered_bytes_max / 8,
             timeout: limits.body_timeout,
             deadline: None,
             on_timeout: Box::new(on_timeout),
@@ -97,7 +141,10 @@ impl RequestBody {
                 if message.advance(data) {
                     self.deadline = None;
                 }
-                self.charge.set(message.received);
+
+                // tonic allocates the whole message as soon as it knows the length.
+                let announced = message.announced().min(self.announced_bytes_max);
+                self.charge.set(announced.max(message.received));
             }
         }
     }
@@ -179,14 +226,19 @@ impl GrpcMessage {
         has_ended
     }
 
-    /// Returns the number of bytes up to the end of the prefix, and after it, of the message.
-    fn missing(&self) -> usize {
+    /// Returns the size of the message with its prefix, or 0 while the prefix is incomplete.
+    fn announced(&self) -> usize {
         if self.received < GRPC_PREFIX_BYTES {
-            return GRPC_PREFIX_BYTES - self.received;
+            return 0;
         }
 
         let [_, length @ ..] = self.prefix;
-        GRPC_PREFIX_BYTES + u32::from_be_bytes(length) as usize - self.received
+        GRPC_PREFIX_BYTES + u32::from_be_bytes(length) as usize
+    }
+
+    /// Returns the number of bytes up to the end of the prefix, and after it, of the message.
+    fn missing(&self) -> usize {
+        self.announced().max(GRPC_PREFIX_BYTES) - self.received
     }
 }
 
@@ -244,6 +296,20 @@ impl HttpBody for ResponseBody {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn blocks_contain_the_body_however_it_is_cut() {
+        let body: Vec<u8> = (0..=250).cycle().take(3 * BLOCK_BYTES).collect();
+
+        for size in [1, 1000, BLOCK_BYTES, 2 * BLOCK_BYTES + 1] {
+            let mut blocks = Blocks::default();
+            for piece in body.chunks(size) {
+                blocks.extend(piece);
+            }
+            assert_eq!(blocks.len(), body.len(), "{size}");
+            assert!(blocks.into_vec() == body, "{size}");
+        }
+    }
 
     #[test]
     fn messages_of_grpc_are_found_however_the_stream_is_cut() {
