@@ -21,6 +21,7 @@ use rustls::ServerConfig;
 use serde_json::{Value, json};
 use tiercel_health::Component;
 use tiercel_http_server::{Limits, Protocol, RunningServer, remote_address};
+use tokio::sync::Mutex;
 use tracing::{error, info};
 
 use super::{process, versions};
@@ -166,7 +167,9 @@ fn router(options: &WebserverOptions, status: Status) -> Router {
         ("/versions", get(versions)),
     ];
     if options.serves_metrics {
-        routes.push(("/metrics", get(render_metrics)));
+        let turn = Arc::new(Mutex::new(()));
+        let handler = move |State(status)| render_metrics(status, Arc::clone(&turn));
+        routes.push(("/metrics", get(handler)));
     }
 
     // The path of the liveness probe can be any text, even that of another route. The router would
@@ -245,7 +248,13 @@ async fn versions(State(status): State<Arc<Status>>) -> impl IntoResponse {
     Json(versions::to_json(status.engine_name))
 }
 
-async fn render_metrics(State(status): State<Arc<Status>>) -> impl IntoResponse {
+/// Renders the metrics, which takes much longer than any other request. Scrapes wait for their
+/// `turn`, and the thread serves all other requests in between. Otherwise a client that scrapes
+/// without pause would make the liveness probe fail.
+async fn render_metrics(status: Arc<Status>, turn: Arc<Mutex<()>>) -> impl IntoResponse {
+    let _turn = turn.lock().await;
+    tokio::task::yield_now().await;
+
     process::refresh();
     (status.refresh)();
     (
