@@ -315,7 +315,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     ),
     (
         "aggregator/config",
-        "alert certs cli config detection disk health history http-client notify proto raft rest state tls",
+        "alert certs cli config detection disk health history http-client http-server notify proto raft rest state tls",
     ),
     (
         "aggregator/api",

@@ -19,6 +19,7 @@
 
 mod auth;
 mod compat;
+mod content_type;
 mod error;
 mod node;
 mod resources;

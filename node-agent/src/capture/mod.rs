@@ -6,6 +6,7 @@ pub mod decode;
 mod drops;
 pub mod kernel;
 pub mod kernel_event;
+mod map_access;
 mod metrics;
 mod ring;
 mod scope;
@@ -16,10 +17,11 @@ pub use capability::{BackEnd, CapabilityMatrix, Hook, HookState, SharedCapabilit
 pub use drops::{CgroupDrops, ClassDrops, DropReport, FilteredSyscalls};
 pub(crate) use kernel::BpfObjects;
 pub use kernel::{
-    Attachment, BpfMapError, CGROUP_RATE_LIMIT_DEFAULT, KernelOptions, KernelSource, OpenError,
-    ProcessIter, ProcessIterError, SelfProtectionLevel,
+    Attachment, CGROUP_RATE_LIMIT_DEFAULT, KernelOptions, KernelSource, OpenError, ProcessIter,
+    ProcessIterError, SelfProtectionLevel,
 };
 pub use kernel_event::{Class, KernelEvent};
+pub use map_access::BpfMapError;
 pub(crate) use metrics::queued_batches;
 pub use scope::{Scope, ScopeError};
 pub use source::{NoEvents, Progress, ReadResult, Repair, Source, SourceError};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::capability::CapabilityMatrix;
 use super::drops::DropReport;
-use super::kernel::map_access::BpfMapError;
 use super::kernel_event::KernelEvent;
+use super::map_access::BpfMapError;
 use super::syscall::RequiredSyscalls;
 
 /// Returns kernel events in the order of their timestamps.

@@ -48,7 +48,7 @@ use tiercel_aggregator_config::{ApiProxy, ApiSettings};
 use tiercel_history::Filter;
 
 use self::login::verify_login;
-use super::server::extract::is_json;
+use super::content_type::is_json;
 use super::{Api, ApiError};
 
 /// Limit for the requests that wait for the leader at the same time because their secret is unknown

@@ -2,8 +2,6 @@
 //! [`ApiError`], and they read bodies within the limits of the server.
 
 use axum::extract::{FromRequest, FromRequestParts, Request};
-use axum::http::HeaderMap;
-use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
@@ -11,6 +9,7 @@ use serde::de::DeserializeOwned;
 use tiercel_http_server::read_body;
 
 use crate::ApiError;
+use crate::content_type::is_json;
 
 /// The limit for the body of a request. The largest ones are alerts for `/routes/test`.
 const BODY_BYTES_MAX: usize = 256 << 10;
@@ -87,12 +86,4 @@ impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
         axum::Json(self.0).into_response()
     }
-}
-
-/// Whether the content type of a request is `application/json`, with or without a character set.
-pub(crate) fn is_json(headers: &HeaderMap) -> bool {
-    let content_type = headers.get(CONTENT_TYPE);
-    let text = content_type.and_then(|value| value.to_str().ok());
-    let media_type = text.and_then(|text| text.split(';').next());
-    media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/json"))
 }

@@ -8,8 +8,8 @@ use tiercel_ebpf::abi::{CallRow, CgroupAccount, ClassCounters};
 
 use super::cgroups::CgroupNames;
 use super::filter_maps::FilterMaps;
-use super::map_access::{BpfMapError, failed, take};
 use super::map_value::MapValue;
+use crate::capture::map_access::{BpfMapError, failed, take};
 use crate::capture::{
     CgroupDrops, Class, ClassDrops, DropReport, FilteredSyscalls, RequiredSyscalls,
 };

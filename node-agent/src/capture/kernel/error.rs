@@ -2,7 +2,7 @@
 
 use aya::EbpfError;
 
-use super::map_access::BpfMapError;
+use crate::capture::map_access::BpfMapError;
 use crate::capture::scope::ScopeError;
 
 /// [`KernelSource::open`](super::KernelSource::open) failed.

@@ -7,9 +7,9 @@ use aya::Ebpf;
 use aya::maps::{Array, HashMap, MapData};
 use tiercel_ebpf::abi::{FileIdentity, PathTrigrams, TRIGRAMS_MAX, VALUE_FILTERS_MAX, ValueFilter};
 
-use super::map_access::{BpfMapError, failed, take};
 use super::map_value::MapValue;
 use crate::capture::kernel_event::Text;
+use crate::capture::map_access::{BpfMapError, failed, take};
 use crate::capture::syscall::kernel_filter::SyscallFilters;
 use crate::helper::NAMED_FILES;
 use crate::host_files::{NAMED_PATHS_MAX, NamedFilesQuery};

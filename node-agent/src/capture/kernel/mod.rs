@@ -11,7 +11,6 @@ mod freeze;
 mod hooks;
 mod kernel_support;
 mod loader;
-pub(super) mod map_access;
 mod map_value;
 mod process_iter;
 pub(crate) mod self_protection;
@@ -26,7 +25,6 @@ use aya::{Btf, Ebpf, EbpfLoader};
 pub(crate) use bpf_objects::BpfObjects;
 pub use error::OpenError;
 pub use hooks::Attachment;
-pub use map_access::BpfMapError;
 pub use process_iter::{ProcessIter, ProcessIterError};
 pub use self_protection::SelfProtectionLevel;
 
@@ -35,6 +33,7 @@ use self::freeze::freeze_maps;
 use self::hooks::Hooks;
 use self::loader::{Loader, Reads};
 use self::self_protection::{SelfProtectionError, SelfProtectionPrograms, SelfProtectionSlot};
+use super::map_access::{self, BpfMapError};
 use super::ring::{PollInterval, RingBuffers};
 use super::scope::{CgroupScope, Scope, descendants_of};
 use super::{
