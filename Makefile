@@ -1,6 +1,6 @@
 # On a new Debian or Ubuntu machine:
 #   make demo    install dependencies, build, start one aggregator and one agent, show an incident
-#   make test    run all tests, including kernel tests (as root)
+#   make test    test every feature, with real BPF programs, clusters and a browser (as root)
 # With only a compiler:
 #   make test-unit
 
@@ -23,13 +23,13 @@ chaos: SEEDS ?= 20
 sim: SEEDS ?= 1000
 mutants: SEEDS ?= 300
 
-.PHONY: help setup build docs packages demo demo-stop lifecycle test test-unit test-packages test-kernels test-pod test-cluster test-falco-values test-benign chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-format check-dependencies check-web fix
+.PHONY: help setup build docs packages demo demo-stop lifecycle test test-all test-unit test-packages test-kernels test-pod test-cluster test-falco-values test-benign chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-format check-dependencies check-web fix
 
 help: ## list targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 15
 
 setup: ## install all dependencies for building and testing
-	@dev/setup.sh test
+	@dev/setup.sh test-all
 
 build: ## build all programs
 	@dev/setup.sh build
@@ -70,10 +70,18 @@ lifecycle: ## create, change, restore and upgrade a cluster, showing each comman
 	$(CARGO) build --locked $(PROGRAMS)
 	@dev/lifecycle/lifecycle.sh
 
-test: ## run all tests
+# The tests start the programs, so both are built. .config/nextest.toml divides the tests.
+BUILD_TESTS := $(CARGO) build --workspace --bins --tests --locked
+
+test: ## test every feature (as root)
 	@dev/setup.sh test
-	$(CARGO) build --workspace --locked
+	$(BUILD_TESTS)
 	$(CARGO) nextest run --workspace --locked --no-fail-fast
+
+test-all: ## run the same tests, and more seeds, an upgrade and those with large servers of others (as root)
+	@dev/setup.sh test-all
+	$(BUILD_TESTS)
+	TIERCEL_SIMULATION_SEEDS=16 $(CARGO) nextest run --workspace --locked --no-fail-fast --profile all
 
 .PHONY: compat-data
 compat-data: ## download Falco's rules and captures for the tests of compatibility

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Usage: opensearch.sh DIRECTORY PORT
-# Runs OpenSearch on loopback with its data in DIRECTORY, for tests and benchmarks. `setup.sh test`
+# Runs OpenSearch on loopback with its data in DIRECTORY, for tests and benchmarks. `setup.sh test-all`
 # installs it.
 set -euo pipefail
 

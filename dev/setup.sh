@@ -1,5 +1,7 @@
 #!/usr/bin/env bash
-# Installs missing dependencies: setup.sh build|cross|test|benign|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench. Prints what it installs and never prompts.
+# Installs the missing dependencies for a purpose. It prints what it installs and never prompts.
+#
+#   setup.sh build|cross|test|test-all|benign|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench
 set -euo pipefail
 
 readonly purpose=${1:-build}
@@ -107,7 +109,12 @@ need_packages() {
     need nft nftables
     need unshare util-linux
   fi
-  if [ "$purpose" = test ]; then
+  if [ "$purpose" = test-all ]; then
+    need clickhouse-server clickhouse-server
+    need influxd influxdb
+    need rabbitmq-server rabbitmq-server
+  fi
+  if [ "$purpose" = test ] || [ "$purpose" = test-all ]; then
     need runc runc
     need podman podman
     need containerd containerd
@@ -127,9 +134,7 @@ need_packages() {
     need openssl openssl
     need promtool prometheus
     need prometheus-alertmanager prometheus-alertmanager
-    need clickhouse-server clickhouse-server
     need redis-server redis-server
-    need influxd influxdb
     need_postgresql
     need python3 python3
     need aiosmtpd python3-aiosmtpd
@@ -141,11 +146,10 @@ need_packages() {
     need pgrep procps
     need nats-server nats-server
     need mosquitto mosquitto
-    need rabbitmq-server rabbitmq-server
     need pip3 python3-pip
     need chromium chromium
   fi
-  if [ "$purpose" = test ] || [ "$purpose" = check ]; then
+  if [ "$purpose" = test ] || [ "$purpose" = test-all ] || [ "$purpose" = check ]; then
     need node nodejs
     need npm npm
   fi
@@ -233,13 +237,22 @@ install_python_tools() {
   echo "${packages[*]}" >"$tools/installed"
 }
 
-# Servers for the tests of receivers that only conda-forge has.
-install_conda_servers() {
-  if need_conda_packages servers opensearch=3 ntfy=2 minio-server=2025 mailpit=1 kubernetes-server=1.34 etcd; then
-    ln -sf ../servers/bin/{ntfy,minio,mailpit,kube-apiserver,etcd} "$tools/bin"
+# Small servers for the tests of receivers that only conda-forge has.
+install_small_servers() {
+  if need_conda_packages small-servers ntfy=2 mailpit=1; then
+    ln -sf ../small-servers/bin/{ntfy,mailpit} "$tools/bin"
+  else
+    say "ntfy and Mailpit are not available; their tests will be skipped"
+  fi
+}
+
+# Large servers for `make test-all` and the benchmarks that only conda-forge has.
+install_large_servers() {
+  if need_conda_packages servers opensearch=3 minio-server=2025 kubernetes-server=1.34 etcd; then
+    ln -sf ../servers/bin/{minio,kube-apiserver,etcd} "$tools/bin"
     ln -sf ../../dev/opensearch.sh "$tools/bin/opensearch"
   else
-    say "micromamba or these packages are not available; the tests of OpenSearch, ntfy, MinIO, Mailpit and Kubernetes will be skipped"
+    say "OpenSearch, MinIO and Kubernetes are not available; their tests will be skipped"
   fi
 }
 
@@ -407,12 +420,13 @@ case $purpose in
     ;;
   bench)
     install_python_tools
-    install_conda_servers
+    install_large_servers
     ;;
-  test)
+  test | test-all)
     need_cargo_tool nextest cargo-nextest
     install_python_tools
-    install_conda_servers
+    install_small_servers
+    [ "$purpose" = test ] || install_large_servers
     command -v helm >/dev/null || need_conda_packages kubernetes kubernetes-helm ||
       say "helm is not available; the tests of the chart will be skipped"
     # Debian's package would start a server that listens on all addresses.
@@ -428,5 +442,5 @@ case $purpose in
       say "actionlint is not available; the workflow will not be checked"
     install_web_packages
     ;;
-  *) fail "unknown purpose '$purpose': expected build, cross, test, benign, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
+  *) fail "unknown purpose '$purpose': expected build, cross, test, test-all, benign, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
 esac

@@ -1,4 +1,5 @@
-# Tests each change. For a tag vVERSION, it then creates, tests and publishes a release: see docs/releases.md.
+# Tests each change with `make test`. Each night and for a tag, it runs `make test-all` and the mutants.
+# For a tag vVERSION, it then creates, tests and publishes a release: see docs/releases.md.
 name: CI
 
 on:
@@ -6,6 +7,8 @@ on:
   push:
     branches: [main]
     tags: ["v*"]
+  schedule:
+    - cron: "17 2 * * *"
 
 permissions:
   contents: read
@@ -17,7 +20,9 @@ defaults:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
+    env:
+      TESTS: ${{ (github.event_name == 'schedule' || github.ref_type == 'tag') && 'test-all' || 'test' }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -25,9 +30,25 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       # New versions of clippy have new lints.
       - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
+      # The cache has the compiled dependencies, and the programs of others that the tests start.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ env.TESTS }}-${{ hashFiles('dev/setup.sh') }}
+          cache-directories: .tools
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: make compat-data
       # The tests load BPF programs and start containers.
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/run "$TESTS"
+      - if: env.TESTS == 'test-all'
+        run: sudo --preserve-env env "PATH=$PATH" make mutants
+      - name: Keep the time of each test
+        if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-times
+          path: target/nextest/*/junit.xml
+      - name: Let the cache read the files of root
+        run: sudo chown --recursive "$USER" . ~/.cargo
 
   release:
     if: github.ref_type == 'tag'

@@ -28,9 +28,9 @@ use jiff::Timestamp;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use tiercel_tests::harness::{
-    Agent, AgentSetup, EventCounts, KernelLock, Scope, Scratch, StaticProgram, binary,
-    connect_loop, default_rules, exec_loop, idle_processes, missing_kernel_support, official_rules,
-    open_loop, peak_resident_mib, processor_ns, resident_mib, skip, wait_for,
+    Agent, AgentSetup, EventCounts, Scope, Scratch, StaticProgram, binary, connect_loop,
+    default_rules, exec_loop, idle_processes, missing_kernel_support, official_rules, open_loop,
+    peak_resident_mib, processor_ns, resident_mib, skip, wait_for,
 };
 
 /// Default number of rounds; `TIERCEL_BENCH_ROUNDS` overrides it.
@@ -103,7 +103,6 @@ fn main() -> anyhow::Result<()> {
         skip("sensor", &why);
         return Ok(());
     }
-    let _lock = KernelLock::take()?;
     let scratch = Scratch::new("bench")?;
     let variants = variants(&scratch)?;
     let bench = Bench {

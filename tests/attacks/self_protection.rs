@@ -15,8 +15,8 @@ use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
 use tiercel_tests::attacks::agent::{self as attacks, ACCESSED, BPF, SIGNAL};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, KernelLock, Pki, Scratch, free_address, missing_kernel_support, run_bounded,
-    skip, wait_for,
+    Agent, AgentSetup, Pki, Scratch, free_address, missing_kernel_support, run_bounded, skip,
+    wait_for,
 };
 use tiercel_tls::Role;
 
@@ -50,7 +50,6 @@ const READ_HOSTS: &str = "
 struct Setup {
     agent: Agent,
     scratch: Scratch,
-    _lock: KernelLock,
 }
 
 impl Setup {
@@ -64,7 +63,6 @@ impl Setup {
             skip(test, &why);
             return None;
         }
-        let lock = KernelLock::take().unwrap();
         let scratch = Scratch::new("self-protection").unwrap();
         let rules = vec![scratch.write("rule.yaml", RULE).unwrap()];
         let scope = json!({ "process_tree": std::process::id() });
@@ -80,11 +78,7 @@ impl Setup {
             uplink,
         };
         let agent = Agent::start_with(&scratch.join("agent"), &setup, change).unwrap();
-        Some(Self {
-            agent,
-            scratch,
-            _lock: lock,
-        })
+        Some(Self { agent, scratch })
     }
 
     /// Waits for the alert of a rule that contains this text.

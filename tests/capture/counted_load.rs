@@ -18,8 +18,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use tiercel_tests::harness::{
-    Agent, AgentSetup, EventCounts, KernelLock, Scope, Scratch, StaticProgram, connect_loop,
-    exec_loop, missing_kernel_support, official_rules, open_loop, skip, wait_for,
+    Agent, AgentSetup, EventCounts, Scope, Scratch, StaticProgram, connect_loop, exec_loop,
+    missing_kernel_support, official_rules, open_loop, skip, wait_for,
 };
 
 /// Never matches, but requires the system calls of the loads.
@@ -49,7 +49,6 @@ fn every_call_is_received_or_counted_as_dropped() {
     if let Some(why) = missing_kernel_support() {
         return skip(NAME, &why);
     }
-    let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new("counted").unwrap();
     let scope = Scope::create("counted").unwrap();
     if matches!(scope, Scope::ProcessTree) {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Host, KernelLock, Pki, Scope, Scratch,
-    WebhookReceiver, missing_kernel_support, skip, tool, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scope, Scratch, WebhookReceiver,
+    missing_kernel_support, skip, tool, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -48,12 +48,11 @@ done
 fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
     const TEST: &str = "each_ssh_login_is_one_incident_whatever_its_processes_do";
     let Some(sshd) = tool("sshd") else {
-        return skip(TEST, "OpenSSH is missing, run dev/setup.sh test");
+        return skip(TEST, "OpenSSH is missing, run `make setup`");
     };
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }
-    let _lock = KernelLock::take().unwrap();
     let (scratch, scope) = (
         Scratch::new("logins").unwrap(),
         Scope::create("logins").unwrap(),

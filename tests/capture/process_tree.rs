@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Container, KernelLock, Pki, Rootfs, Scope, Scratch,
+    Agent, AgentSetup, Cluster, ClusterSetup, Container, Pki, Rootfs, Scope, Scratch,
     WebhookReceiver, missing_kernel_support, skip, wait_for,
 };
 use tiercel_tls::Role;
@@ -58,7 +58,6 @@ fn every_member_shows_who_started_a_process() {
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }
-    let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new("process-tree").unwrap();
     let scope = Scope::create("process-tree").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();

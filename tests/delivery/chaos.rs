@@ -1,4 +1,5 @@
-//! Runs seeds of `tiercel-loadtest chaos`. `make chaos` runs more seeds for a longer time.
+//! Runs seeds of `tiercel-loadtest chaos`. `make test` runs the first of these tests, and
+//! `make test-all` runs all. `make chaos` runs more seeds for a longer time.
 
 #![expect(
     clippy::unwrap_used,

@@ -21,8 +21,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, KernelLock, Pki, Scope, Scratch, WebhookReceiver,
-    metric_sum, missing_kernel_support, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Pki, Scope, Scratch, WebhookReceiver, metric_sum,
+    missing_kernel_support, skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -71,7 +71,6 @@ fn alerts_are_counted_once_after_kills_of_agent_and_aggregator() {
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }
-    let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new("exactly-once").unwrap();
     let scope = Scope::create("exactly-once").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();

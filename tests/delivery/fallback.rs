@@ -11,8 +11,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, KernelLock, Pki, Scope, Scratch, WebhookReceiver,
-    metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Pki, Scope, Scratch, WebhookReceiver, metric_sum,
+    missing_kernel_support, run_bounded, skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -92,7 +92,6 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }
-    let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new("fallback").unwrap();
     let scope = Scope::create("fallback").unwrap();
     let output = scratch.join("fallback.jsonl");

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, KernelLock, Pki, Scope, Scratch,
-    WebhookReceiver, get, metric_sum, missing_kernel_support, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Pki, Scope, Scratch, WebhookReceiver, get,
+    metric_sum, missing_kernel_support, skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -36,7 +36,6 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     if let Some(why) = missing_kernel_support() {
         return skip("critical_alerts_and_heartbeats_arrive_during_a_flood", &why);
     }
-    let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new("flood").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();

@@ -23,7 +23,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rustls::ClientConfig;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Host, KernelLock, Pki, Scope, Scratch, default_rules,
+    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scope, Scratch, default_rules,
     free_address, get, metric_sum, missing_kernel_support, peak_resident_mib, post, resident_mib,
     skip, wait_for,
 };
@@ -485,7 +485,6 @@ fn agent_withstands_hostile_clients() {
     if let Some(reason) = missing_kernel_support() {
         return skip("agent_withstands_hostile_clients", &reason);
     }
-    let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new("hostile-agent").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let scope = Scope::create("hostile-agent").unwrap();

@@ -11,9 +11,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, KernelLock, Pki, Scope, Scratch,
-    WebhookReceiver, binary, free_address, get, metric_sum, missing_kernel_support, run_bounded,
-    skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, Pki, Scope, Scratch, WebhookReceiver,
+    binary, free_address, get, metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
@@ -174,7 +173,6 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
             &reason,
         );
     }
-    let _lock = KernelLock::take().unwrap();
     let scope = Scope::create("bundles").unwrap();
     let mut fleet = Fleet::start("bundles", 3);
     fleet.run("rule First > rules/a.yaml; tiercelctl rules push rules --trial 0s");
@@ -323,7 +321,6 @@ fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
             &reason,
         );
     }
-    let _lock = KernelLock::take().unwrap();
     let scope = Scope::create("sigma").unwrap();
     let fleet = Fleet::start("sigma", 1);
     let agent = fleet.agent("web", 0, json!({}), &scope);
@@ -459,7 +456,6 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     if let Some(reason) = missing_kernel_support() {
         return skip(TEST, &reason);
     }
-    let _lock = KernelLock::take().unwrap();
     let scope = Scope::create("pull").unwrap();
     let fleet = Fleet::start("pull", 1);
     let address = free_address().unwrap();
@@ -619,7 +615,6 @@ fn agent_detects_and_spools_before_it_has_joined() {
     if let Some(reason) = missing_kernel_support() {
         return skip("agent_detects_and_spools_before_it_has_joined", &reason);
     }
-    let _lock = KernelLock::take().unwrap();
     let scope = Scope::create("join").unwrap();
     let fleet = Fleet::start("join", 1);
     let pki = Pki::create(&fleet.scratch.join("other")).unwrap();

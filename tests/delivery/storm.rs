@@ -17,8 +17,8 @@ use std::time::Duration;
 use nix::libc;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, EventCounts, KernelLock, Scope, Scratch, StaticProgram,
-    missing_kernel_support, skip, wait_for,
+    Agent, AgentSetup, EventCounts, Scope, Scratch, StaticProgram, missing_kernel_support, skip,
+    wait_for,
 };
 
 const RULES: &str = "
@@ -82,7 +82,6 @@ fn storm_does_not_hide_events_of_another_cgroup() {
     if let Some(why) = missing_kernel_support() {
         return skip(NAME, &why);
     }
-    let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new("storm").unwrap();
     let scope = Scope::create("storm").unwrap();
     let (Some(stormy), Some(quiet)) = (below(&scope, "stormy"), below(&scope, "quiet")) else {

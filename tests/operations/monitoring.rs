@@ -13,9 +13,9 @@ use std::time::Duration;
 use regex::Regex;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, KernelLock, Pki, Scratch,
-    WebhookReceiver, default_rules, free_address, get, metric_sum, missing_kernel_support,
-    run_bounded, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, Pki, Scratch, WebhookReceiver,
+    default_rules, free_address, get, metric_sum, missing_kernel_support, run_bounded, skip,
+    wait_for,
 };
 use tiercel_tls::Role;
 
@@ -325,7 +325,6 @@ fn alerts_and_dashboards_find_their_metrics() {
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }
-    let _lock = KernelLock::take().unwrap();
     let uplink = Some((
         cluster.ingest_addresses(),
         pki.issue(Role::Agent, "web-1").unwrap(),

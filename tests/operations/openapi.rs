@@ -17,7 +17,7 @@ fn responses_match_the_document_and_are_no_server_errors() {
     let Some(schemathesis) = tool("schemathesis") else {
         return skip(
             "responses_match_the_document_and_are_no_server_errors",
-            "run dev/setup.sh test",
+            "run `make setup`",
         );
     };
     let scratch = Scratch::new("openapi").unwrap();

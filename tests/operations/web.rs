@@ -34,7 +34,7 @@ fn missing_tools(package: &str) -> Option<&'static str> {
         return Some("Node 20 or newer is not installed");
     }
     (!sources().join("node_modules").join(package).exists())
-        .then_some("packages are missing, run dev/setup.sh test")
+        .then_some("packages are missing, run `make setup`")
 }
 
 fn chromium() -> Option<PathBuf> {

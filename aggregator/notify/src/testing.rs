@@ -47,7 +47,7 @@ impl Server {
         let spawned = command(program).args(args).stdin(Stdio::null()).spawn();
         let Ok(child) = spawned else {
             tiercel_skip::skip(format!(
-                "{program} is not installed; `dev/setup.sh test` installs it"
+                "{program} is not installed; `make setup` installs it"
             ));
             return None;
         };

@@ -58,8 +58,8 @@ const VERBOSE: &str = "TIERCEL_SIMULATION_VERBOSE";
 const SEEDS: &str = "TIERCEL_SIMULATION_SEEDS";
 const FIRST: &str = "TIERCEL_SIMULATION_FIRST";
 
-/// Default number of seeds.
-const SEEDS_DEFAULT: u64 = 16;
+/// The number of seeds in `make test`. `make test-all` and `make sim` ask for more.
+const SEEDS_DEFAULT: u64 = 2;
 
 /// Limit for the real time of a seed in seconds, because simulated time does not advance in an
 /// endless loop.

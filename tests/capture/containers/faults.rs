@@ -10,9 +10,8 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, KernelLock, Pki, Scope, Scratch,
-    WebhookReceiver, binary, free_address, get, missing_kernel_support, skip, wait_for,
-    wait_for_success,
+    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Pki, Scope, Scratch, WebhookReceiver, binary,
+    free_address, get, missing_kernel_support, skip, wait_for, wait_for_success,
 };
 use tiercel_tls::Role;
 
@@ -111,7 +110,6 @@ fn faults_of_agents_are_shown_until_they_heal() {
     if !Path::new("/usr/sbin/dockerd").exists() {
         return skip(TEST, "dockerd is not installed");
     }
-    let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new("faults").unwrap();
     let (here, agent_program) = (scratch.path().display(), binary("tiercel-agent").unwrap());
     // Containers detach from their engine, and must stay in the process tree for an agent that

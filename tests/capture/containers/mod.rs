@@ -20,8 +20,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tiercel_tests::harness::{
-    Agent, AgentSetup, KernelLock, Scope, Scratch, metric_sum, missing_kernel_support, skip,
-    wait_for,
+    Agent, AgentSetup, Scope, Scratch, metric_sum, missing_kernel_support, skip, wait_for,
 };
 
 use engine::Engine;
@@ -64,7 +63,6 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
             return skip(test, &format!("{program} is not installed"));
         }
     }
-    let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new(test).unwrap();
     let engine = start(&scratch).unwrap();
     if let Err(why) = engine.prepare(&image::layer(&scratch)) {
@@ -205,7 +203,6 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
     if !Path::new("/usr/sbin/dockerd").exists() {
         return skip(TEST, "dockerd is not installed");
     }
-    let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new(TEST).unwrap();
     // Containers detach from their engine, and must stay in the process tree for an agent that
     // starts later.

@@ -6,8 +6,8 @@ use std::process::{Command, id};
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Container, KernelLock, Rootfs, Scope, Scratch, metric_sum,
-    missing_kernel_support, run_bounded, skip, wait_for,
+    Agent, AgentSetup, Container, Rootfs, Scope, Scratch, metric_sum, missing_kernel_support,
+    run_bounded, skip, wait_for,
 };
 
 use super::containerd::Containerd;
@@ -63,7 +63,6 @@ fn first_event_has_the_metadata_of_its_runtime() {
     if !Path::new("/usr/bin/busybox").exists() {
         return skip(TEST, "/usr/bin/busybox is not installed");
     }
-    let _lock = KernelLock::take().unwrap();
     let scratch = Scratch::new(TEST).unwrap();
     let layer = image::layer(&scratch);
     let root = scratch.join("image");

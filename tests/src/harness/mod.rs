@@ -37,7 +37,7 @@ pub use event_counts::EventCounts;
 pub use http::{get, metric_sum, post};
 pub use network::Network;
 pub use pki::Pki;
-pub use requirements::{KernelLock, default_rules, missing_kernel_support, official_rules, skip};
+pub use requirements::{default_rules, missing_kernel_support, official_rules, skip};
 pub use resource_usage::{peak_resident_mib, processor_ns, resident_mib};
 pub use scope::Scope;
 pub use scratch::Scratch;

@@ -1,12 +1,6 @@
 //! Requirements of tests, and a message if one is missing.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-
-use anyhow::Context;
-
-/// Lock file of tests that run an agent on the kernel.
-const KERNEL_LOCK: &str = "/tmp/tiercel-kernel-tests.lock";
 
 /// Falco's rule files in load order.
 const OFFICIAL_RULE_FILES: [&str; 3] = [
@@ -30,26 +24,6 @@ pub fn missing_kernel_support() -> Option<String> {
         return Some("the kernel has no BTF (/sys/kernel/btf/vmlinux)".to_owned());
     }
     None
-}
-
-/// Held while an agent runs on the kernel, because two agents would influence each other's results.
-#[derive(Debug)]
-pub struct KernelLock {
-    _file: File,
-}
-
-impl KernelLock {
-    /// Waits for the lock.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be opened or locked.
-    pub fn take() -> anyhow::Result<Self> {
-        let file =
-            File::create(KERNEL_LOCK).with_context(|| format!("failed to open {KERNEL_LOCK}"))?;
-        file.lock()
-            .with_context(|| format!("failed to lock {KERNEL_LOCK}"))?;
-        Ok(Self { _file: file })
-    }
 }
 
 /// Returns Falco's rule files, if available: from `rules` in `TIERCEL_COMPAT_DIR`, or in the data

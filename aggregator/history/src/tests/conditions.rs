@@ -203,7 +203,7 @@ impl Server {
             .into_iter()
             .find(has_library)
         else {
-            tiercel_skip::skip("chdb is not installed; `dev/setup.sh test` installs it");
+            tiercel_skip::skip("chdb is not installed; `make setup` installs it");
             return None;
         };
         let port = tiercel_ports::free_address().unwrap().port();

@@ -18,9 +18,7 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let python = root.join(".tools/bin/python");
     if !root.join(".tools/bin/python-grpc-tools-protoc").exists() {
-        return tiercel_skip::skip(
-            "grpcio-tools is not installed; `dev/setup.sh test` installs it",
-        );
+        return tiercel_skip::skip("grpcio-tools is not installed; `make setup` installs it");
     }
     let folder = tempfile::tempdir().unwrap();
     let openssl = Command::new("sh")

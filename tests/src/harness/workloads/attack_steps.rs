@@ -17,7 +17,6 @@ use tiercel_ports::free_address;
 
 use crate::harness::agent::{Agent, AgentSetup};
 use crate::harness::container::{Container, Rootfs};
-use crate::harness::requirements::KernelLock;
 use crate::harness::scope::Scope;
 use crate::harness::scratch::Scratch;
 use crate::harness::wait::{run_bounded, wait_for};
@@ -95,7 +94,6 @@ pub struct AttackTest {
     pub agent: Agent,
     pub scope: Scope,
     pub scratch: Scratch,
-    _lock: KernelLock,
 }
 
 impl AttackTest {
@@ -110,7 +108,6 @@ impl AttackTest {
         rules: &str,
         matching: &str,
     ) -> anyhow::Result<Self> {
-        let lock = KernelLock::take()?;
         let scratch = Scratch::new(name)?;
         let scope = Scope::create(name)?;
 
@@ -131,7 +128,6 @@ impl AttackTest {
             agent,
             scope,
             scratch,
-            _lock: lock,
         })
     }
 

@@ -974,7 +974,7 @@ async fn token_for_msk_has_the_signature_of_botocore() {
         .output()
         .is_ok_and(|it| it.status.success())
     {
-        return tiercel_skip::skip("botocore is not installed; `dev/setup.sh test` installs it");
+        return tiercel_skip::skip("botocore is not installed; `make setup` installs it");
     }
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "[default]\naws_access_key_id = id\naws_secret_access_key = key\naws_session_token = a/b+c=\n")

@@ -17,7 +17,7 @@ fn start(port: u16, advertised: u16) -> Option<Server> {
         .output()
         .is_ok_and(|output| output.status.success())
     {
-        tiercel_skip::skip("confluent-kafka is not installed; `dev/setup.sh test` installs it");
+        tiercel_skip::skip("confluent-kafka is not installed; `make setup` installs it");
         return None;
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dev/kafka.py");

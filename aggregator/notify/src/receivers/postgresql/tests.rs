@@ -26,7 +26,7 @@ impl Cluster {
             .flatten()
             .flatten();
         let Some(programs) = versions.map(|version| version.path().join("bin")).max() else {
-            tiercel_skip::skip("postgresql is not installed; `dev/setup.sh test` installs it");
+            tiercel_skip::skip("postgresql is not installed; `make setup` installs it");
             return None;
         };
         let cluster = Self {

@@ -39,7 +39,7 @@ async fn open_channel(port: u16) -> (Connection, Channel) {
 #[tokio::test]
 async fn alerts_are_confirmed_by_the_broker_with_server() {
     if !Path::new(PROGRAM).exists() {
-        tiercel_skip::skip("rabbitmq-server is not installed; `dev/setup.sh test` installs it");
+        tiercel_skip::skip("rabbitmq-server is not installed; `make setup` installs it");
         return;
     }
     let directory = tempfile::tempdir().unwrap();

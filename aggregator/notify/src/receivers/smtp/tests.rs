@@ -24,7 +24,7 @@ fn start(directory: &Path, port: u16, tls: &str) -> Option<Server> {
         .args(["-c", "import aiosmtpd"])
         .output();
     if !import.is_ok_and(|output| output.status.success()) {
-        tiercel_skip::skip("python3-aiosmtpd is not installed; `dev/setup.sh test` installs it");
+        tiercel_skip::skip("python3-aiosmtpd is not installed; `make setup` installs it");
         return None;
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/src/receivers/smtp/server.py");
