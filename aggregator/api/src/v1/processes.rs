@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use axum::extract::State;
-use tiercel_history::{Filter, ProcessFilter, Query};
+use tiercel_history::{Filter, Page, ProcessFilter, Query};
 use tiercel_rest as rest;
 use tiercel_state::UnixMillis;
 
@@ -53,6 +53,7 @@ pub(crate) async fn tree(
         ..Query::default()
     };
     let mut page = search::run(&api, query.clone(), |history, query| history.query(query)).await?;
+    let mut complete = is_complete(&page);
 
     if let Some(id) = alert.incident {
         // Deeply nested processes have no known ancestor in common, but the same incident and tree.
@@ -60,11 +61,11 @@ pub(crate) async fn tree(
             filter: incidents::with_id(principal.filter()?, id),
             ..query
         };
-        let others = search::run(&api, query, |history, query| history.query(query))
-            .await?
-            .alerts;
+        let others = search::run(&api, query, |history, query| history.query(query)).await?;
+        complete &= is_complete(&others);
         page.alerts.extend(
             others
+                .alerts
                 .into_iter()
                 .filter(|other| tree_id(other) == tree_id(&alert)),
         );
@@ -74,10 +75,14 @@ pub(crate) async fn tree(
 
     let (processes, own) =
         process_tree::build(std::slice::from_ref(&alert), page.alerts.iter().rev());
-    let complete = page.next_cursor.is_none() && page.missing.is_none();
     Ok(Json(rest::ProcessTree {
         processes,
         alerted: own[0],
         complete,
     }))
+}
+
+/// Returns whether a page has all alerts that match its query.
+fn is_complete(page: &Page) -> bool {
+    page.next_cursor.is_none() && page.missing.is_none()
 }
