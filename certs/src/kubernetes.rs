@@ -57,7 +57,10 @@ type Data = BTreeMap<String, String>;
 pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Result<()> {
     let Arguments { name, .. } = arguments;
     let secrets = Secrets::of_this_pod()?;
-    let directory = std::env::temp_dir().join(format!("tiercel-certs-{}", std::process::id()));
+
+    // The directory holds the key of the CA, and is removed when this function returns.
+    let temporary = tempfile::tempdir().context("failed to create a temporary directory")?;
+    let directory = temporary.path();
 
     // The Secret of the CA.
     let (ca, is_new) = read_ca(
@@ -79,7 +82,7 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
         .read(&format!("{name}-aggregator"))
         .await?
         .unwrap_or_default();
-    let aggregator = renew(stored.clone(), &ca, arguments, &directory, now)?;
+    let aggregator = renew(stored.clone(), &ca, arguments, directory, now)?;
     if aggregator != stored {
         secrets
             .write(&format!("{name}-aggregator"), &aggregator)
