@@ -68,7 +68,7 @@ impl fmt::Display for TimeSpan {
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let power = (0..UNITS.len())
-            .rfind(|power| self.0.is_multiple_of(1 << (10 * power)))
+            .rfind(|power| self.0 > 0 && self.0.is_multiple_of(1 << (10 * power)))
             .unwrap_or(0);
         write!(f, "{}{}", self.0 >> (10 * power), UNITS[power])
     }
@@ -86,6 +86,7 @@ mod tests {
             ("500mb", 500 << 20, "500MiB"),
             ("1 GiB", 1 << 30, "1GiB"),
             ("7B", 7, "7B"),
+            ("0", 0, "0B"),
         ] {
             assert_eq!(text.to_owned().try_into(), Ok(ByteSize(bytes)), "{text}");
             assert_eq!(ByteSize(bytes).to_string(), shown);
