@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# Creates packages, archives, container images and the chart for one architecture: build.sh
-# [deb|rpm|images].
+# Creates packages, archives, container images and the chart for one architecture.
+#
+#   build.sh [deb|rpm|images]
+#
 # `deb` includes the archives. `dev/setup.sh packages` installs what this needs.
 #
 #   TIERCEL_ARCH         amd64 or arm64; default: that of this machine

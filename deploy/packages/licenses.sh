@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Collects the licences of programs and of all that they contain: licenses.sh DIRECTORY RUST_TARGET
-# PROGRAM...
+# Collects the licences of programs and of all that they contain.
+#
+#   licenses.sh DIRECTORY RUST_TARGET PROGRAM...
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# Pushes the images and the chart of a release, and signs them in the registry: publish.sh
-# [--plain-http] REGISTRY [DIRECTORY].
+# Pushes the images and the chart of a release, and signs them in the registry.
+#
+#   publish.sh [--plain-http] REGISTRY [DIRECTORY]
+#
 # DIRECTORY is target/dist by default. COSIGN_KEY, with COSIGN_PASSWORD, signs. All tools use the
 # login of `cosign login` or `docker login`. Prints each reference with its digest.
 set -euo pipefail

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# Creates a release for both architectures in target/dist: release.sh REGISTRY [AMD64_PROGRAMS
-# ARM64_PROGRAMS].
+# Creates a release for both architectures in target/dist.
+#
+#   release.sh REGISTRY [AMD64_PROGRAMS ARM64_PROGRAMS]
+#
 # The chart takes its images from REGISTRY. COSIGN_KEY, with COSIGN_PASSWORD, signs the checksums.
 # Nothing is uploaded.
 # `dev/setup.sh release` installs what this needs, and build.sh describes RULES and SOURCE_URL.
