@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::{env, fs};
 
+/// Generates `builtin_rules.rs`, which embeds the name and the text of each default rule file.
 fn main() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../detection/rules");
     println!("cargo::rerun-if-changed={}", folder.display());

@@ -58,6 +58,7 @@ fn main() {
     );
     figure("applying an alert", applying, "µs");
 
+    // A snapshot begins with a copy of the state, and alerts are applied while that copy exists.
     let shortest = (0..COPIES)
         .map(|_| copying_time(&state))
         .min()
@@ -131,6 +132,7 @@ fn command(alerts: u64) -> Command {
     })
 }
 
+/// Returns an alert with a fingerprint of its own, so that each number creates a finding.
 fn alert(number: u64) -> StoredAlert {
     let alert = Alert {
         time: Timestamp(0),

@@ -246,6 +246,10 @@ mod tests {
     #[test]
     fn pass_that_lacks_a_member_clears_no_difference_and_is_reported_if_it_recurs() {
         let (mut passes, interval) = (Passes::default(), Duration::from_hours(1));
+
+        // Ends a pass of comparing histories that has found `difference` and could not reach the
+        // member `down`. Returns the pause before the next pass, and the problem without its hint.
+        // The other members are 2 and 3.
         let mut pass = |difference: Option<&str>, down: Option<u64>| {
             passes.current.difference = difference.map(str::to_owned);
             passes
@@ -261,9 +265,13 @@ mod tests {
                     .unwrap_or_default(),
             )
         };
+
+        // A difference stays through a pass that lacks a member, and ends with a complete pass.
         assert_eq!(pass(Some("other"), None), (interval, "other".into()));
         assert_eq!(pass(None, Some(2)), (REPEAT_PAUSE, "other".into()));
         assert_eq!(pass(None, None), (interval, String::new()));
+
+        // A member that is down is reported only if the same member is down in two passes in a row.
         assert_eq!(pass(None, Some(3)), (REPEAT_PAUSE, String::new()));
         assert_eq!(
             pass(None, Some(2)),
@@ -278,6 +286,8 @@ mod tests {
             )
         );
         assert_eq!(pass(None, None), (interval, String::new()));
+
+        // Node 4 is no longer a member, so it is not reported even then.
         pass(None, Some(4));
         assert_eq!(
             pass(None, Some(4)),

@@ -332,9 +332,15 @@ mod tests {
             }
         };
         let three = arguments(3, &["tiercel"]);
+        let five = arguments(5, &[]);
+        let with_new_name = arguments(3, &["ui.example.org"]);
+
+        // A new installation gets a CA and the certificates for three aggregators.
         let (ca, is_new) = read_ca(&three, None, directory.path(), now).unwrap();
         assert!(is_new);
         let data = renew(Data::new(), &ca, &three, directory.path(), now).unwrap();
+
+        // `reason` says why the certificates must be renewed after this many days, if they must.
         let reason = |data: &Data, arguments: &Arguments, days: u64| {
             let now = now + Duration::from_hours(24 * days);
             reason_to_renew(data, &ca, arguments, directory.path(), now).unwrap()
@@ -344,20 +350,19 @@ mod tests {
             Some("there are none of this CA")
         );
         assert_eq!(reason(&data, &three, 0), None);
+        // Certificates last 365 days and are renewed in the last 30.
         assert_eq!(reason(&data, &three, 340), Some("the old ones expire soon"));
+        assert_eq!(reason(&data, &five, 0), Some("an aggregator has none"));
         assert_eq!(
-            reason(&data, &arguments(5, &[]), 0),
-            Some("an aggregator has none")
-        );
-        assert_eq!(
-            reason(&data, &arguments(3, &["ui.example.org"]), 0),
+            reason(&data, &with_new_name, 0),
             Some("the aggregators have other names")
         );
 
+        // A renewal replaces all files except for the tokens and the certificate of the CA.
         let renewed = renew(
             data.clone(),
             &ca,
-            &arguments(5, &[]),
+            &five,
             &directory.path().join("later"),
             now,
         )

@@ -14,6 +14,11 @@ use tempfile::TempDir;
 use tiercel_certs::{Ca, KeyPairFiles, Request, Validity, inspect};
 use tiercel_tls::Role;
 
+// The exit codes of the program.
+const SUCCESS: i32 = 0;
+const FAILURE: i32 = 1;
+const USAGE_ERROR: i32 = 2;
+
 fn run(dir: &Path, arguments: &str) -> Output {
     let arguments = arguments.split_whitespace();
     Command::new(env!("CARGO_BIN_EXE_tiercel-certs"))
@@ -23,10 +28,11 @@ fn run(dir: &Path, arguments: &str) -> Output {
         .unwrap()
 }
 
+/// Runs the program in `dir`, and checks its exit code and that it prints `expected`.
 #[track_caller]
 fn check(dir: &Path, arguments: &str, code: i32, expected: &str) {
     let output = run(dir, arguments);
-    let text = String::from_utf8_lossy(if code == 0 {
+    let text = String::from_utf8_lossy(if code == SUCCESS {
         &output.stdout
     } else {
         &output.stderr
@@ -41,7 +47,7 @@ fn with_ca() -> TempDir {
     check(
         dir.path(),
         "init --dir pki --trust-domain example.org",
-        0,
+        SUCCESS,
         "wrote pki/ca.key (secret)",
     );
     dir
@@ -63,13 +69,13 @@ fn keys_are_readable_by_owner_only() {
     check(
         dir.path(),
         "issue agent web-1 --dir pki",
-        0,
+        SUCCESS,
         "wrote pki/agent-web-1.pem",
     );
     check(
         dir.path(),
         "issue aggregator aggregator-1 --dir pki",
-        0,
+        SUCCESS,
         "wrote pki/aggregator-1.pem",
     );
     for key in ["pki/ca.key", "pki/agent-web-1.key"] {
@@ -85,27 +91,33 @@ fn keys_are_readable_by_owner_only() {
 #[test]
 fn files_are_never_overwritten() {
     let dir = with_ca();
-    check(dir.path(), "issue client ops --dir pki", 0, "");
+    check(dir.path(), "issue client ops --dir pki", SUCCESS, "");
     let before = fs::read(dir.path().join("pki/client-ops.key")).unwrap();
+
+    // The same certificate cannot be issued twice.
     check(
         dir.path(),
         "issue client ops --dir pki",
-        1,
+        FAILURE,
         "pki/client-ops.pem exists already, nothing was written",
     );
+
+    // The key alone is an obstacle too, and so is an existing CA.
     fs::remove_file(dir.path().join("pki/client-ops.pem")).unwrap();
     check(
         dir.path(),
         "issue client ops --dir pki",
-        1,
+        FAILURE,
         "pki/client-ops.key exists already, nothing was written",
     );
     check(
         dir.path(),
         "init --dir pki",
-        1,
+        FAILURE,
         "pki/ca.pem exists already, nothing was written",
     );
+
+    // The refused commands have neither changed the key nor written a certificate.
     assert_eq!(
         fs::read(dir.path().join("pki/client-ops.key")).unwrap(),
         before
@@ -116,31 +128,47 @@ fn files_are_never_overwritten() {
 #[test]
 fn client_role_is_part_of_the_identity() {
     let dir = with_ca();
-    check(dir.path(), "issue client ada --role admin --dir pki", 0, "");
-    check(dir.path(), "renew pki/client-ada.pem --dir pki", 0, "");
+
+    // The role survives a renewal.
+    check(
+        dir.path(),
+        "issue client ada --role admin --dir pki",
+        SUCCESS,
+        "",
+    );
+    check(
+        dir.path(),
+        "renew pki/client-ada.pem --dir pki",
+        SUCCESS,
+        "",
+    );
     check(
         dir.path(),
         "inspect pki/client-ada.pem",
-        0,
+        SUCCESS,
         "URI spiffe://example.org/client/admin/ada",
     );
-    check(dir.path(), "issue client bob --dir pki", 0, "");
+
+    // The default role is viewer.
+    check(dir.path(), "issue client bob --dir pki", SUCCESS, "");
     check(
         dir.path(),
         "inspect pki/client-bob.pem",
-        0,
+        SUCCESS,
         "role        client, viewer",
     );
+
+    // Only clients have such a role, and it must be a known one.
     check(
         dir.path(),
         "issue agent web --role admin --dir pki",
-        2,
+        USAGE_ERROR,
         "--role is only for client certificates",
     );
     check(
         dir.path(),
         "issue client eve --role root --dir pki",
-        2,
+        USAGE_ERROR,
         "expected viewer, analyst or admin",
     );
 }
@@ -151,12 +179,12 @@ fn aggregator_certificate_includes_loopback_and_requested_names() {
     check(
         dir.path(),
         "issue aggregator a1 --dir pki --dns a1.example.org --ip 10.0.0.1 --ip 127.0.0.1",
-        0,
+        SUCCESS,
         "",
     );
     let names = "URI spiffe://example.org/aggregator/a1, DNS localhost, DNS a1.example.org, \
                  IP 127.0.0.1, IP ::1, IP 10.0.0.1\n";
-    check(dir.path(), "inspect pki/aggregator-a1.pem", 0, names);
+    check(dir.path(), "inspect pki/aggregator-a1.pem", SUCCESS, names);
 }
 
 #[test]
@@ -183,18 +211,28 @@ fn inspect_fails_when_a_certificate_has_expired() {
 #[test]
 fn inspect_warns_30_days_before_expiration() {
     let dir = with_ca();
-    check(dir.path(), "issue agent soon --dir pki --days 30", 0, "");
+    check(
+        dir.path(),
+        "issue agent soon --dir pki --days 30",
+        SUCCESS,
+        "",
+    );
     check(
         dir.path(),
         "inspect pki/agent-soon.pem",
-        0,
+        SUCCESS,
         "(29 days left, WARNING: renew soon)",
     );
-    check(dir.path(), "issue agent later --dir pki --days 32", 0, "");
+    check(
+        dir.path(),
+        "issue agent later --dir pki --days 32",
+        SUCCESS,
+        "",
+    );
     check(
         dir.path(),
         "inspect pki/agent-later.pem",
-        0,
+        SUCCESS,
         "(31 days left)",
     );
 }
@@ -216,25 +254,26 @@ fn renewal_keeps_identity_and_names_and_replaces_the_key() {
     check(
         dir.path(),
         "issue aggregator a1 --dir pki --dns a1.example.org --days 5",
-        0,
+        SUCCESS,
         "",
     );
     let files = KeyPairFiles::of(&dir.path().join("pki"), Role::Aggregator, "a1");
-    let (old, old_key) = (
-        inspect(&files.certificate).unwrap(),
-        fs::read(&files.key).unwrap(),
-    );
+    let old = inspect(&files.certificate).unwrap();
+    let old_key = fs::read(&files.key).unwrap();
+
     check(
         dir.path(),
         "renew pki/aggregator-a1.pem --dir pki",
-        0,
+        SUCCESS,
         "wrote pki/aggregator-a1.key (secret)",
     );
+
     let new = inspect(&files.certificate).unwrap();
     assert_eq!(
         (new.identity, new.dns_names, new.addresses),
         (old.identity, old.dns_names, old.addresses)
     );
+    // The old certificate was for 5 days, and the new one has the default of a year.
     assert!(new.not_after > old.not_after + Duration::from_secs(300 * 86_400));
     assert_ne!(fs::read(&files.key).unwrap(), old_key);
     assert_eq!(
@@ -249,53 +288,53 @@ fn errors_name_the_cause() {
     check(
         dir.path(),
         "issue agent x --dir nowhere",
-        1,
+        FAILURE,
         "create a CA with `tiercel-certs init --dir nowhere`",
     );
     check(
         dir.path(),
         "issue agent ../x --dir pki",
-        1,
+        FAILURE,
         "invalid name `../x`",
     );
     check(
         dir.path(),
         "issue aggregator x --dir pki --dns 10.0.0.1",
-        1,
+        FAILURE,
         "invalid DNS name `10.0.0.1`",
     );
     check(
         dir.path(),
         "init --dir other --trust-domain a/b",
-        1,
+        FAILURE,
         "invalid trust domain `a/b`",
     );
     check(
         dir.path(),
         "inspect pki/ca.key",
-        1,
+        FAILURE,
         "pki/ca.key: expected a certificate, found PRIVATE KEY",
     );
     check(
         dir.path(),
         "init --dir other --ca-cert pki/ca.pem",
-        2,
+        USAGE_ERROR,
         "--ca-key",
     );
     check(
         dir.path(),
         "issue agent x --dir pki --days 0",
-        2,
+        USAGE_ERROR,
         "0 is not in 1..=36500",
     );
     assert!(!dir.path().join("other").exists());
 }
 
-/// CAs as other tools create them: script, options of `init`, and the expected reason for a new
-/// certificate.
+/// Each case has a script that creates a CA with `openssl`, further options of `init`, and the
+/// reason why `init` must replace the CA's certificate. With an empty reason it keeps it.
 #[test]
 fn existing_ca_is_taken_over() {
-    let new = "is a new certificate for the same name and key as ca.crt: ";
+    let replacement_notice = "is a new certificate for the same name and key as ca.crt: ";
     for (script, options, reason) in [
         (
             "openssl req -x509 -newkey rsa:2048 -nodes -subj /O=Lab/CN=lab -keyout ca.key -out ca.crt",
@@ -327,14 +366,22 @@ fn existing_ca_is_taken_over() {
             assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
             String::from_utf8(output.stdout).unwrap()
         };
+
         shell(script);
         let output = run(dir.path(), &format!("init --dir pki --ca-cert ca.crt --ca-key ca.key {options}"));
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success(), "{text}");
-        assert_eq!(text.contains(new), !reason.is_empty(), "{text}");
+        assert_eq!(text.contains(replacement_notice), !reason.is_empty(), "{text}");
         assert!(text.contains(reason), "{text}");
-        check(dir.path(), "issue aggregator one --dir pki", 0, "wrote pki/aggregator-one.pem");
-        // The other tool and its certificates still work.
+
+        check(
+            dir.path(),
+            "issue aggregator one --dir pki",
+            SUCCESS,
+            "wrote pki/aggregator-one.pem",
+        );
+        // `openssl` can still issue certificates with the old files, and the CA that was taken over
+        // verifies both those and ours.
         shell(
             "openssl req -newkey rsa:2048 -nodes -keyout old.key -subj /CN=old -out old.csr
             openssl x509 -req -in old.csr -CA ca.crt -CAkey ca.key -set_serial 7 -out old.crt
@@ -347,14 +394,16 @@ fn existing_ca_is_taken_over() {
 fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
     let dir = TempDir::new().unwrap();
     let here = dir.path();
-    check(here, "init --dir . --trust-domain example.org", 0, "");
-    check(here, "issue aggregator one --dir .", 0, "");
+    check(here, "init --dir . --trust-domain example.org", SUCCESS, "");
+    check(here, "issue aggregator one --dir .", SUCCESS, "");
     let files = ["aggregator-one.pem", "aggregator-one.key"].map(|name| here.join(name));
     let read = || {
         files
             .each_ref()
             .map(|file| fs::read_to_string(file).unwrap())
     };
+
+    // The pair can also be reached through symbolic links, and its key has an unusual mode.
     fs::create_dir(here.join("links")).unwrap();
     for name in ["pem", "key"] {
         std::os::unix::fs::symlink(
@@ -364,6 +413,9 @@ fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
         .unwrap();
     }
     fs::set_permissions(&files[1], fs::Permissions::from_mode(0o640)).unwrap();
+
+    // With each form of the path, both files are replaced, only one certificate is left, and the
+    // key keeps its mode.
     for path in [
         "aggregator-one.pem",
         "links/../aggregator-one.pem",
@@ -371,7 +423,7 @@ fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
         files[0].to_str().unwrap(),
     ] {
         let before = read();
-        check(here, &format!("renew {path} --dir ."), 0, "");
+        check(here, &format!("renew {path} --dir ."), SUCCESS, "");
         assert!(read()[0] != before[0] && read()[1] != before[1], "{path}");
         assert_eq!(
             tiercel_tls::read_key_pair(&files[0], &files[1])
@@ -387,10 +439,13 @@ fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
             "{path}"
         );
     }
+
+    // A directory in the place of a temporary file makes the write of the key or of the certificate
+    // fail. Both files must then stay as they were.
     for obstacle in ["aggregator-one.key.new", "aggregator-one.pem.new"] {
         let before = read();
         fs::create_dir(here.join(obstacle)).unwrap();
-        check(here, "renew aggregator-one.pem --dir .", 1, obstacle);
+        check(here, "renew aggregator-one.pem --dir .", FAILURE, obstacle);
         assert_eq!(read(), before, "{obstacle}");
         fs::remove_dir(here.join(obstacle)).unwrap();
     }

@@ -166,6 +166,7 @@ mod tests {
 
     #[test]
     fn printed_yaml_is_read_as_the_same_document() {
+        // Without correct quoting, YAML would read most of these texts as something else.
         let texts = [
             "20:00",
             "no",
@@ -183,6 +184,8 @@ mod tests {
         ];
         let document =
             json!({"texts": texts, "a: b": [{"empty": {}, "none": null, "list": [], "number": 1}]});
+
+        // Control characters are escaped in each line, as they are for the terminal.
         let printed: Vec<_> = yaml(&document)
             .unwrap()
             .lines()

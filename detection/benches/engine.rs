@@ -23,6 +23,8 @@ const CELL_TIME: Duration = Duration::from_millis(700);
 /// programs.
 const ROUNDS: u32 = 7;
 
+/// Prints the cost of an event for each rule set and each stream of events. An argument selects one
+/// rule set.
 fn main() {
     let streams: [(&str, Vec<Event>); 4] = [
         ("opens", workload::opens()),
@@ -91,6 +93,7 @@ struct Cell {
     alerts: usize,
 }
 
+/// Measures the time and the allocations that the engine needs for one event of the stream.
 fn measure(engine: &mut Engine, events: &[Event]) -> Cell {
     let mut alerts = Vec::new();
     let pass = |engine: &mut Engine, alerts: &mut Vec<_>| {
@@ -99,14 +102,21 @@ fn measure(engine: &mut Engine, events: &[Event]) -> Cell {
             .iter()
             .for_each(|event| engine.evaluate(event, alerts));
     };
+
+    // The first pass warms up the engine, and the second one counts the allocations.
     pass(engine, &mut alerts);
     let before = counting::allocations();
     pass(engine, &mut alerts);
     let allocations = (counting::allocations() - before) as f64 / events.len() as f64;
+
+    // The fastest round counts. Its time is CPU time if that can be read.
     let mut best = f64::INFINITY;
     for _ in 0..ROUNDS {
-        let (started, started_cpu, mut passes) = (Instant::now(), cpu_time(), 0_u32);
+        let started = Instant::now();
+        let started_cpu = cpu_time();
+        let mut passes = 0_u32;
         while started.elapsed() < CELL_TIME / ROUNDS {
+            // Passes run in batches, so that reading the clock adds little.
             (0..20).for_each(|_| pass(engine, &mut alerts));
             passes += 20;
         }

@@ -164,9 +164,13 @@ fn path(text: &Text) -> ParameterValue {
     }
 }
 
+/// Returns a successful `openat` of `file`, for writing or for reading.
 fn open(process: Arc<Process>, file: &str, write: bool) -> Event {
     let name: Text = file.into();
-    let (read_only, write_create) = (0, 0o101);
+    let descriptor = 7;
+    let at_fdcwd = -100;
+    let read_only = 0;
+    let write_create = 0o101; // O_WRONLY | O_CREAT
     let flags = ppm_open_flags(
         if write { write_create } else { read_only },
         false,
@@ -174,24 +178,25 @@ fn open(process: Arc<Process>, file: &str, write: bool) -> Event {
         false,
     );
     let number = ParameterValue::Fd {
-        number: 7,
+        number: descriptor,
         kind: Some(FdKind::File),
         protocol: L4Protocol::Unknown,
         name: name.clone(),
     };
     let cwd = ParameterValue::Fd {
-        number: -100,
+        number: at_fdcwd,
         kind: None,
         protocol: L4Protocol::Unknown,
         name: "".into(),
     };
     let fd = FileDescriptor {
-        number: 7,
+        number: descriptor,
         kind: Some(FdKind::File),
         name: name.clone(),
         raw_name: name.clone(),
         ..fd_none()
     };
+
     let parameters = [
         parameter("fd", number),
         parameter("dirfd", cwd),
@@ -202,7 +207,7 @@ fn open(process: Arc<Process>, file: &str, write: bool) -> Event {
     Event {
         parameters: parameters.into_iter().collect(),
         fd: Some(fd),
-        ..event(kinds::OPENAT, process, 7)
+        ..event(kinds::OPENAT, process, descriptor)
     }
 }
 

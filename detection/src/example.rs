@@ -133,6 +133,7 @@ impl FieldMap {
         Ok(map)
     }
 
+    /// Stores the JSON value of one field. The type and the time of the event are also kept apart.
     fn set(&mut self, field: FieldRef, value: &Json) -> Result<(), ExampleError> {
         if field.id == FieldId::EvtType {
             let name = value.as_str().unwrap_or_default();
@@ -144,6 +145,7 @@ impl FieldMap {
             self.time = Timestamp(value.as_u64().unwrap_or_default());
         }
 
+        // An array is one value for a list field, and several values for any other field.
         let values = match value.as_array() {
             Some(items) => {
                 let items = items

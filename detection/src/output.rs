@@ -65,6 +65,7 @@ impl Format {
         text: &str,
         given: impl Fn(&str) -> Option<usize>,
     ) -> Result<Self, FormatError> {
+        // A leading `*` makes the format tolerant: a missing field is then printed as `<NA>`.
         let body = text.strip_prefix('*').unwrap_or(text);
         let start = text.len() - body.len();
 
@@ -342,6 +343,8 @@ mod tests {
 
     #[test]
     fn formats_are_rendered_as_in_falco() {
+        // Each case is a format, its text for a process named `init`, and the keys of its output
+        // fields. A number after `%` is a width, and the width 0 has no effect.
         check("start %proc.name end", "start init end", &["proc.name"]);
         check("start %2proc.name end", "start in end", &["proc.name"]);
         check(
@@ -354,12 +357,15 @@ mod tests {
             "startinitand1end",
             &["proc.name", "thread.tid"],
         );
+
+        // A missing field drops the whole output, unless the format begins with `*`.
         check("%evt.asynctype", "(dropped)", &[]);
         check(
             "*start %proc.name %evt.asynctype end",
             "start init <NA> end",
             &["proc.name", "evt.asynctype"],
         );
+
         check(
             "%0thread.tid %00proc.name",
             "1 init",
@@ -376,6 +382,8 @@ mod tests {
             "startinitand1end",
             &["proc.aname[0]", "proc.apid[0]"],
         );
+
+        // The output fields contain both a transformer and the fields in it.
         check(
             "%toupper(evt.arg[1])",
             "/TEST/DIR",

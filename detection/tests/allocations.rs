@@ -10,6 +10,7 @@ use tiercel_detection::{Engine, Event, LoadOptions, RuleFile, RuleSet};
 #[global_allocator]
 static ALLOCATOR: counting::Counting = counting::Counting;
 
+/// Checks that these rules evaluate events without an allocation, as long as no rule fires.
 #[track_caller]
 fn check(files: &[RuleFile]) {
     let (rules, report) = RuleSet::load(files, &LoadOptions::default());

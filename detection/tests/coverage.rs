@@ -37,6 +37,8 @@ fn coverage_page_is_up_to_date() {
         &LoadOptions::default(),
     );
     assert!(report.is_ok(), "{report}");
+
+    // Tags that begin with `T1` are techniques of MITRE ATT&CK. Correlations are shown in italics.
     let mut techniques: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for rule in rules.rules().iter().filter(|rule| rule.enabled) {
         let emphasis = if rule.correlation.is_some() { "*" } else { "" };
@@ -47,6 +49,8 @@ fn coverage_page_is_up_to_date() {
                 .push(format!("{emphasis}{}{emphasis}", rule.name));
         }
     }
+
+    // The page has one row per technique, with the enabled rules that detect it.
     let mut page = INTRODUCTION.to_owned();
     for (id, names) in techniques {
         writeln!(

@@ -97,6 +97,8 @@ fn section<'a>(elf: &'a [u8], name: &str) -> &'a [u8] {
 
 /// Returns all structures of BTF by name.
 fn structures(btf: &[u8]) -> BTreeMap<String, Structure> {
+    // The header has its own length at byte 4, the offset and the length of the types at 8 and 12,
+    // and the offset of the strings at 16.
     let header_bytes = u32_at(btf, 4) as usize;
     let (types_at, types_bytes) = (
         header_bytes + u32_at(btf, 8) as usize,
@@ -107,6 +109,8 @@ fn structures(btf: &[u8]) -> BTreeMap<String, Structure> {
     let mut found = BTreeMap::new();
     let mut at = 0;
     while at < types.len() {
+        // A type begins with three words. `info` has the number of members in bits 0 to 15, the
+        // kind in bits 24 to 28, and in bit 31 whether there are bit fields.
         let (name, info, size) = (
             u32_at(types, at),
             u32_at(types, at + 4),
@@ -117,6 +121,9 @@ fn structures(btf: &[u8]) -> BTreeMap<String, Structure> {
         if kind == KIND_STRUCT && name != 0 {
             let members = (0..count).map(|index| {
                 let member = at + TYPE_BYTES + index * MEMBER_BYTES;
+
+                // The third word of a member is its offset in bits. With bit fields, only the low
+                // 24 bits are the offset.
                 let bits = if bitfields {
                     u32_at(types, member + 8) & 0xff_ffff
                 } else {

@@ -121,6 +121,7 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Writes the programs whose slowdown is measured. The first four repeat one operation in a loop.
 fn loads(scratch: &Scratch) -> anyhow::Result<Vec<Load>> {
     let write = |name: &'static str, count, program: StaticProgram| {
         let path = scratch.join(&name.replace([' ', '/'], "-"));
@@ -193,6 +194,8 @@ impl Bench {
         let start = started.elapsed();
         let pid = agent.daemon().pid();
         let idle_mib = resident_mib(pid)?;
+
+        // The part of a name before a tab keeps the name unique, and is not printed.
         let mut round = Round::new();
         for (load, bare_ns) in self.loads.iter().zip(bare) {
             let before = processor_ns(pid)?;
@@ -210,6 +213,7 @@ impl Bench {
                 100.0 * agent_ns / bare_ns,
             ));
         }
+
         let idle_percent = cpu_percent(pid)?;
         let latencies = self.latencies_ms(&agent)?;
         let others = [
@@ -230,6 +234,9 @@ impl Bench {
             ),
         ];
         round.extend(others.map(|(name, value)| (name.to_owned(), value)));
+
+        // The kernel measures the run time of BPF programs while `_counting` exists. Only the four
+        // loads that repeat one operation are measured in this way.
         let _counting = (
             aya::sys::enable_stats(aya::sys::Stats::RunTime)?,
             attach_empty_program()?,
@@ -295,6 +302,8 @@ impl Bench {
     fn latencies_ms(&self, agent: &Agent) -> anyhow::Result<Vec<f64>> {
         let marker = self.scratch.join("marker");
         StaticProgram::default().write(&marker)?;
+
+        // Earlier alerts are skipped. Then each start of the marker program causes one alert.
         let mut alerts = BufReader::new(File::open(agent.alerts_file())?);
         std::io::copy(&mut alerts, &mut std::io::sink())?;
         let mut latencies = Vec::new();
@@ -376,6 +385,9 @@ fn attach_empty_program() -> anyhow::Result<OwnedFd> {
         // SAFETY: the descriptor is new.
         anyhow::Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
     };
+
+    // The two instructions are `r0 = 0` and `exit`. The attributes are the words of `bpf_attr`: the
+    // type with the number of instructions, the code, the licence, three unused words and the name.
     let (code, name) = ([0xb7_u64, 0x95], u64::from_le_bytes(*b"empty\0\0\0"));
     let program = bpf(
         PROG_LOAD,
@@ -423,6 +435,8 @@ fn summary(mut values: Vec<f64>) -> String {
     )
 }
 
+/// Prints a table with a row per measurement and a column per variant. `results` has the rounds of
+/// each variant.
 fn print(variants: &[Variant], results: &[Vec<Round>]) {
     print!("{:<40}", "median (range)");
     variants
@@ -440,8 +454,8 @@ fn print(variants: &[Variant], results: &[Vec<Round>]) {
             let values: Vec<_> = rounds
                 .iter()
                 .flatten()
-                .filter(|it| it.0 == *name)
-                .map(|it| it.1)
+                .filter(|(measured, _)| measured == name)
+                .map(|(_, value)| *value)
                 .collect();
             print!(
                 "{:>24}",

@@ -99,6 +99,7 @@ fn main() -> ExitCode {
     }
 }
 
+/// Prints the tables of the benchmark. With the argument `additions`, only the first is printed.
 fn run() -> anyhow::Result<()> {
     let folder = tempfile::tempdir().context("failed to make a directory")?;
     let recording = find_recording(folder.path())?;
@@ -108,6 +109,8 @@ fn run() -> anyhow::Result<()> {
     if env::args().any(|argument| argument == "additions") {
         return Ok(());
     }
+
+    // This table has the cost of evaluation alone, for each source of events and each rule set.
     let sets = rule_sets()?;
     let mut sources = Vec::new();
     match &recording {
@@ -136,6 +139,9 @@ fn run() -> anyhow::Result<()> {
             evaluate(source, events, set);
         }
     }
+
+    // The first two sets are the official rules. The last two tables replay whole files with them:
+    // stage by stage, and on one and two cores.
     let official = &sets[..sets.len().min(2)];
     if let Some(recording) = &recording {
         println!(
@@ -200,6 +206,8 @@ fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
     let mut evaluated = 0_u64;
     let mut filtered = 0_u64;
     let mut fired = 0_usize;
+
+    // The first pass counts, and collects the events that cause no alert.
     for event in events.iter().filter(|event| kinds.contains(event.kind)) {
         evaluated += 1;
         filtered += u64::from(!filters.passes(event));
@@ -210,11 +218,15 @@ fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
         fired += alerts.len();
         alerts.clear();
     }
+
+    // The second pass counts the allocations for those events.
     let before = counting::allocations();
     quiet
         .iter()
         .for_each(|event| engine.evaluate(event, &mut alerts));
     let allocations = (counting::allocations() - before) as f64 / quiet.len() as f64;
+
+    // The last passes measure the time.
     let wanted: Vec<&Event> = events
         .iter()
         .filter(|event| kinds.contains(event.kind))
@@ -247,6 +259,9 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
         "\n{:<36} {:>6} {:>12} {:>16} {:>16}",
         "recorded, 1 core", "rules", "events/s", "speed: evaluate", "whole replay"
     );
+
+    // Each base gets five rows. The first row is the base alone, with which the others are
+    // compared.
     for (base, official) in [("official", &official[..]), ("default", &[])] {
         let mut rows = Vec::new();
         for (name, has_correlations, sigma, muted) in [
@@ -256,6 +271,8 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
             (" + both", true, &sigma, &SIGMA_MATCHES),
             (" + both, with alerts", true, &sigma, &[]),
         ] {
+            // The default rules are always loaded. Their correlations are enabled as the row says,
+            // and their other rules only if the base is not the official rules.
             let is_unwanted = |rule: &&Rule| {
                 if rule.correlation.is_some() {
                     !has_correlations
@@ -292,6 +309,7 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
                 },
             ));
         }
+
         let round = |_| {
             rows.iter()
                 .map(|(_, rules)| replay_stages(recording, &rules.set))
@@ -301,6 +319,8 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
             .map(round)
             .collect::<anyhow::Result<_>>()?;
         for (row, (name, Rules { enabled, .. })) in rows.iter().enumerate() {
+            // Stage 0 is decoding and stage 1 is detection. `evaluate` is the relative speed of
+            // detection alone, and `whole` is that of both stages.
             let [evaluate, whole] = [1, 0].map(|first_stage| {
                 let time = |(stages, _): &([Spent; 2], f64)| {
                     stages[first_stage..]
@@ -315,9 +335,14 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
                 ratios.sort_by(f64::total_cmp);
                 ratios[ratios.len() / 2]
             });
+
+            // The rate is the events per second of detection in the best round.
             let rate = rounds
                 .iter()
-                .map(|it| it[row].1 / it[row].0[1].time.as_secs_f64())
+                .map(|round| {
+                    let ([_, detection], events) = &round[row];
+                    *events / detection.time.as_secs_f64()
+                })
                 .fold(0.0, f64::max);
             println!("{name:<36} {enabled:>6} {rate:>12.0} {evaluate:>16.3} {whole:>16.3}");
         }
@@ -349,7 +374,7 @@ fn stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()
     let rounds = (0..ROUNDS)
         .map(|_| replay_stages(recording, set))
         .collect::<anyhow::Result<Vec<_>>>()?;
-    let events = rounds[0].1;
+    let (_, events) = rounds[0];
     for (stage, name) in [
         "read and decode",
         &format!("enrich and evaluate, {enabled} rules"),

@@ -48,6 +48,8 @@ pub fn replay(
 
 type Output<'a> = &'a mut dyn FnMut(Alert) -> anyhow::Result<()>;
 
+/// Evaluates the rules for the events of a recording of this agent, and passes the alerts to
+/// `output`.
 fn replay_tcap(
     path: &Path,
     rules: RuleSet,

@@ -106,7 +106,8 @@ fn snapshot(processes: Vec<ScannedProcess>) -> Snapshot {
     }
 }
 
-/// Returns what a process takes that is born, executes and acts.
+/// Returns the bytes that the enricher needs for each process whose fork, exec and first open it
+/// sees.
 fn weigh_observed() -> usize {
     let mut enricher = Enricher::new(
         &snapshot(Vec::new()),
@@ -114,6 +115,8 @@ fn weigh_observed() -> usize {
         Options::default(),
     );
     let before = BYTES.load(Ordering::Relaxed);
+
+    // PID 1 is the parent. The numbers of the system calls are `clone`, `execve` and `openat`.
     for pid in 2..PROCESSES + 2 {
         let child = worker(pid);
         let fork = Fork {
@@ -145,11 +148,12 @@ fn weigh_observed() -> usize {
             }),
         ));
     }
+
     assert_eq!(enricher.counters().processes, u64::from(PROCESSES) + 1);
     (BYTES.load(Ordering::Relaxed) - before) / PROCESSES as usize
 }
 
-/// Returns what a process takes that was there before.
+/// Returns the bytes that the enricher needs for each process that it knows from a scan of `/proc`.
 fn weigh_scanned() -> usize {
     let scanned = |pid: u32| {
         let TaskIdentity {
@@ -172,6 +176,8 @@ fn weigh_scanned() -> usize {
             ..ScannedProcess::default()
         }
     };
+
+    // The PIDs start at 2, because the snapshot adds PID 1.
     let before = BYTES.load(Ordering::Relaxed);
     let snapshot = snapshot((2..PROCESSES + 2).map(scanned).collect());
     let enricher = Enricher::new(

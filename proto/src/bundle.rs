@@ -179,11 +179,15 @@ mod tests {
             })
             .unwrap()
         };
+
+        // A signed bundle of version 7 opens, and names its signer.
         let (bundle, signer) = sign(&key, 7).open().unwrap();
         assert_eq!(
             (bundle.version, signer.to_string().parse()),
             (7, Ok(key.public_key()))
         );
+
+        // The same bundle does not open with the signature of another version or of another key.
         for SignedBundle { signature, .. } in [sign(&key, 8), sign(&other, 7)] {
             assert_eq!(
                 SignedBundle {

@@ -119,6 +119,8 @@ impl From<&FieldValue> for v1::FieldValue {
 impl TryFrom<v1::Alert> for Alert {
     type Error = ConvertError;
 
+    /// Converts a received message to an alert.
+    ///
     /// Sorts fields and tags and removes duplicates; the first of two fields with the same name is
     /// kept. Fields without a name are removed. A value that is unknown to this release or nested
     /// too deeply is treated as missing, because one unreadable field is no reason to lose the

@@ -244,9 +244,15 @@ mod tests {
 
     #[test]
     fn alert_of_any_size_fits() {
+        // `check` truncates an alert, and asserts that it fits into 256 KiB. The second argument is
+        // the expected list of the parts that the alert names as truncated.
         let text = |bytes: usize| FieldValue::Text("é".repeat(bytes / 2).into());
+
+        // Alerts below the limit are not truncated.
         check(alert(), "");
         check(alert().with("a", text(250 << 10)), "");
+
+        // Only the fields or the output that are too long are truncated.
         check(
             alert().with("ka.req.configmap.obj", text(300_000)),
             "(ka.req.configmap.obj)",
@@ -265,6 +271,8 @@ mod tests {
             },
             "(output)",
         );
+
+        // A list can have too many values, or one value that is too long.
         check(
             alert().with("list", FieldValue::List(vec![text(100); 100_000])),
             "(list)",
@@ -273,6 +281,8 @@ mod tests {
             alert().with("list", FieldValue::List(vec![text(1 << 20), text(1)])),
             "(list)",
         );
+
+        // Too many tags are reported as `output_fields`.
         check(
             v1::Alert {
                 tags: vec!["tag".into(); 100_000],
@@ -280,6 +290,8 @@ mod tests {
             },
             "(output_fields)",
         );
+
+        // Processes are shortened without being named.
         let long = || "é".repeat(9_000);
         let process = v1::Process {
             exe_path: long(),
@@ -295,6 +307,8 @@ mod tests {
             .with("a", FieldValue::Missing),
             "",
         );
+
+        // Too many small fields are reported as a whole.
         let many = (0..100_000).fold(alert(), |alert, number| {
             alert.with(&format!("field.{number}"), text(10))
         });

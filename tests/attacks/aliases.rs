@@ -52,10 +52,14 @@ fn reads_through_other_paths_are_reported() {
             "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/",
         );
     };
+
+    // Each step is a shell script. The steps in `ALIASES` read a sensitive file by another path and
+    // must be reported; the steps in `HARMLESS` only look similar and must not.
     let test = AttackTest::start("aliases", official, HANDLE_RULE, "first").unwrap();
     let alerts = test
         .run([PRELUDE].iter().chain(ALIASES).chain(HARMLESS).copied())
         .unwrap();
+
     let is_reported = |step: &str| {
         rules_of(step, &alerts)
             .iter()
@@ -77,8 +81,9 @@ fn reads_through_other_paths_are_reported() {
     );
 }
 
-/// Account tools replace `/etc/group` and `/etc/gshadow` several times, and so pass their inodes
-/// back and forth.
+/// The inode of `secret`, which a rule names, passes to the file `other` and back to a new
+/// `secret`. Account tools do the same with `/etc/group` and `/etc/gshadow`, which they replace
+/// several times.
 #[test]
 fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
     const TEST: &str = "inode-in-between";
@@ -88,8 +93,9 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
     if !super::correlations::reuses_inodes(TEST) {
         return;
     }
-    // ext4 puts the directories in one with this attribute far apart, so that other tests do not
-    // take the inode.
+
+    // With `chattr +T`, ext4 places the subdirectory `own` far from other directories, so that
+    // other tests do not take the inode.
     let top = Scratch::new("inodes").unwrap();
     let setup = Command::new("sh")
         .args(["-ec", "chattr +T .; mkdir own; : > own/secret"])
@@ -102,9 +108,10 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
         secret.display()
     );
     let test = AttackTest::start(TEST, Vec::new(), &rule, "first").unwrap();
-    // `take FILE` creates files until one has the inode. Without a journal, ext4 reuses it at once
-    // only within the second of its removal, so `free FILE` waits for the start of one. The agent
-    // sees the events only afterwards.
+
+    // `take FILE` creates files until one has the inode. Without a journal, ext4 reuses an inode at
+    // once only within the second of its removal, so `free FILE` waits for the start of a second.
+    // The agent is stopped meanwhile, and sees the events only afterwards.
     let script = format!(
         r#"cd {}; inode=$(stat -c %i secret); agent={}
         take() {{ for i in {{1..200}}; do : > $1$i; [ $(stat -c %i $1$i) != $inode ] || {{ mv $1$i $1; return; }}; done; false; }}
@@ -116,6 +123,8 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
         test.agent.daemon().pid()
     );
     let alerts = test.run([("swap", &*script)]).unwrap();
+
+    // Reading `other` is no alert. Reading `moved`, which is the renamed `secret`, is one.
     let reads = alerts.iter().filter(|alert| alert["rule"] == "Read");
     assert_eq!(
         Vec::from_iter(reads.map(|alert| &alert["output_fields"]["fd.nameraw"])),

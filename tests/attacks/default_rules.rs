@@ -97,12 +97,17 @@ fn process_names_fit_into_15_bytes() {
         .iter()
         .map(|file| std::fs::read_to_string(file).unwrap())
         .collect();
+
+    // Collect the items of each list of the rule files.
     let lists = Regex::new(r"(?s)- list: (\w+)\n  items: \[(.*?)\]\n").unwrap();
     let lists: HashMap<&str, &str> = lists
         .captures_iter(&text)
         .map(|list| list.extract())
         .map(|(_, [name, items])| (name, items))
         .collect();
+
+    // Collect the names that `proc.name`, `proc.pname` and `proc.aname` are compared with, and
+    // replace each list with its items.
     let compared = Regex::new(r"proc\.a?p?name in \(([^)]*)\)").unwrap();
     let mut names: Vec<&str> = Vec::new();
     for words in compared.captures_iter(&text) {
@@ -114,6 +119,8 @@ fn process_names_fit_into_15_bytes() {
             );
         }
     }
+
+    // An item may be the name of another list, which can be longer.
     let trimmed = names.iter().map(|name| {
         name.trim_matches(|letter: char| letter.is_whitespace() || "'\"".contains(letter))
     });

@@ -156,13 +156,19 @@ fn accesses_to_the_agent_are_reported() {
     let Some(mut setup) = Setup::new("accesses_to_the_agent_are_reported") else {
         return;
     };
+
+    // Python programs attack the agent as root, and no attack may be missed.
     let report = attacks::run(&setup.agent).unwrap();
     println!("{report}");
     assert_eq!(report.missed(), [""; 0]);
+
+    // The agent also reports that the attacks have made it drop events.
     setup.wait_for_alert(
         "Tiercel internal: self-protection overloaded",
         "events were dropped",
     );
+
+    // The alerts name the attacking process and its user.
     for alert in report
         .alerts
         .iter()
@@ -180,6 +186,7 @@ fn accesses_to_the_agent_are_reported() {
         );
     }
 
+    // Even the signal that ends the agent is reported.
     setup.shell("kill -TERM $AGENT");
     wait_for("the agent to exit", ALERT_LIMIT, || {
         (!setup.agent.is_running()).then_some(())
@@ -194,17 +201,24 @@ fn benign_accesses_trigger_no_alert() {
     let Some(mut setup) = Setup::new("benign_accesses_trigger_no_alert") else {
         return;
     };
+
+    // These accesses are harmless: reads of `/proc`, signals that do not stop the agent, and system
+    // calls that do not aim at the agent.
     setup.shell("ps -ef > /dev/null; cat /proc/$AGENT/status /proc/$AGENT/environ /proc/$AGENT/maps > /dev/null");
     setup.shell(
         "ls -l /proc/$AGENT/fd /proc/$AGENT/task > /dev/null; kill -0 $AGENT; kill -HUP $AGENT; kill -USR1 $AGENT",
     );
     setup.python("call(BPF, 0, words(), 128); assert call(READ_MEMORY, os.getpid(), None, 0, None, 0, 0) == 0");
-    // Alerts are in order: this one proves that all earlier accesses were processed.
+
+    // Opening the agent's memory is an attack. Alerts are in order, so its alert proves that the
+    // harmless accesses were processed.
     setup.python("open(f'/proc/{agent}/mem', 'rb')");
     wait_for("the last alert", ALERT_LIMIT, || {
         (!setup.alerts().is_empty()).then_some(())
     })
     .unwrap();
+
+    // The only alerts are about that attack and about the SIGTERM of this test.
     setup.agent.terminate().unwrap();
     let alerts = setup.alerts();
     let outputs: Vec<_> = alerts.iter().map(|alert| &alert["output"]).collect();
@@ -267,7 +281,9 @@ fn changes_to_files_of_the_agent_are_reported() {
     };
     let (rules, agent) = (setup.scratch.join("rule.yaml"), setup.scratch.join("agent"));
     let (rules, agent) = (rules.display(), agent.display());
-    // Each process exits before the agent can read /proc.
+
+    // Each row has a script, and the program, action, file and priority of the expected alert. The
+    // alert must name the program although it exits before the agent can read `/proc`.
     let changes = [
         (
             format!("touch {agent}/unrelated; truncate -s +1 {rules}"),
@@ -323,6 +339,8 @@ fn sigkill_is_reported_after_restart() {
     let Some(mut setup) = Setup::new(TEST) else {
         return;
     };
+
+    // The next run reports the monitoring gap, with the shell that sent the signal.
     setup.shell("kill -KILL $AGENT");
     wait_for("the agent to exit", ALERT_LIMIT, || {
         (!setup.agent.is_running()).then_some(())
@@ -335,6 +353,8 @@ fn sigkill_is_reported_after_restart() {
         (&json!("Critical"), &json!("sh"))
     );
 
+    // A clean restart adds no such alert. The alert about SIGSTOP only shows that the new run has
+    // written its first alerts.
     setup.agent.terminate().unwrap();
     setup.agent.restart().unwrap();
     setup.shell("kill -STOP $AGENT; kill -CONT $AGENT");
@@ -385,11 +405,15 @@ fn agent_works_with_reduced_privileges() {
     let Some(setup) = Setup::new("agent_works_with_reduced_privileges") else {
         return;
     };
+
+    // In every thread, the permitted, effective and bounding sets have only the kept capabilities.
     let threads = capabilities(setup.pid());
     assert!(
         threads.len() > 3 && threads.iter().all(|sets| *sets == [KEPT; 3]),
         "{threads:x?}"
     );
+
+    // Mode 2 means that a seccomp filter is active.
     let status = std::fs::read_to_string(format!("/proc/{}/status", setup.pid())).unwrap();
     assert!(
         status.contains("Seccomp:\t2")
@@ -401,7 +425,10 @@ fn agent_works_with_reduced_privileges() {
     );
 
     // These rules need the io_uring hooks, which are attached with reduced privileges.
-    setup.change_rules(READ_HOSTS, true);
+    let need_syscalls = true;
+    setup.change_rules(READ_HOSTS, need_syscalls);
+
+    // The agent can still describe a process of another user.
     setup.shell("cd /tmp; setpriv --reuid 65534 --clear-groups cat /etc/hosts > /dev/null");
     let alert = setup.wait_for_alert("Read hosts", "read");
     let fields = &alert["output_fields"];
@@ -416,6 +443,8 @@ fn agent_works_with_reduced_privileges() {
 fn output_program_has_the_initial_privileges() {
     let directory = tempfile::tempdir().unwrap();
     let written = directory.path().join("status");
+
+    // The output program discards the alert, and saves its own status with its capabilities.
     let command = format!(
         "cat > /dev/null; cat /proc/self/status > {0}.new; mv {0}.new {0}",
         written.display()
@@ -427,11 +456,16 @@ fn output_program_has_the_initial_privileges() {
     let Some(setup) = Setup::with_config(test, with_program) else {
         return;
     };
+
+    // The agent itself has dropped its privileges.
     assert!(
         capabilities(setup.pid())
             .iter()
             .all(|[permitted, effective, _]| (*permitted, *effective) == (KEPT, KEPT))
     );
+
+    // The signal causes an alert, which starts the program. The program must have the capabilities
+    // of this test, which has started the agent.
     setup.shell("kill -STOP $AGENT; kill -CONT $AGENT");
     let status = wait_for("the program to run", ALERT_LIMIT, || {
         std::fs::read_to_string(&written).ok()
@@ -507,6 +541,8 @@ fn enforcement_denies_accesses_except_by_the_parent() {
     let Some(mut setup) = Setup::with_config(test, enforce) else {
         return;
     };
+
+    // Without BPF LSM, the agent cannot enforce anything, but must still report an access.
     if setup
         .agent
         .metrics()
@@ -525,15 +561,20 @@ fn enforcement_denies_accesses_except_by_the_parent() {
             "this kernel runs no BPF LSM programs; `make test-kernels` runs the test",
         );
     }
+
+    // Harmless accesses still work: writing another file, reading the rules, signal 0 and SIGHUP.
     let enter = format!("os.chdir('{}')", setup.scratch.join("").display());
     setup.python(&format!(
         "{enter}; open('other', 'w'); open('rule.yaml'); os.kill(agent, 0); os.kill(agent, 1)"
     ));
-    // The Debian package recognises the protection in this way.
+
+    // The rule file is not writable. The Debian package recognises the protection in this way.
     setup.shell(&format!(
         "[ ! -w {} ]",
         setup.scratch.join("rule.yaml").display()
     ));
+
+    // Each attack fails, and an alert says that the kernel has denied it.
     for (access, rule, text) in DENIED {
         let attacker = setup.python(&format!(
             "{enter}\ntry: assert {access} == -1\nexcept PermissionError: pass"
@@ -551,6 +592,8 @@ fn enforcement_denies_accesses_except_by_the_parent() {
             "{alert}"
         );
     }
+
+    // This test is the parent, so it may stop the agent. That ends the protection of the files.
     setup.agent.terminate().unwrap();
     setup.shell(&format!("rm {}", setup.scratch.join("rule.yaml").display()));
 }

@@ -66,11 +66,16 @@ fn every_call_is_received_or_counted_as_dropped() {
         uplink: None,
     };
     let agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
+
+    // Each load makes a known number of system calls. `run` asserts that the events which the agent
+    // has received or dropped add up to that number.
     for load in loads(&scratch) {
         run(load, &agent, &scope, &scratch);
     }
 }
 
+/// Returns the loads with their expected numbers of events: `bulk` in the bulk class, which has the
+/// opens, and `rare` in the other classes.
 fn loads(scratch: &Scratch) -> [Load; 3] {
     let is_full = std::env::var_os("TIERCEL_LOAD_FULL").is_some();
     let [opens, execs, connections] = if is_full {

@@ -269,6 +269,9 @@ fn rules_or_skip(test: &str) -> Option<Vec<PathBuf>> {
     rules
 }
 
+/// Asserts that each row of `ROWS` has triggered the rules that `expected` returns for it. Only the
+/// rows in `known_differences`, each given with its reason, must differ. `column` is the title of
+/// the printed table.
 fn compare(
     alerts: &[Value],
     column: &str,
@@ -322,7 +325,8 @@ fn check_text_line(agent: &Agent) {
     assert!(form.is_match(line), "not in Falco's format: {line}");
 }
 
-/// The JSON of the first alert has Falco's keys in the same order, and its constant values.
+/// Checks that the alert about `cat /etc/shadow` has Falco's keys in the same order, and the same
+/// constant values.
 fn check_json_line(alerts: &[Value]) {
     let alert = alerts
         .iter()

@@ -82,6 +82,7 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
     )
     .unwrap();
 
+    // Messages take their advice from the description of the rule, so the cluster must know it.
     wait_for("the rules", LIMIT, || {
         cluster
             .get(0, "/api/v1/rules/Step")
@@ -90,6 +91,8 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
     })
     .unwrap();
 
+    // Log in twice, from 127.0.0.2 and 127.0.0.3. Each session triggers three alerts: in its shell,
+    // in a deeply nested shell, and in a detached daemon.
     scratch.write("session", SESSION).unwrap();
     let sshd = sshd.canonicalize().unwrap();
     let path = format!(
@@ -120,6 +123,8 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
         })
     });
     alerts.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
+
+    // Each login must be one incident, shown as [address, findings, alerts].
     let describe = |incident: &Value| {
         let (_, origin) = incident["name"]
             .as_str()
@@ -144,6 +149,7 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
         json!([["127.0.0.3", 3, 3], ["127.0.0.2", 3, 3]]),
         "{incidents:#}"
     );
+
     let has_advice = || {
         receiver
             .deliveries()

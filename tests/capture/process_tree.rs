@@ -84,6 +84,9 @@ fn every_member_shows_who_started_a_process() {
     )
     .unwrap();
 
+    // In a container, a shell that stands for a server starts a second shell. The second shell runs
+    // `cat /etc/passwd` and exits, and its child later runs `cat /etc/group`. Each `cat` is an
+    // alert.
     let rootfs = Rootfs::build(&scratch.join("rootfs"), &["sh", "cat", "sleep"]).unwrap();
     let command = ["/usr/bin/sh", "-c", SCRIPT];
     let container = Container::prepare(
@@ -107,12 +110,16 @@ fn every_member_shows_who_started_a_process() {
             (ours.len() == 2).then_some(ours)
         });
         let alerts = alerts.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
+
+        // Each process is given as (position of its parent, command, number of alerts).
         let tree = get(&format!(
             "/api/v1/alerts/{}/process-tree",
             alerts[1]["id"].as_str().unwrap()
         ));
         let processes = commands(&tree);
         println!("member {position}: {processes:#?}");
+
+        // The parents lead from the alerted `cat` through the second shell to the server.
         let alerted = usize::try_from(tree["alerted"].as_u64().unwrap()).unwrap();
         assert_eq!(
             (&*processes[alerted].1, processes[alerted].2),
@@ -132,6 +139,8 @@ fn every_member_shows_who_started_a_process() {
             processes[server].0.is_some(),
             "the runtime started the container"
         );
+
+        // The tree also has the later `cat`, below the second shell.
         let other = processes
             .iter()
             .find(|(_, command, _)| command == "cat /etc/group")
@@ -144,6 +153,7 @@ fn every_member_shows_who_started_a_process() {
             "the shell that has exited is missing: {processes:#?}"
         );
 
+        // The member also knows both rules of the agent, with their macros and numbers of alerts.
         let rules = wait_for("the rules", LIMIT, || {
             Some(get("/api/v1/rules")).filter(|rules| rules["complete"] == true)
         });
@@ -158,6 +168,8 @@ fn every_member_shows_who_started_a_process() {
             (&1.into(), &"web-1".into())
         );
     }
+
+    // Each hook that the kernel lacks has one entry that says what is not monitored.
     let agent = cluster.get(0, "/api/v1/agents/web-1").unwrap();
     println!("{agent:#}");
     assert_eq!(

@@ -84,6 +84,8 @@ struct Setup<'a> {
 fn damaged_spool_loses_only_reported_alerts() {
     let scratch = Scratch::new("damaged-spool").unwrap();
     let spool = scratch.join("agent/spool");
+
+    // If mounts are possible, the spool gets a small disk of its own, which the test can fill.
     let disk = match Network::missing_requirement() {
         None => {
             // No hosts, only private mounts.
@@ -103,6 +105,8 @@ fn damaged_spool_loses_only_reported_alerts() {
         rate_per_minute: 60,
     };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
+
+    // The events of the test are Kubernetes audit events, which it posts to the agent.
     let webhook = free_address().unwrap();
     let uplink = Some((
         cluster.ingest_addresses(),
@@ -128,6 +132,7 @@ fn damaged_spool_loses_only_reported_alerts() {
         reported: 0,
     };
 
+    // For each damage, `run` asserts which alerts are lost, and that the agent reports the loss.
     for damage in [
         Damage::FlippedBit,
         Damage::Truncated,
@@ -140,6 +145,8 @@ fn damaged_spool_loses_only_reported_alerts() {
             setup.run(damage);
         }
     }
+
+    // A notification may be repeated only if it is marked as a possible duplicate.
     let mut received = BTreeSet::new();
     for delivery in receiver.deliveries() {
         let is_marked = delivery.header("x-possible-duplicate") == Some("true");
@@ -149,7 +156,9 @@ fn damaged_spool_loses_only_reported_alerts() {
 }
 
 impl Setup<'_> {
+    /// Damages a spool with pending alerts, and checks how many are lost and reported as lost.
     fn run(&mut self, damage: Damage) {
+        // While the cluster is down, the alerts stay in the spool.
         self.cluster.node_mut(0).kill().unwrap();
         let first = self.events + 1;
         self.send_events(PENDING);
@@ -163,6 +172,8 @@ impl Setup<'_> {
                 self.agent.terminate().unwrap();
             }
         }
+
+        // The agent must go on spooling after the damage.
         self.damage_spool(damage);
         self.agent.restart().unwrap();
         self.send_events(LATER);
@@ -173,6 +184,7 @@ impl Setup<'_> {
         let reported = self.wait_until_acked();
         self.reported += reported;
 
+        // No alert arrives twice, and only alerts from before the damage may be missing.
         let seen = self.seen();
         let twice: Vec<_> = seen.iter().filter(|(_, times)| **times > 1).collect();
         assert!(
@@ -190,6 +202,8 @@ impl Setup<'_> {
             missing.iter().all(|number| *number < first + PENDING),
             "{damage:?}: lost after the restart: {missing:?}"
         );
+
+        // A flipped bit costs one alert, and a damaged segment some of the alerts.
         let expected = match damage {
             Damage::FlippedBit => 1..=1,
             Damage::Truncated | Damage::Unreadable => 1..=PENDING - 1,
@@ -200,7 +214,9 @@ impl Setup<'_> {
             expected.contains(&(missing.len() as u64)),
             "{damage:?}: {missing:?}"
         );
-        // The content of deleted files is unknown.
+
+        // The agent reports each lost alert, except that it cannot know what deleted files
+        // contained.
         let known = if damage == Damage::Wiped {
             0
         } else {
@@ -259,6 +275,7 @@ impl Setup<'_> {
                 file.set_len(file.metadata().unwrap().len() / 2).unwrap();
             }
             Damage::Unreadable => {
+                // A directory in place of the segment is unreadable even for root.
                 fs::remove_file(oldest).unwrap();
                 fs::create_dir(oldest).unwrap();
             }
@@ -292,7 +309,8 @@ impl Setup<'_> {
         dropped.unwrap_or_else(|error| panic!("{error}{}", self.agent.daemon().log_tail()))
     }
 
-    /// Returns how often each event is in the history, after all counted alerts are there.
+    /// Waits until the history has all accepted alerts, and returns how often it has each event of
+    /// the test. An event is identified by the number in its pod name.
     fn seen(&self) -> BTreeMap<u64, u64> {
         let history = wait_for(
             "the history to contain all counted alerts",

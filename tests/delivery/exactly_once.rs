@@ -94,12 +94,15 @@ fn alerts_are_counted_once_after_kills_of_agent_and_aggregator() {
     let mut agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
     let mut opener = Opener::start(&scope, &scratch.join("storm"));
 
+    // The opener triggers alerts in chunks. `done` is the number of events before this chunk.
     for done in (0..EVENTS / CHUNK).map(|chunk| chunk * CHUNK) {
         if done == AGENT_KILLED_AFTER {
             wait_for_accepted(&cluster, done);
         }
         opener.open(CHUNK);
         if done == AGENT_KILLED_AFTER {
+            // Kill the agent in the middle of the chunk. The opener is stopped meanwhile, because
+            // events without a running agent would be lost.
             wait_for_accepted(&cluster, done + INTO_CHUNK);
             opener.signal(Signal::SIGSTOP);
             agent.kill().unwrap();
@@ -107,6 +110,9 @@ fn alerts_are_counted_once_after_kills_of_agent_and_aggregator() {
             agent.restart().unwrap();
             opener.signal(Signal::SIGCONT);
         }
+
+        // The aggregator is killed in the middle of a later chunk, and stays down for several
+        // chunks.
         if done == AGGREGATOR_KILLED_AFTER {
             wait_for_accepted(&cluster, done + INTO_CHUNK);
             println!(
@@ -121,6 +127,8 @@ fn alerts_are_counted_once_after_kills_of_agent_and_aggregator() {
         }
     }
     opener.finish();
+
+    // No event is counted twice, and only events in the memory of the killed agent are missing.
     check_sums(&cluster, &agent);
 }
 
@@ -184,6 +192,8 @@ fn wait_for_accepted(cluster: &Cluster, count: u64) {
     .unwrap();
 }
 
+/// Checks that the cluster has counted each event once, except for events that the killed agent had
+/// not spooled yet.
 fn check_sums(cluster: &Cluster, agent: &Agent) {
     let agent_sums = wait_until_acked(agent);
     let counters = cluster.get(0, "/api/v1/counters").unwrap();
@@ -200,6 +210,8 @@ fn check_sums(cluster: &Cluster, agent: &Agent) {
         },
     );
     let history = history.unwrap();
+
+    // One of the accepted alerts is from the agent itself; all others are events of the test.
     let own: Vec<_> = history
         .iter()
         .filter(|alert| alert["source"] == "internal")
@@ -231,6 +243,7 @@ fn check_sums(cluster: &Cluster, agent: &Agent) {
     let unseen: Vec<u64> = (1..=EVENTS)
         .filter(|event| !seen.contains_key(event))
         .collect();
+    // The counters of the agent cover only its second run.
     let first_run = accepted - agent_sums.spooled;
     println!(
         "events {EVENTS} = counted {counted} + in memory of the killed agent {}",
@@ -241,11 +254,15 @@ fn check_sums(cluster: &Cluster, agent: &Agent) {
         agent_sums.spooled
     );
     assert_eq!(counted + unseen.len() as u64, EVENTS);
-    let kill = AGENT_KILLED_AFTER + 1..=AGENT_KILLED_AFTER + CHUNK;
+
+    // Only events of the chunk in which the agent was killed may be missing.
+    let killed_chunk = AGENT_KILLED_AFTER + 1..=AGENT_KILLED_AFTER + CHUNK;
     assert!(
-        unseen.iter().all(|act| kill.contains(act)),
+        unseen.iter().all(|event| killed_chunk.contains(event)),
         "missing events not explained by the kill: {unseen:?}"
     );
+
+    // The second run can have found in the spool only what the first run had written.
     assert!(agent_sums.recovered <= first_run, "{agent_sums:?}");
 }
 

@@ -44,7 +44,8 @@ fn killed_leader_loses_nothing_and_counts_nothing_twice() {
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     let leader = cluster.wait_for_leader(SETTLE_LIMIT).unwrap();
 
-    // The agent is connected to the leader, so that it loses its connection.
+    // The storm is a simulated agent that sends numbered alerts. It connects to the leader first,
+    // so that the kill breaks its connection.
     let mut addresses = cluster.ingest_addresses();
     addresses.rotate_left(leader);
     let mut storm = start_storm(
@@ -73,6 +74,7 @@ fn killed_leader_loses_nothing_and_counts_nothing_twice() {
         "the agent was not connected to the leader"
     );
 
+    // Every member, including the restarted one, must have each alert exactly once.
     cluster.node_mut(leader).restart().unwrap();
     for position in 0..cluster.len() {
         check_node(&cluster, position, &sums);
@@ -80,6 +82,7 @@ fn killed_leader_loses_nothing_and_counts_nothing_twice() {
     check_deliveries(&cluster, new_leader, &receiver);
 }
 
+/// Starts `tiercel-loadtest storm`, a simulated agent that sends numbered alerts to these members.
 fn start_storm(scratch: &Scratch, addresses: &[SocketAddr], tls: &TlsFiles) -> Daemon {
     let text = |path: &Path| path.to_str().unwrap().to_owned();
     let mut arguments = vec![

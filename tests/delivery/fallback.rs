@@ -128,13 +128,17 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
         scratch,
         output,
     };
+
+    // Each read is an alert, but only the critical one goes to the fallback output. A restart of
+    // the agent must not write it again.
     setup.read("other/1");
     setup.read("critical/1");
     setup.wait_for_alerts(1, &agent);
     agent.terminate().unwrap();
     agent.restart().unwrap();
 
-    // After rotation the agent opens a new file. The signal of logrotate does not end it.
+    // Rotate the output as logrotate does, whose SIGUSR1 must not end the agent. Then trigger
+    // critical alerts, named `2`, `3` and so on, until the agent has opened a new file.
     std::fs::rename(&setup.output, setup.rotated()).unwrap();
     kill(
         Pid::from_raw(i32::try_from(agent.daemon().pid()).unwrap()),
@@ -153,6 +157,8 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
         setup.wait_for_alerts(count, &agent);
     }
 
+    // The cluster returns and takes the spooled alerts. `written` has the file name and the ID of
+    // each alert in the fallback output.
     cluster.node_mut(0).restart().unwrap();
     let acked = wait_for("the spool to be empty", LIMIT, || {
         let page = agent.metrics().ok()?;
@@ -172,6 +178,7 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
         0
     );
 
+    // The cluster has the same critical alerts as the fallback output.
     let counted = wait_for("the alerts in the history", LIMIT, || {
         let history = cluster.history(0).ok()?;
         let criticals = history

@@ -48,6 +48,7 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     let mut agent = start_agent(&scratch, &cluster, &pki);
     let rules = || get(agent.status(), "/rules").unwrap().1;
     let old_rules = rules();
+    // This returns the digest of the rules that the agent has sent in its latest heartbeat.
     let digest = || {
         Some(
             cluster.get(0, "/api/v1/agents").ok()?["agents"][0]["rules_sha256"]
@@ -56,6 +57,7 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
         )
     };
 
+    // A program opens a file in an endless loop, and each open is an alert of low priority.
     let mut flood = Daemon::start(
         "flood",
         Path::new("python3"),
@@ -74,11 +76,14 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
         (count("alerts") > 5_000).then_some(())
     })
     .unwrap();
-    // Only a heartbeat that detection has updated during the flood contains the digest of these
-    // rules.
+
+    // Change the rules, so that a heartbeat with the new digest must have been made during the
+    // flood.
     scratch
         .write("rules.yaml", &RULES.replace("NOTICE", "WARNING"))
         .unwrap();
+
+    // Until that heartbeat arrives, trigger critical alerts; each must reach the webhook.
     let mut delays = Vec::new();
     let heartbeat = wait_for("the next heartbeat", LIMIT, || {
         delays.push(delay_of_critical_alert(delays.len(), &receiver));
@@ -88,6 +93,7 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     heartbeat.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
     assert!(flood.is_running());
 
+    // The delays are only printed.
     delays.sort_unstable();
     let [alerts, acked, dropped] = ["alerts", "alerts_acked", "events_dropped"].map(count);
     println!(

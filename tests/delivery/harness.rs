@@ -25,6 +25,8 @@ fn commands_and_containers_run_inside_the_scope() {
             "cannot create cgroups (version 2)",
         );
     };
+
+    // A command runs in the cgroup of the scope. `0::` starts the line for cgroup version 2.
     let output = run_bounded(
         scope
             .command(Path::new("/bin/cat"))
@@ -38,6 +40,7 @@ fn commands_and_containers_run_inside_the_scope() {
         "{cgroups}"
     );
 
+    // A container runs in a cgroup below the scope, named as by Docker, and has an `/etc/passwd`.
     let rootfs = Rootfs::build(&scratch.join("rootfs"), &["cat"]).unwrap();
     let command = ["/usr/bin/cat", "/proc/self/cgroup", "/etc/passwd"];
     let container = Container::prepare(

@@ -125,12 +125,17 @@ impl Members {
 
 #[test]
 fn damaged_segment_is_found_without_a_search_and_copied_again() {
+    let member_count = 3;
     let members = Members::start(
         "damaged-segment",
-        3,
+        member_count,
         |_| json!({"cluster": {"checksum_interval": "1s"}}),
     );
-    members.post(0, 0..50, 10);
+    let padding_bytes = 10;
+    members.post(0, 0..50, padding_bytes);
+
+    // Damage the 50 alerts on one member after the other. No search runs before the repair, so only
+    // the periodic checksums can find the damage.
     for member in 0..3 {
         members.wait_for_all(member, 50);
         members.damage(member);
@@ -157,6 +162,8 @@ fn follower_whose_history_stalls_for_a_minute_says_so_and_loses_nothing() {
     let members = Members::start("stalled-history", 3, |_| Value::Null);
     let leader = members.cluster.wait_for_leader(LIMIT).unwrap();
     let follower = (leader + 1) % 3;
+
+    // Stop the thread that writes the history of the follower, until `stalled` is dropped.
     let (stalled, since) = (
         members
             .cluster
@@ -166,9 +173,13 @@ fn follower_whose_history_stalls_for_a_minute_says_so_and_loses_nothing() {
             .unwrap(),
         Instant::now(),
     );
-    // More than its queue holds.
-    members.post(leader, 0..200, 200_000);
+
+    // These 200 large alerts are more than the queue of the stopped thread holds.
+    let padding_bytes = 200_000;
+    members.post(leader, 0..200, padding_bytes);
     std::thread::sleep(Duration::from_secs(60).saturating_sub(since.elapsed()));
+
+    // A search on the follower finds nothing, and says why.
     let (found, reason) = members.find(follower).unwrap();
     assert!(
         found == 0
@@ -178,6 +189,8 @@ fn follower_whose_history_stalls_for_a_minute_says_so_and_loses_nothing() {
                 .starts_with("the history of this node lacks "),
         "{found}: {reason}"
     );
+
+    // The follower catches up, although its queue has dropped alerts.
     drop(stalled);
     members.wait_for_all(follower, 200);
     let dropped = &members.cluster.get(follower, "/api/v1/status").unwrap()["history"]["dropped"];
@@ -188,8 +201,10 @@ fn follower_whose_history_stalls_for_a_minute_says_so_and_loses_nothing() {
 fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
     let backup = |scratch: &Scratch| json!({"backup": {"directory": scratch.join("backups"), "include_history": true}});
     let mut members = Members::start("history-backup", 1, backup);
-    // The first backup is written ten seconds after a start.
-    members.post(0, 0..20, 10);
+
+    // The first backup is written ten seconds after the start, so it contains these 20 alerts.
+    let padding_bytes = 10;
+    members.post(0, 0..20, padding_bytes);
     let is_backup = |path: &std::path::PathBuf| path.extension().is_some_and(|it| it == "backup");
     let files = || {
         fs::read_dir(members.scratch.join("backups"))
@@ -199,6 +214,8 @@ fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
     };
     let backup = wait_for("a backup", LIMIT, files).unwrap();
 
+    // After damage to the history, the API, `tiercelctl` (once per command) and the doctor all
+    // report the loss.
     members.damage(0);
     let page = members.cluster.get(0, "/api/v1/alerts").unwrap();
     assert!(
@@ -232,6 +249,8 @@ fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
     })
     .unwrap();
 
+    // Restore the backup to an empty data directory. The node then has the 20 alerts and takes five
+    // new ones.
     let node = members.cluster.node_mut(0);
     node.kill().unwrap();
     fs::remove_dir_all(node.data()).unwrap();
@@ -247,7 +266,7 @@ fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
         "{output:?}"
     );
     node.restart().unwrap();
-    members.post(0, 20..25, 10);
+    members.post(0, 20..25, padding_bytes);
     members.wait_for_all(0, 25);
 }
 

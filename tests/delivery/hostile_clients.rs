@@ -382,6 +382,8 @@ fn client(pki: &Pki, role: Role, name: &str) -> ClientTls {
     ClientTls::new(&Credentials::load(pki.issue(role, name).unwrap(), role).unwrap())
 }
 
+/// Each `withstand` holds the connections of an attack open, and asserts that the server still
+/// answers and that its memory stays within a limit.
 #[test]
 fn api_withstands_hostile_clients() {
     let aggregator = Aggregator::start("hostile-api");
@@ -390,6 +392,8 @@ fn api_withstands_hostile_clients() {
 
     aggregator.attack(|victim| {
         let http2 = Target::with_tls(address, &aggregator.anonymous, "h2");
+        // These are `count` logins on each connection, whose bodies of 240 KiB never end. The first
+        // argument of `begin_streams` is the number of connections.
         let logins = |count| {
             Streams::posting(
                 count,
@@ -407,6 +411,7 @@ fn api_withstands_hostile_clients() {
             http2.begin_streams(20, &logins(100)),
         );
 
+        // Request the script of the web UI many times, and never read it.
         let downloads = Streams {
             count: 100,
             path: script.clone(),
@@ -419,7 +424,8 @@ fn api_withstands_hostile_clients() {
         );
 
         let http1 = Target::with_tls(address, &aggregator.anonymous, "http/1.1");
-        victim.withstand_http(&http1, "/api/v1/session", 256 << 10, &script);
+        let body_bytes_max = 256 << 10;
+        victim.withstand_http(&http1, "/api/v1/session", body_bytes_max, &script);
     });
 }
 
@@ -503,6 +509,8 @@ fn agent_withstands_hostile_clients() {
     })
     .unwrap();
 
+    // During each attack, `Victim` asserts that all three listeners still serve honest clients, and
+    // that the memory of the agent stays within a limit.
     let runtime = Runtime::new().unwrap();
     let exporter = client(&pki, Role::Client, "exporter");
     let check_service = || {
@@ -516,6 +524,8 @@ fn agent_withstands_hostile_clients() {
     };
     let victim = Victim::new(agent.daemon().pid(), &runtime, &check_service);
 
+    // Attack the status server, the audit webhook and the gRPC output. The numbers are the sizes of
+    // the request bodies or messages in bytes.
     victim.withstand_http(
         &Target::plain(agent.status()),
         "/healthz",

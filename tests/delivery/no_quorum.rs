@@ -80,6 +80,8 @@ fn only_critical_alerts_are_notified_without_quorum() {
         alert("Odd file", "Warning"),
     );
     let mut setup = Setup::start();
+
+    // A healthy cluster sends watchdog notifications regularly. Then two of three members die.
     setup.wait_for("a watchdog notification", || {
         (!setup.notifications(WATCHDOG).is_empty()).then_some(())
     });
@@ -87,7 +89,8 @@ fn only_critical_alerts_are_notified_without_quorum() {
         setup.cluster.node_mut(position).kill().unwrap();
     }
 
-    // The producer repeats alerts until they are accepted, which needs a quorum.
+    // Without a quorum, no alert is accepted, so a producer would repeat it. A failed request
+    // counts as status 503.
     let post = |alert| {
         assert_ne!(
             setup.cluster.post_alert(REMAINING, alert).unwrap_or(503),
@@ -99,6 +102,9 @@ fn only_critical_alerts_are_notified_without_quorum() {
         post(&critical);
         (!setup.notifications("Container escape").is_empty()).then_some(())
     });
+
+    // Two more seconds of repetitions notify nothing: the critical alert stays at one notification,
+    // and the warning at none.
     let watchdogs = setup.notifications(WATCHDOG).len();
     for _ in 0..4 {
         post(&warning);
@@ -118,6 +124,8 @@ fn only_critical_alerts_are_notified_without_quorum() {
     );
     assert_eq!(setup.notifications("Odd file").len(), 0);
 
+    // With a quorum again, both alerts are accepted. The warning is notified, the critical alert is
+    // not repeated, and a report counts the one notification that was sent without a quorum.
     for position in (0..3).filter(|position| *position != REMAINING) {
         setup.cluster.node_mut(position).restart().unwrap();
     }

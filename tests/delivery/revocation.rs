@@ -27,6 +27,8 @@ struct Fleet {
 }
 
 impl Fleet {
+    /// Starts three members that let agents join with the token in the file `shared`, and issues
+    /// certificates to the operators `ada` and `eve`.
     fn start(name: &str) -> Self {
         let scratch = Scratch::new(name).unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -108,9 +110,14 @@ impl Fleet {
     }
 }
 
+/// `fleet.expect` repeats shell commands until they succeed and print the given text. `fleet.agent`
+/// starts an agent named `web`, in a directory and with the member that it connects to.
 #[test]
 fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     let mut fleet = Fleet::start("revoke-agent");
+
+    // The real node joins with the shared token. `old.json` is another token from before the
+    // revocation.
     let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("token")});
     fleet.expect(
         "cp shared token; tiercelctl agents token create --uses 9 -o json > old.json",
@@ -118,6 +125,8 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     );
     let node = fleet.agent("node", 0, join);
     fleet.expect("tiercelctl agents list", "connected");
+
+    // Two thieves copy the certificate of the node, and connect to the other two members.
     fleet.expect(
         "for copy in first second; do cp node.pem $copy.pem; done",
         "",
@@ -137,6 +146,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
         .unwrap();
     }
 
+    // A mistyped name is refused. Revoking `web` shuts out the thieves and the real node.
     fleet.expect("! tiercelctl agents revoke wbe", "use --force");
     fleet.expect(
         "tiercelctl agents revoke web --reason 'found a miner'",
@@ -151,6 +161,9 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
         "tiercelctl revocations | grep ada | grep miner; tiercelctl cluster audit | grep miner",
         "revoke agent",
     );
+
+    // A token from before the revocation does not let a thief join again. `rejoin` leaves its
+    // quotation mark open for further options, and `token` extracts the token from a JSON file.
     let rejoin = "unshare --map-root-user --mount sh -c \"mount -t tmpfs tmpfs /run; tiercel-agent join --server $server";
     let token = |file| format!("$(sed -n 's/.*\"token\": *\"\\([^\"]*\\).*/\\1/p' {file})");
     fleet.expect(
@@ -161,6 +174,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
         "this token is not known to be newer",
     );
 
+    // A new token lets the real node join again.
     fleet.expect(
         "tiercelctl agents token create -o json > new.json; tiercelctl cluster snapshot",
         "",
@@ -174,6 +188,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     );
     fleet.expect("tiercelctl agents list", "connected");
 
+    // The stolen certificate is still refused after the member has restarted from its snapshot.
     drop(thieves);
     fleet.cluster.node_mut(0).terminate().unwrap();
     fleet.cluster.node_mut(0).restart().unwrap();

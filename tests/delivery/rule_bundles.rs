@@ -175,6 +175,9 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
     }
     let scope = Scope::create("bundles").unwrap();
     let mut fleet = Fleet::start("bundles", 3);
+
+    // Version 1 is for all nodes, and version 2 for the GPU pool. The shell function `rule NAME`
+    // prints a rule. Versions are always listed for the agents `canary`, `web` and `gpu`.
     fleet.run("rule First > rules/a.yaml; tiercelctl rules push rules --trial 0s");
     fleet.run("rule Gpu | tiercelctl rules push - --selector pool=gpu --trial 0s");
     let canary = fleet.agent("canary", 0, json!({"canary": true}), &scope);
@@ -190,6 +193,8 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
         .args(["-c", opens])
         .spawn()
         .unwrap();
+
+    // Version 3 alerts on every open. It fails on the canary and is withdrawn, so the push fails.
     let pushed_at = Instant::now();
     let output = fleet.run(
         "rule 'Every open' 'evt.type in (open, openat, openat2)' > rules/b.yaml
@@ -216,16 +221,21 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
             .find(says_why)
     };
     wait_for("the notification", LIMIT, notification).unwrap();
+
+    // The canary is back at version 1.
     fleet.wait_for_versions([1, 1, 2]);
     detect(&canary, "First", &scope);
     let flood = alerts(&canary, "Every open");
 
+    // The good version 4 reaches all agents, also `gpu` once version 2 is withdrawn.
     fleet.run(
         "rule Second > rules/b.yaml; tiercelctl rules push rules --canary canary=true --trial 1s",
     );
     fleet.run("tiercelctl rules rollback 2");
     fleet.wait_for_versions([4, 4, 4]);
     load.kill().and_then(|()| load.wait()).unwrap();
+
+    // Only the canary ever ran the bad rule, and it has had no such alert since the withdrawal.
     assert_eq!(
         [&canary, &web, &gpu].map(|agent| alerts(agent, "Every open")),
         [flood, 0, 0]
@@ -238,6 +248,7 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
         1
     );
 
+    // After the trial, an agent keeps version 4 even if it restarts while the cluster is down.
     let has_passed = || {
         fleet
             .cluster
@@ -252,9 +263,14 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
     detect(&web, "Second", &scope);
 }
 
+/// `fleet.check` runs shell commands and expects a text in their output; `!` expects a failure. The
+/// shell function `rule NAME [CONDITION [KEYS]]` prints a rule.
 #[test]
 fn only_valid_changes_become_versions() {
     let fleet = Fleet::start("bundle-versions", 1);
+
+    // Invalid files and arguments are rejected. The last file lacks only a built-in macro, so it is
+    // valid with `--builtin`.
     let rejected = |file: &str, error| {
         fleet.check(
             &format!("{file} > a.yaml; ! tiercelctl rules push a.yaml"),
@@ -280,6 +296,7 @@ fn only_valid_changes_become_versions() {
         "pool=gpu",
     );
 
+    // The same rules make no new version, even if they come as a ConfigMap.
     fleet.check(
         "rule A > a.yaml; ln -s ../a.yaml rules; tiercelctl rules push rules",
         "pushed version 1",
@@ -289,6 +306,8 @@ fn only_valid_changes_become_versions() {
         &format!("({config_map}) | tiercelctl rules push -"),
         "no changes since version 1",
     );
+
+    // A new signing key makes a new version, and so does a changed rule.
     fleet.run(
         "openssl pkey -in rules.key -noout; openssl genpkey -algorithm ed25519 -out rules.key",
     );
@@ -299,6 +318,7 @@ fn only_valid_changes_become_versions() {
         "+++ a.yaml\n@@ -1 +1 @@\n-- {rule: A\n+- {rule: B\n",
     );
 
+    // This command prints the states of the versions 3, 2 and 1.
     let states = "tiercelctl rules status | awk '{print $3}' | xargs";
     fleet.check(states, "canary trial replaced");
     fleet.check(
@@ -324,6 +344,8 @@ fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
     let scope = Scope::create("sigma").unwrap();
     let fleet = Fleet::start("sigma", 1);
     let agent = fleet.agent("web", 0, json!({}), &scope);
+
+    // The directory has a Sigma rule, a correlation, and a YAML file that is no rule.
     let files = r#"mkdir -p rules/linux/a; echo 'title: no rule' > rules/linux/mkdocs.yml
         echo '{title: Sigma, author: Ann, level: high, logsource: {product: linux, category: process_creation},
           detection: {s: {CommandLine: env Sigma}, condition: s}}' > rules/linux/a/sigma.yml
@@ -334,9 +356,13 @@ fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
         "ok, 2 rules",
     );
     fleet.check("tiercelctl rules push rules", "pushed version 1");
+
+    // `detect` runs `env NAME` until the agent has an alert of that rule.
     ["Sigma", "Twice"]
         .into_iter()
         .for_each(|rule| detect(&agent, rule, &scope));
+
+    // The alert in the cluster names the author of the Sigma rule.
     let alerts = || fleet.run("tiercelctl alerts list -o json");
     let has_author = || alerts().contains("author=Ann").then_some(());
     assert!(
@@ -375,6 +401,8 @@ fn artifact_of_falcoctl_is_pulled_from_a_registry() {
         );
     }
     let fleet = Fleet::start("bundle-registry", 1);
+
+    // A Python file server at `files` hands out the token, and serves the redirected downloads.
     let [registry, files] = [(); 2].map(|()| free_address().unwrap());
     let [storage, config] =
         ["storage", "registry.yaml"].map(|name| fleet.scratch.join(name).display().to_string());
@@ -402,10 +430,14 @@ fn artifact_of_falcoctl_is_pulled_from_a_registry() {
         files,
     );
     let _registry = fleet.serve("docker-registry", &["serve", &config], registry);
+
+    // Upload `local.yaml` as an artifact with the tag 5. The script `UPLOAD` leaves its parts in
+    // the files `manifest`, `config` and `layer`.
     fleet.run(&format!(
         "file=local.yaml login='Bearer any' repository=http://{registry}/v2/team/rules{UPLOAD}"
     ));
 
+    // The artifact can be pulled by its tag and by its digest, but not by an unknown tag.
     let push = format!("tiercelctl rules push oci://{registry}/team/rules");
     fleet.check(
         &format!("{push}:5; tiercelctl rules diff 1"),
@@ -421,6 +453,8 @@ fn artifact_of_falcoctl_is_pulled_from_a_registry() {
         "no changes since version 1",
     );
     fleet.check(&format!("! {push}:6"), "404");
+
+    // A layer that was replaced in the registry is rejected.
     fleet.run(
         "cp config storage/docker/registry/v2/blobs/sha256/*/$(sha256sum layer | cut -c -64)/data",
     );
@@ -458,6 +492,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     }
     let scope = Scope::create("pull").unwrap();
     let fleet = Fleet::start("pull", 1);
+
+    // The registry requires the password of the user `ann`.
     let address = free_address().unwrap();
     let [storage, users, config] =
         ["storage", "users", "registry.yaml"].map(|name| fleet.scratch.join(name));
@@ -481,6 +517,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
             address,
         )
     };
+
+    // Runs shell commands that change `$file`, and uploads the file as Falco's artifact of rules.
     let upload = |commands: &str| {
         let repository = format!("http://{address}/v2/mirror/falcosecurity/rules/falco-rules");
         let login = "\"Basic $(printf ann:%s $(cat password) | base64)\"";
@@ -488,6 +526,9 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
             "file=falco_rules.yaml login={login} repository={repository}; {commands}{UPLOAD}"
         ));
     };
+
+    // The agent `second` does not pull at its start, and its settings name a file, a rule and a tag
+    // that do not exist.
     let start_agent = |name: &str, files: Vec<_>| {
         let uplink = Some((
             fleet.cluster.ingest_addresses(),
@@ -514,6 +555,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         )
         .unwrap()
     };
+
     let read_shadow = |agent: &Agent, rule: &str| {
         let is_detected = || {
             scope
@@ -529,6 +571,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         wait_for(rule, LIMIT, is_detected).unwrap()
     };
 
+    // The pulled rules work together with a local rule, and the switches and `append_output` apply
+    // to them. The agent reports no problem.
     let registry = start_registry();
     upload("");
     let mut agent = start_agent("first", vec![fleet.scratch.join("local.yaml")]);
@@ -553,6 +597,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         agent.alerts()
     );
 
+    // The agent follows a new upload, but keeps its last copy if the upload is invalid. `sed`
+    // removes the invalid line again.
     upload("rule Newer >> $file");
     detect(&agent, "Newer", &scope);
     upload("echo '- required_engine_version: 99.0.0' >> $file");
@@ -562,6 +608,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     );
     upload("sed -i '$d' $file");
 
+    // Without the registry, a restarted agent uses its last copy, and is shown as degraded.
     drop(registry);
     agent.terminate().unwrap();
     agent.restart().unwrap();
@@ -579,6 +626,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         agents()
     );
 
+    // An agent without a copy uses the built-in rules.
     let mut new = start_agent("second", Vec::new());
     wait_for_state(&new, "the built-in rules are active: failed to pull");
     assert!(
@@ -598,6 +646,9 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         table.contains("limited  rule artifacts") && table.contains("agent can capture"),
         "{doctor:?}"
     );
+
+    // When the registry returns, that agent pulls the rules and reports what its settings name in
+    // vain, also after a restart.
     let _registry = start_registry();
     detect(&new, "Newer", &scope);
     wait_for_state(&new, "no artifact contains absent.yaml");
@@ -617,6 +668,9 @@ fn agent_detects_and_spools_before_it_has_joined() {
     }
     let scope = Scope::create("join").unwrap();
     let fleet = Fleet::start("join", 1);
+
+    // The agent is to join a second cluster, which accepts tokens and is down at first. `fleet`
+    // only provides the shell and the rule file.
     let pki = Pki::create(&fleet.scratch.join("other")).unwrap();
     let path = |name: &str| fleet.scratch.join(name);
     fleet.run("od -An -N16 -tx8 /dev/urandom | tr -d ' \n' > known-token");
@@ -630,7 +684,7 @@ fn agent_detects_and_spools_before_it_has_joined() {
         Cluster::start_on(&[Host::loopback()], &path("late"), &pki, &setup, &settings).unwrap();
     cluster.node_mut(0).terminate().unwrap();
 
-    // As in a pod whose Secret does not exist yet.
+    // Neither the CA file nor the token exists yet, as in a pod whose Secret is still missing.
     let tls = TlsFiles {
         ca: path("ca.pem"),
         certificate: path("agent.pem"),
@@ -649,9 +703,12 @@ fn agent_detects_and_spools_before_it_has_joined() {
     .unwrap();
     detect(&agent, "Local", &scope);
     wait_for_state(&agent, "the agent has not joined yet");
+
+    // With both files, the agent tries to join, but the cluster is still down.
     fleet.run("cp other/ca.pem ca.pem; cp known-token token");
     wait_for_state(&agent, "failed to join: failed to send request");
 
+    // Once the cluster is up, it receives all alerts from before the join.
     cluster.node_mut(0).restart().unwrap();
     let stored = || {
         Some(

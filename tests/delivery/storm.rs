@@ -93,16 +93,22 @@ fn storm_does_not_hide_events_of_another_cgroup() {
         scope: scope.section(),
         uplink: None,
     };
-    // Otherwise the BPF programs would filter the opens by path before they reach a ring buffer.
+
+    // The storm must overflow a small ring buffer. Kernel filtering is off, because it would
+    // discard the opens of the storm before they reach the buffer.
     let small_ring = |config: &mut Value| {
         config["capture"]["ring_buffer_size"] = json!(RING);
         config["capture"]["kernel_filtering"] = json!(false);
     };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, small_ring).unwrap();
+
+    // In separate cgroups, the storm floods the agent with opens, and the victim makes execs and
+    // privileged calls. Both wait for a byte on their input.
     let storm = start(storm(), &scratch.join("storm"), &stormy);
     let victim = start(victim(&scratch), &scratch.join("victim"), &quiet);
     let mut children = [storm, victim];
-    // A storm can keep detection from reading for a moment. Here it always does.
+
+    // A storm can keep detection from reading for a moment. Pausing the thread makes that certain.
     let busy = agent.daemon().pause_thread("detect").unwrap();
     for child in &mut children {
         child.stdin.take().unwrap().write_all(b"!").unwrap();
@@ -116,6 +122,8 @@ fn storm_does_not_hide_events_of_another_cgroup() {
                 .success()
         );
     }
+
+    // Every action of the victim has its alert, although events of the storm were dropped.
     let records = EventCounts::settled(&agent).unwrap();
     println!("{records:?}");
     check_victim(&agent.alerts());
@@ -195,6 +203,7 @@ fn victim(scratch: &Scratch) -> StaticProgram {
     );
     program.wait_for_start();
     for round in 0..ROUNDS {
+        // These calls fail, but each is an alert. The first is PTRACE_ATTACH to a missing process.
         program.call(libc::SYS_ptrace, &[16, 0x7fff_ffff, 0, 0]);
         program.call(libc::SYS_bpf, &[1, 0, 0]);
         program.call(libc::SYS_finit_module, &[u64::MAX, nowhere, 0]);
@@ -234,7 +243,8 @@ fn check_victim(alerts: &[Value]) {
     }
 }
 
-/// Dropped events are reported, at the latest at shutdown, with the cgroup of the storm.
+/// Stops the agent, and checks that its alerts have reported each dropped event and blame only the
+/// cgroup of the storm.
 fn check_drops(mut agent: Agent) {
     agent.terminate().unwrap();
     let alerts = agent.alerts();

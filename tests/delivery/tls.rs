@@ -173,6 +173,7 @@ fn ingest_accepts_only_agents_of_the_installation() {
     let stranger = Ca::create("tiercel", Validity::days(now, 1)).unwrap();
     let valid = Validity::days(now, 1);
 
+    // Each of these clients is rejected, and the aggregator logs the given reason.
     let wrong_role = client(setup.pki.issue(Role::Client, "ops").unwrap(), Role::Client);
     setup.check_rejected(
         &wrong_role,
@@ -183,7 +184,8 @@ fn ingest_accepts_only_agents_of_the_installation() {
         Role::Agent,
     );
     setup.check_rejected(&unknown, "certificate was issued by an unknown CA");
-    let over = Validity::ended(now, 3);
+    let days_ago = 3;
+    let over = Validity::ended(now, days_ago);
     let expired = client(
         setup.forge(&own, "expired", Role::Agent, "web-1", over),
         Role::Agent,
@@ -192,6 +194,7 @@ fn ingest_accepts_only_agents_of_the_installation() {
     let anonymous = ClientTls::anonymous(&setup.ca()).unwrap();
     setup.check_rejected(&anonymous, "no certificate presented");
 
+    // Plain HTTP/2 and HTTP/1.1 are rejected too.
     for greeting in [
         "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
         "POST / HTTP/1.1\r\nHost: aggregator\r\n\r\n",

@@ -24,6 +24,8 @@ struct Setup {
 }
 
 impl Setup {
+    /// Starts three members with data that an upgrade must keep: an alert, an acknowledged finding
+    /// and a silence.
     fn start() -> Self {
         let scratch = Scratch::new("upgrade").unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -125,23 +127,29 @@ fn build_next_release() -> PathBuf {
     PathBuf::from(String::from_utf8(output.stdout).unwrap().trim())
 }
 
+/// `install` restarts the member at a position with a release, and asserts that every member still
+/// has all data and accepts alerts.
 #[test]
 fn upgrade_loses_nothing_and_can_be_undone_until_it_is_finalized() {
     let current = binary("tiercel-aggregator").unwrap();
     let next = build_next_release();
     let mut setup = Setup::start();
+
+    // The upgrade cannot be finalized while the third member runs the old release.
     setup.install(0, &next);
     setup.install(1, &next);
     let error = format!("{:#}", setup.finalize().unwrap_err());
     assert!(error.contains("node 3 runs an older release"), "{error}");
     setup.install(2, &next);
 
+    // Until the upgrade is finalized, a member can go back to the old release.
     setup.install(0, &current);
     setup.install(0, &next);
     let done = setup.wait_for("the upgrade to be finalized", || setup.finalize().ok());
     assert!(done.to_string().contains("format 6"), "{done}");
     setup.alert(0);
 
+    // Finalizing has raised the data format from 5 to 6, so the old release refuses to start.
     setup.cluster.node_mut(0).replace_program(&current).unwrap();
     let ended = wait_for("the old release to exit", STEP_LIMIT, || {
         (!setup.cluster.node_mut(0).is_running()).then_some(())

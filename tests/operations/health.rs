@@ -46,6 +46,8 @@ fn serve(address: SocketAddr, server: &Arc<Mutex<Server>>) {
     });
 }
 
+/// Answers one HTTP request to a path such as `/notify-500`. Until the server is repaired, the end
+/// of the path is the fault to simulate: a status code, or `hangs`.
 fn answer(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let head: Vec<_> = (&mut reader)
@@ -65,6 +67,7 @@ fn answer(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
     let rule = serde_json::from_slice::<Value>(&body).ok()?["rule"]
         .as_str()?
         .to_owned();
+
     let mut server = server.lock().unwrap();
     let status = match (server.is_repaired, path.split('-').nth(1)?) {
         (true, _) if server.rejects_poison && rule == "Poison" => "400",
@@ -75,6 +78,8 @@ fn answer(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
         .stored
         .extend((status == "200").then(|| (path.to_owned(), rule)));
     drop(server);
+
+    // To hang, wait until the client closes the connection.
     if status == "hangs" {
         return reader.read(&mut [0]).ok().map(drop);
     }
@@ -85,7 +90,9 @@ fn answer(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
     .ok()
 }
 
-/// Checks the state of a component in all places of one member.
+/// Checks that one member shows this state of a component everywhere: in `/readyz`, the metrics,
+/// the status, the list of receivers and the warnings of the doctor. `reason` is a part of the
+/// reason that it must give.
 fn check(
     cluster: &Cluster,
     position: usize,
@@ -104,14 +111,17 @@ fn check(
     let is_right = |found: &Value| {
         found["state"] == state && found["reason"].as_str().unwrap().contains(reason)
     };
+
     let ready = &cluster.get(position, "/readyz")?["checks"][name];
     ensure!(
         ready["state"] == if state == "ok" { "ok" } else { "warn" },
         "{name}: /readyz has {ready}"
     );
+
     let metric =
         format!("tiercel_aggregator_component_state{{component=\"{name}\",state=\"{state}\"}} 1");
     ensure!(cluster.metrics(position)?.contains(&metric), "no {metric}");
+
     let components = list("/api/v1/status", "components")?;
     ensure!(
         components
@@ -119,12 +129,14 @@ fn check(
             .any(|it| it["name"] == name && is_right(it)),
         "{name}: the status has {components:?}"
     );
+
     let receivers = list("/api/v1/receivers", "receivers")?;
     let receiver = receivers.iter().find(|it| it["health"]["name"] == name);
     ensure!(
         !name.starts_with("receiver/") || receiver.is_some_and(|it| is_right(&it["health"])),
         "{receiver:?}"
     );
+
     let warnings = list("/api/v1/cluster/doctor", "warnings")?;
     let warning = warnings
         .iter()
@@ -168,6 +180,9 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     let server = Arc::<Mutex<Server>>::default();
     let [listening, refusing] = [(); 2].map(|()| free_address().unwrap());
     serve(listening, &server);
+
+    // For each fault, there is a receiver of notifications and an archive, such as `notify-500` and
+    // `archive-500`. The archives get all alerts, and the others only the rules A, Poison, D and E.
     let (mut receivers, mut routes, mut faults) = (Vec::new(), Vec::new(), Vec::new());
     for (mode, (fault, reason)) in ["notify", "archive"]
         .into_iter()
@@ -191,6 +206,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
         faults.push((format!("receiver/{name}"), reason));
     }
     receivers.push(json!({"name": "hook", "mode": "notify", "file": {"path": "/dev/null"}}));
+
+    // Backups fail, because a file is in the place of their directory.
     let backups = scratch
         .write("backups", "a file instead of a directory")
         .unwrap();
@@ -220,6 +237,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
             json!({"hostname": "web-1", "output": "x", "priority": "Warning", "rule": rule});
         assert_eq!(cluster.post_alert(follower, &alert).unwrap(), 200);
     };
+
+    // Give the receivers alerts to fail on, and make the configuration of the follower invalid.
     ["A", "B", "A", "C"].into_iter().for_each(post);
     let file = scratch.join(&format!("aggregator-{}/aggregator.yaml", follower + 1));
     let valid = fs::read_to_string(&file).unwrap();
@@ -230,6 +249,7 @@ fn fault_of_each_component_is_shown_until_its_repair() {
         .push(json!({"name": "bucket", "s3": {"region": "eu-west-1"}}));
     fs::write(&file, invalid.to_string()).unwrap();
 
+    // Each fault is shown. A row has the member to ask, the component, its state and the reason.
     let mut states: Vec<_> = faults
         .into_iter()
         .map(|(name, reason)| (follower, name, "failed", reason))
@@ -247,6 +267,7 @@ fn fault_of_each_component_is_shown_until_its_repair() {
         "{findings}"
     );
 
+    // Repair everything; all components return to `ok`.
     *server.lock().unwrap() = Server {
         is_repaired: true,
         ..Server::default()
@@ -262,6 +283,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
             .collect::<Vec<_>>(),
     );
 
+    // Now the server rejects only the rule Poison. Its notification is given up once the receiver
+    // has accepted another one (D). After the next success (E), the receiver is only degraded.
     server.lock().unwrap().rejects_poison = true;
     post("Poison");
     let failed = || check(&cluster, follower, "receiver/notify-400", "failed", "400");
@@ -288,6 +311,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
         )
     };
     wait_for_success("the next notification", LIMIT, degraded).unwrap();
+
+    // The archive gives up the alert too.
     let degraded = || {
         check(
             &cluster,
@@ -298,6 +323,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
         )
     };
     wait_for_success("an alert to be given up", LIMIT, degraded).unwrap();
+
+    // Despite the faults, all other alerts have arrived.
     let stored = |path: &str| -> Vec<String> {
         let server = server.lock().unwrap();
         let own = server
@@ -322,6 +349,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
         };
         wait_for_success("all alerts in their order", LIMIT, all).unwrap();
     }
+
+    // The alert that was given up can be sent again, as soon as the server accepts it.
     let poison =
         cluster.get(follower, "/api/v1/alerts?rule=Poison").unwrap()["alerts"][0]["id"].clone();
     let resend = || {
@@ -366,6 +395,9 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
         );
         Ok(())
     };
+
+    // Each row has the name of a thread, as Linux truncates it, and the component that it runs. The
+    // thread is stopped on the leader.
     for (thread, name) in [
         ("actix-rt|system", "batcher"),
         ("tiercel-aggrega", "dispatcher"),
@@ -373,7 +405,10 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
     ] {
         let stuck = cluster.wait_for_leader(LIMIT).unwrap();
         let stopped = cluster.node(stuck).daemon().pause_thread(thread).unwrap();
+
+        // A stuck history is only reported. The other faults also cost leadership and readiness.
         let is_fatal = name != "history";
+        // Another member shows the fault, and the webhook is told.
         let shown = || {
             let other = (stuck + 1) % 3;
             let status = cluster.get(other, "/api/v1/status")?;
@@ -395,6 +430,8 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
         assert_eq!(cluster.get(stuck, "/readyz").is_err(), is_fatal, "{name}");
         let metric = format!("component=\"{name}\",state=\"failed\"}} 1");
         assert!(cluster.metrics(stuck).unwrap().contains(&metric), "{name}");
+
+        // The component recovers when its thread continues.
         drop(stopped);
         let repaired = || {
             check(&cluster, stuck, name, "ok", "")
@@ -428,6 +465,8 @@ fn object_is_written_when_it_is_full_or_its_interval_has_passed() {
             json!({"hostname": "web-1", "output": "x", "priority": "Warning", "rule": rule});
         assert_eq!(cluster.post_alert(0, &alert).unwrap(), 200);
     };
+
+    // Once the bucket has processed this many alerts, returns the number of written objects.
     let archived = |expected: u64| {
         let receivers = cluster.get(0, "/api/v1/receivers")?;
         ensure!(
@@ -436,6 +475,9 @@ fn object_is_written_when_it_is_full_or_its_interval_has_passed() {
         );
         Ok(store.deliveries_len())
     };
+
+    // Five alerts fill the first object. The sixth is written after the interval. B does not match,
+    // but counts as processed.
     ["A", "A", "A", "A", "A", "A", "B"]
         .into_iter()
         .for_each(post);
@@ -448,6 +490,7 @@ fn object_is_written_when_it_is_full_or_its_interval_has_passed() {
         2
     );
 
+    // An alert that does not match cannot be resent to the bucket either.
     let excluded = cluster.get(0, "/api/v1/alerts?rule=B").unwrap()["alerts"][0]["id"].clone();
     let error = cluster
         .post(

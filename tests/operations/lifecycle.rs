@@ -10,6 +10,7 @@ use tiercel_tests::harness::{Scratch, binary, run_bounded, skip};
 /// The script takes 90 s on a busy machine. `timeout` also terminates its child processes.
 const LIMIT_SECONDS: &str = "270";
 
+/// The steps and their checks are in `dev/lifecycle/lifecycle.sh`, which fails if an alert is lost.
 #[test]
 fn no_alert_is_lost_during_the_life_cycle() {
     let is_installed = |program: &str| Command::new(program).arg("--version").output().is_ok();
@@ -31,6 +32,8 @@ fn no_alert_is_lost_during_the_life_cycle() {
         .arg(script)
         .env("TIERCEL_BIN_DIR", programs.parent().unwrap())
         .env("TIERCEL_LIFECYCLE_DIR", scratch.join("files"));
+
+    // This limit is a little longer than that of `timeout`, which lets the script end first.
     let output = run_bounded(&mut command, Duration::from_secs(285)).unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(

@@ -147,8 +147,9 @@ const STOCK_METRICS: [(&str, &[&str]); 16] = [
     ("falcosecurity_scap_n_evts_total", &["pod"]),
 ];
 
-/// Returns a query for each panel and variable of all dashboards.
+/// Returns the Prometheus queries that must have data for all dashboards to work.
 fn dashboard_queries() -> Vec<String> {
+    // The dashboards of Falco and falcosidekick need these metrics and labels.
     let mut queries = vec!["rate(falco_events[5m]) > 0".to_owned()];
     for (metric, labels) in STOCK_METRICS {
         queries.extend(
@@ -171,6 +172,9 @@ fn dashboard_queries() -> Vec<String> {
             ));
         }
     }
+
+    // Our own dashboards have queries in their panels and variables. `label_values` exists only in
+    // Grafana, so it becomes a query for the metric with that label.
     let label_values = Regex::new(r"^label_values\((\w+), (\w+)\)$").unwrap();
     for file in fs::read_dir(directory().join("../helm/tiercel/dashboards")).unwrap() {
         let dashboard: Value =
@@ -185,6 +189,8 @@ fn dashboard_queries() -> Vec<String> {
             variables.filter_map(|variable| label_values.captures(variable["query"].as_str()?));
         queries.extend(variables.map(|found| format!("{}{{{}!=\"\"}}", &found[1], &found[2])));
     }
+
+    // Replace Grafana's intervals with fixed times, and other variables with a wildcard.
     let variable = Regex::new(r"\$\w+").unwrap();
     let intervals = [
         ("$__rate_interval", "20s"),
@@ -315,6 +321,8 @@ fn alerts_and_dashboards_find_their_metrics() {
         &webhook,
         [prometheus, silent.local_addr().unwrap()],
     );
+
+    // The aggregator, and then the agent, must export every metric that our alerting rules use.
     let page = cluster.metrics(0).unwrap();
     assert_eq!(
         missing(&page, &used_metrics(r"tiercel_aggregator_\w+")),
@@ -348,6 +356,7 @@ fn alerts_and_dashboards_find_their_metrics() {
     })
     .unwrap_or_else(|error| panic!("{error}: {:?}", missing(&agent.metrics().unwrap(), &used)));
 
+    // Cause alerts until a real Prometheus has data for each query of the dashboards.
     let _prometheus = start_prometheus(&scratch, prometheus, &cluster, &agent);
     let mut without_data = dashboard_queries();
     let mut numbers = 0..;
@@ -359,6 +368,8 @@ fn alerts_and_dashboards_find_their_metrics() {
     complete.unwrap_or_else(|error| panic!("{error}:\n{}", without_data.join("\n")));
 }
 
+/// All members count the same alerts, and dashboards add up all targets. So only one of the scraped
+/// members may export these counters, and the sum for one alert must always be 1.
 #[test]
 fn sum_of_events_is_right_whichever_members_are_scraped() {
     let scratch = Scratch::new("one-exporter").unwrap();
@@ -378,6 +389,8 @@ fn sum_of_events_is_right_whichever_members_are_scraped() {
         })
         .unwrap();
     }
+
+    // Scrapes these members in order, and returns the sums of both counters.
     let sum = |cluster: &Cluster, members: &[usize]| {
         let pages: String = members
             .iter()
@@ -389,12 +402,16 @@ fn sum_of_events_is_right_whichever_members_are_scraped() {
         ]
         .map(|name| metric_sum(&pages, name))
     };
+
+    // The follower `first` is scraped first, and stays the only exporter.
     let leader = cluster.leader().unwrap();
     let [first, second] = [1, 2].map(|step| (leader + step) % 3);
     for members in [&[first][..], &[second, first], &[leader, second, first]] {
         assert_eq!(sum(&cluster, members), [1, 1], "{members:?}");
     }
-    // Behind a load balancer, each member is the only target.
+
+    // Behind a load balancer, all members are scraped at one address, and each must export. The
+    // `Host` header makes the leader see the same address as `first`.
     let mut curl = Command::new("curl");
     curl.args([
         "-s",
@@ -418,6 +435,7 @@ fn sum_of_events_is_right_whichever_members_are_scraped() {
         1
     );
 
+    // The sum stays right while members fail.
     cluster.node_mut(leader).kill().unwrap();
     assert_eq!(
         sum(&cluster, &[second, first]),

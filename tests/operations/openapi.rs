@@ -36,6 +36,9 @@ fn responses_match_the_document_and_are_no_server_errors() {
         cluster.fetch(0, "/api/v1/openapi.json").unwrap(),
     )
     .unwrap();
+
+    // Schemathesis generates requests from the OpenAPI document, and fails if a response does not
+    // match the document or is a server error.
     let admin = pki.issue(Role::Client, "fuzzer").unwrap();
     let mut command = Command::new(schemathesis);
     command.args([

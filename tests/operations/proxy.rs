@@ -22,6 +22,8 @@ fn plain_http_is_only_for_proxies_and_notes_are_warnings() {
     };
     let cluster =
         Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
+
+    // Sends a request from a source address, and returns the status and any redirect URL.
     let request = |from: &str, url: String| {
         let mut curl = Command::new("curl");
         curl.args([
@@ -43,17 +45,26 @@ fn plain_http_is_only_for_proxies_and_notes_are_warnings() {
         )
         .unwrap()
     };
-    assert_eq!(request("127.0.0.7", format!("http://{plain}/")), "200 ");
+
+    let proxy = "127.0.0.7";
+    let stranger = "127.0.0.8";
+
+    // Only the proxy may use plain HTTP, and the API still requires a login.
+    assert_eq!(request(proxy, format!("http://{plain}/")), "200 ");
     assert_eq!(
-        request("127.0.0.7", format!("http://{plain}/api/v1/status")),
+        request(proxy, format!("http://{plain}/api/v1/status")),
         "401 "
     );
-    assert_eq!(request("127.0.0.8", format!("http://{plain}/")), "403 ");
+    assert_eq!(request(stranger, format!("http://{plain}/")), "403 ");
+
+    // Plain HTTP on the TLS port is redirected.
     let tls = cluster.api_addresses()[0];
     assert_eq!(
-        request("127.0.0.8", format!("http://{tls}/alerts?a=b")),
+        request(stranger, format!("http://{tls}/alerts?a=b")),
         format!("307 https://{tls}/alerts?a=b")
     );
+
+    // The `notes` of the configuration are warnings of the doctor.
     let warnings = cluster.get(0, "/api/v1/cluster/doctor").unwrap()["warnings"].take();
     assert!(
         warnings.as_array().unwrap().contains(&json!("a note")),

@@ -94,7 +94,9 @@ fn start(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Clu
     Some((scratch, pki, receiver, cluster))
 }
 
-/// With `TIERCEL_BENCH`, the cluster gets fifty days, and the load times of the pages are printed.
+/// Fills a cluster with the simulated alerts of a day, and runs `tests/browser/day.test.ts`, which
+/// has the assertions. With `TIERCEL_BENCH`, the cluster gets fifty days, and the load times of the
+/// pages are printed.
 #[test]
 fn analyst_finds_the_attacks_of_a_day_in_a_browser() {
     let Some((scratch, pki, _receiver, cluster)) =
@@ -134,12 +136,14 @@ fn analyst_finds_the_attacks_of_a_day_in_a_browser() {
     run(browser_tests("day", &cluster, &pki).env("TIERCEL_DAY", days.lines().next().unwrap()));
 }
 
+/// Starts three members and an agent for `tests/browser/pages.test.ts`, which has the assertions.
 #[test]
 fn web_ui_works_in_a_browser() {
     let Some((scratch, pki, _receiver, cluster)) = start("web_ui_works_in_a_browser", 3) else {
         return;
     };
-    // The agent replays an attack, and receives further events from the pages' test.
+
+    // The agent replays an attack, and receives Kubernetes audit events from the browser test.
     let audit_webhook = free_address().unwrap();
     let uplink = Some((
         cluster.ingest_addresses(),
@@ -234,6 +238,8 @@ fn check_oidc(case: &str, oidc: &Value) {
         .extend(oidc.as_object().unwrap().clone());
     let cluster =
         Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
+
+    // The script has the assertions about the logins.
     let output = Command::new("node")
         .args(["tests/oidc/cases.mjs", case])
         .current_dir(sources())
@@ -260,6 +266,9 @@ fn check_oidc(case: &str, oidc: &Value) {
         "{}\n{logged:#?}",
         String::from_utf8_lossy(&output.stderr)
     );
+
+    // The case prints a reason for each login that must be rejected. The aggregator must have
+    // logged exactly these reasons, in order.
     let stdout = String::from_utf8(output.stdout).unwrap();
     let reasons: Vec<_> = stdout
         .lines()

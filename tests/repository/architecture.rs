@@ -228,6 +228,7 @@ const RULES: &[Rule] = &[
     },
 ];
 
+/// Each of the `RULES` forbids some words in the code of some directories, tests excluded.
 #[test]
 fn dependencies_follow_the_architecture() {
     let root = root();
@@ -337,6 +338,8 @@ const DEPENDENCIES: &[(&str, &str)] = &[
 
 #[test]
 fn crates_depend_only_on_those_below_them() {
+    // Read the manifests. `names` maps the directory of each crate to its name, and `direct` maps
+    // that name to the crates of the workspace that it uses.
     let mut names = BTreeMap::new();
     let mut direct = BTreeMap::new();
     for member in members() {
@@ -366,6 +369,8 @@ fn crates_depend_only_on_those_below_them() {
         direct.insert(name.clone(), ours);
         names.insert(member, name);
     }
+
+    // `DEPENDENCIES` must allow every crate that a crate uses, directly or through others.
     let mut errors = String::new();
     for (member, name) in &names {
         let allowed = DEPENDENCIES.iter().find(|(known, _)| known == member);

@@ -30,6 +30,9 @@ fn folders_do_not_import_each_other_in_a_circle() {
 #[test]
 fn handlers_do_not_use_each_other() {
     let imports = imports(&root().join("aggregator/api/src"));
+
+    // A handler is a module directly below `v1` or `compat`, such as `v1::alerts`. This returns the
+    // handler that a module belongs to.
     let handler = |module: &Module| {
         module
             .get(..2)
@@ -59,12 +62,17 @@ fn handlers_do_not_use_each_other() {
 #[test]
 fn planted_circles_are_reported_with_file_and_line() {
     let directory = tempfile::tempdir().expect("a temporary directory");
+
+    // Writes a file of a small crate, and returns the imports that now form circles.
     let write = |name: &str, text: &str| {
         let path = directory.path().join(name);
         fs::create_dir_all(path.parent().expect("files are in directories")).expect("a directory");
         fs::write(path, text).expect("a file");
         circles(directory.path()).concat()
     };
+
+    // `log` imports `state`, which imports `wire`. That is no circle: comments and tests are
+    // ignored.
     write(
         "lib.rs",
         "mod log;\nmod state;\nmod wire;\npub use wire::Message;\n",
@@ -82,6 +90,8 @@ fn planted_circles_are_reported_with_file_and_line() {
         "use super::Entry;\nuse super::super::wire::encode;\n",
     );
     assert_eq!(write("wire.rs", "fn encode() {}\n"), [""; 0]);
+
+    // An import of `state` in `wire` closes a circle.
     assert_eq!(
         write("wire.rs", "\nuse crate::{state::apply, log::write};\n"),
         [
@@ -89,6 +99,8 @@ fn planted_circles_are_reported_with_file_and_line() {
             "wire.rs:2: wire imports state"
         ]
     );
+
+    // `Message` is re-exported from `wire`, so all three modules form a circle.
     write("state/apply.rs", "use crate::Message;\n");
     assert_eq!(
         write("wire.rs", "fn encode() { super::log::write() }\n").len(),
@@ -97,7 +109,8 @@ fn planted_circles_are_reported_with_file_and_line() {
     );
     write("wire.rs", "");
 
-    // Two folders deep in the tree, with other files in each direction.
+    // Two nested folders form a circle too, even through different files: `store` imports `index`,
+    // which imports `Line`, a re-export from `store`.
     write("state/store/rows.rs", "");
     write("state/index/tree.rs", "");
     assert_eq!(
@@ -181,12 +194,15 @@ fn circle<'a>(graph: &Graph<'a>, start: &'a str, next: &'a str) -> Option<Vec<St
 /// Returns the imports within a crate, tests excluded. What a module re-exports belongs to the
 /// module that defines it.
 fn imports(source: &Path) -> Vec<Import> {
+    // The first group matches a `use`, and the second a path from `crate` or `super` in the code.
     let mention = Regex::new(r"(?m)^ *(?:pub\S* )?use ([^;]+);|\b((?:crate|super)(?:::\w+)+)")
         .expect("the pattern is valid");
     let is_module = |path: &[String]| {
         let path = source.join(path.join("/"));
         path.is_dir() || path.with_extension("rs").is_file()
     };
+
+    // `aliases` maps each name that a module imports at its top level to the origin of the name.
     let mut imports = Vec::new();
     let mut aliases = BTreeMap::new();
     for file in files_below(source)
@@ -202,7 +218,8 @@ fn imports(source: &Path) -> Vec<Import> {
             .filter(|name| !["lib", "main", "mod"].contains(&name.as_str()))
             .collect();
         let text = read(&file);
-        // Line numbers stay as they are.
+
+        // `code_lines` keeps one entry for each line, so the line numbers stay right.
         let code = code_lines(&text)
             .map(|(_, line)| line)
             .collect::<Vec<_>>()
@@ -220,6 +237,8 @@ fn imports(source: &Path) -> Vec<Import> {
             let is_at_top = found.get(1).is_some() && !found[0].starts_with(' ');
             for (path, name) in flatten(tree.as_str()) {
                 let to = absolute(&from, &path);
+
+                // Skip imports from other crates.
                 if !is_module(&to[..to.len().min(from.len() + 1)])
                     && !["crate", "super"].contains(&path[0])
                 {
@@ -236,6 +255,8 @@ fn imports(source: &Path) -> Vec<Import> {
             }
         }
     }
+
+    // Follow the re-exports to the definition, and then shorten the path to its module.
     for Import { to, .. } in &mut imports {
         for depth in 0.. {
             assert!(

@@ -17,6 +17,8 @@ fn patches(root: &Path) -> Vec<PathBuf> {
     patches
 }
 
+/// A mutant is a patch that plants a bug. Its line `Test: PACKAGE OPTIONS TEST` names the test that
+/// must find the bug.
 #[test]
 fn every_mutant_applies_and_names_an_existing_test() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();

@@ -245,6 +245,7 @@ pub fn health() -> Health {
     }
 }
 
+/// Returns example counters whose sums add up, with one notification pending for `audit`.
 fn replicated_counters() -> ReplicatedCounters {
     let counters = Counters {
         accepted: 10,

@@ -95,6 +95,8 @@ impl SharedConfig {
         now: UnixMillis,
     ) -> Result<StoredAlert, ConvertError> {
         message.truncate();
+
+        // The processes are stored apart from the rest of the alert.
         let processes = v1::AlertProcesses {
             processes: std::mem::take(&mut message.processes),
         };

@@ -127,8 +127,9 @@ fn first_problem(status: &ConfigStatus, is_outdated: bool) -> Option<String> {
     }
 }
 
-/// Uses the current version of the cluster, if there is one. `is_reload` creates its receivers
-/// again even if nothing has changed, for new contents of files with secrets.
+/// Switches this node to the cluster's current version of the shared configuration, if there is
+/// one. With `is_reload`, the receivers are created again even if nothing has changed, so that they
+/// read their files with secrets again.
 pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: bool) {
     let Some(version) = cluster.read(|state| state.config().current().cloned()) else {
         return;

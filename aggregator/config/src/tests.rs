@@ -416,6 +416,8 @@ receivers: [{name: chat, stdout: {}}]
         route.condition.as_ref().unwrap().to_string(),
         "k8s.ns.name = prod and proc.name in (shells)"
     );
+
+    // Times are minutes of the day, and Monday is weekday 1.
     let office = &route.active_time_intervals[0].periods[0];
     assert_eq!(
         (&*office.times, &*office.weekdays),
@@ -426,6 +428,8 @@ receivers: [{name: chat, stdout: {}}]
         (&*summer.months, &*summer.days_of_month),
         (&[6..=8, 12..=12][..], &[1..=5, -1..=-1][..])
     );
+
+    // Each of six mistakes in the same text is reported at its place.
     let errors = text
         .replace("proc.name in", "proc.nmae in")
         .replace("monday:friday", "friday:monday")
@@ -480,6 +484,9 @@ receivers: [{name: chat, stdout: {}}]
 #[test]
 fn changed_keys_are_named() {
     let start = parse(SMALLEST, &[]).unwrap();
+
+    // Edits the file, and returns the changed keys of this node and of the shared sections. The
+    // digest must change exactly if a shared key does.
     let changed = |from: &str, to: &str| {
         let new = parse(&SMALLEST.replace(from, to), &[]).unwrap();
         let shared = start.shared.source.keys.changed(&new.shared.source.keys);
@@ -490,10 +497,13 @@ fn changed_keys_are_named() {
         (start.keys.changed(&new.keys).join(" "), shared.join(" "))
     };
     let keys = |own: &str, shared: &str| (own.to_owned(), shared.to_owned());
+
+    // Comments and spaces change no key.
     assert_eq!(
         changed("\nroute:", "\n# A comment.\nroute:  "),
         keys("", "")
     );
+
     assert_eq!(
         changed("{receiver: default}", "{receiver: default, routes: []}"),
         keys("", "route.routes")
@@ -502,6 +512,8 @@ fn changed_keys_are_named() {
         changed("{id: 1}", "{name: a}\ndedup: {window: 1m}"),
         keys("node.id node.name", "dedup.window")
     );
+
+    // A changed receiver is reported with its keys, and a new receiver only by its name.
     let replaced = "receivers[default].stdout receivers[default].webhook.url";
     assert_eq!(
         changed("stdout: {}", "webhook: {url: http://a}"),
@@ -534,6 +546,8 @@ api: {}
 receivers:
   - {name: default, stdout: {}}
 ";
+
+    // Of this file, only `dedup`, `route` and `receivers` are shared by all members.
     let config = parse(text, &[]).unwrap();
     let source = &config.shared.source;
     expect![[r#"
@@ -545,12 +559,15 @@ receivers:
           - {name: default, stdout: {}}
     "#]]
     .assert_eq(&source.text);
+
+    // Another member that reads the extracted text gets the same configuration.
     let (read, errors, _) = read_shared("version 1", &source.text);
     assert_eq!(
         (read.unwrap().digest(), errors.lines()),
         (config.shared.digest(), Vec::new())
     );
 
+    // If an environment variable overrides a value, the sections are written as JSON instead.
     let variables = [("TIERCEL_AGGREGATOR__DEDUP__WINDOW", "2m")];
     expect![[r#"
         dedup: {"window":"2m"}
@@ -562,10 +579,13 @@ receivers:
 
 #[test]
 fn node_without_a_file_uses_the_other_receivers() {
+    // This node lacks the file of receiver `b`. That is one error, and receiver `a` still works.
     let text = "route: {receiver: a}\nreceivers:\n  - {name: a, stdout: {}}\n  - {name: b, webhook: {url_file: /nowhere}}\n";
     let (config, errors, _) = read_shared("version 1", text);
     let config = config.unwrap();
     assert!(config.notifier("a").is_some() && config.notifier("b").is_none());
+
+    // A receiver that is no longer configured is replaced by the receiver of the top route.
     let target = config
         .notifier("removed")
         .map(tiercel_notify::Receiver::target);
@@ -575,6 +595,8 @@ fn node_without_a_file_uses_the_other_receivers() {
         "that of the top route"
     );
     assert_eq!(errors.lines().len(), 1, "{errors}");
+
+    // A misspelt section is an error too.
     let (_, errors, _) = read_shared(
         "posted",
         "route: {receiver: a}\nrout: {}\nnode: {id: 1}\nreceivers: [{name: a, stdout: {}}]",
@@ -583,6 +605,8 @@ fn node_without_a_file_uses_the_other_receivers() {
         errors.to_string().contains("did you mean `route`?"),
         "{errors}"
     );
+
+    // So is a text above the size limit.
     let (_, errors, _) = read_shared("posted", &format!("{text}# {}\n", "x".repeat(300_000)));
     assert!(
         errors.to_string().contains("expected at most 131072"),
@@ -608,6 +632,8 @@ inhibit_rules:
 "#,
     );
     let config = parse(&text, &[]).unwrap();
+
+    // The defaults are 5 minutes for `group_interval` and 4 hours for `repeat_interval`.
     let group_by = |labels: &[&str], wait_ms, repeat_interval_ms| {
         let labels = labels.iter().map(|label| (*label).into()).collect();
         Some(GroupBy {
@@ -621,6 +647,8 @@ inhibit_rules:
         config.shared.route.group_by,
         group_by(&["rule"], 30_000, 14_400_000)
     );
+
+    // Each child inherits what it does not set. `...` turns grouping off.
     let children: Vec<_> = config
         .shared
         .route
@@ -636,6 +664,8 @@ inhibit_rules:
             None
         ]
     );
+
+    // The inhibit rule has its defaults too.
     assert_eq!(
         (
             config.shared.inhibit_rules[0].for_ms,
@@ -647,6 +677,8 @@ inhibit_rules:
 
 #[test]
 fn regular_expression_that_yaml_has_folded_is_a_warning() {
+    // Each case has the number of its warnings. YAML turns a line break into a space or keeps it,
+    // which changes a pattern. Breaks outside of a pattern, and escaped breaks, are harmless.
     for (route, expected) in [
         ("condition: >\n      proc.name regex \"a|\n      b\"", 1),
         ("condition: |\n      proc.name regex 'a|\n      b'", 1),
@@ -677,9 +709,12 @@ fn regular_expression_that_yaml_has_folded_is_a_warning() {
     }
 }
 
+/// Spoils each key of the example configuration in turn. The errors must point into the file.
 #[test]
 fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
     use serde_json::{Value, json};
+
+    // Collects each key, with the JSON pointer of the object that has the key.
     fn pointers(value: &Value, pointer: &str, found: &mut Vec<(String, String)>) {
         for (key, value) in value.as_object().into_iter().flatten() {
             found.push((pointer.to_owned(), key.clone()));
@@ -689,6 +724,7 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
             pointers(item, &format!("{pointer}/{index}"), found);
         }
     }
+
     let example =
         tiercel_config::yaml::parse(include_str!("../../../deploy/config/aggregator.yaml"))
             .unwrap()[0]
@@ -696,8 +732,11 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
     let mut keys = Vec::new();
     pointers(&example, "", &mut keys);
     assert!(keys.len() > 50, "found only {} keys", keys.len());
+
     let mut problems = Vec::new();
     for (parent, key) in keys {
+        // Replaces the key or, with `None`, removes it. Returns the place of the marker `WRONG` and
+        // the errors. The marker becomes a nested list, which is the wrong type for every key.
         let with = |key_and_value: Option<(&str, Value)>| {
             let mut changed = example.clone();
             let entries = changed
@@ -723,12 +762,16 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
                     .unwrap_or_default(),
             )
         };
+
+        // A missing key may be fine, but each error about it must name the file.
         problems.extend(
             with(None)
                 .1
                 .into_iter()
                 .filter(|error| !error.starts_with("aggregator.yaml:")),
         );
+
+        // A wrong type and a misspelt key must each be reported in their line.
         for name in [key.clone(), format!("{key}x")] {
             let (place, errors) = with(Some((&name, json!("WRONG"))));
             if !errors.iter().any(|error| error.starts_with(&place)) {

@@ -245,8 +245,11 @@ fn check_node_id(id: Option<&Located<NodeId>>, cluster: &RawCluster, document: &
     }
 }
 
+/// Returns the addresses of the listeners, and reports invalid and duplicate ones to `document`.
 fn listen(raw: RawListen, document: &mut Document) -> Listen {
     let raw = [raw.ingest, raw.raft, raw.http_input, raw.api, raw.api_http];
+
+    // The defaults have the order of `raw`. The empty text means that `api_http` is off.
     let defaults = [
         "127.0.0.1:5050",
         "127.0.0.1:5051",

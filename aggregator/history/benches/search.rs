@@ -34,12 +34,15 @@ const REPETITIONS: u64 = 40;
 /// The slowest of twenty searches may take this long.
 const GOAL: Duration = Duration::from_millis(300);
 
+/// Fills a history, and prints how long lists, histograms and facets take with various conditions.
 fn main() {
     let mut numbers = std::env::args().filter_map(|argument| argument.parse().ok());
     let (alerts, repetitions) = (
         numbers.next().unwrap_or(ALERTS),
         numbers.next().unwrap_or(REPETITIONS),
     );
+
+    // The retention is large enough to keep all alerts.
     let directory = tempfile::tempdir().expect("a temporary directory");
     let retention = Retention {
         age_max: Duration::MAX,
@@ -47,6 +50,8 @@ fn main() {
     };
     let (history, mut writer) =
         History::open_idle(directory.path(), retention).expect("a new history");
+
+    // Write the alerts, evenly spread over the period that ends now.
     let mut writing = Duration::ZERO;
     let mut random = StdRng::seed_from_u64(7);
     let newest_at = SystemTime::now()
@@ -66,6 +71,7 @@ fn main() {
         writing += began_at.elapsed();
     }
     writer.catch_up(true);
+
     let totals = history.stats().totals;
     let micros = writing.as_secs_f64() * 1e6 / alerts as f64;
     println!(
@@ -87,6 +93,8 @@ fn main() {
         prefix: String::new(),
         top: 5,
     };
+
+    // Each condition gets the number of the repetition, so that most searches differ.
     let conditions: [fn(u64) -> String; 7] = [
         |_| "rule exists".to_owned(),
         |n| format!("hostname = host-{n} and priority <= warning"),
@@ -101,8 +109,10 @@ fn main() {
         |_| "\"no alert contains this\"".to_owned(),
         |n| format!("\"proc_name=tool-{n} proc_pname\""),
     ];
+
     let mut is_slow = false;
     for condition in conditions {
+        // Repeats one kind of search with this condition, and prints a row of the table.
         let mut measure = |name: &str, search: &dyn Fn(&Query)| {
             let duration = |n| {
                 let conditions =
@@ -129,6 +139,7 @@ fn main() {
             );
             is_slow |= p95 > GOAL;
         };
+
         measure("list", &|query| {
             history.query(query).expect("a readable history");
         });
@@ -141,6 +152,7 @@ fn main() {
             history.facets(query, &facets).expect("a readable history");
         });
     }
+
     println!(
         "\nfalcosidekick-ui keeps all alerts in the memory of Redis, has no conditions, and exports 10,000 at most."
     );
@@ -150,6 +162,7 @@ fn main() {
     );
 }
 
+/// Returns a random alert with the fields of Falco's default rules.
 fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
     // The smaller of two numbers: some rules, hosts and programs are more frequent than others.
     let mut choose = |count: usize| {
@@ -164,6 +177,8 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         choose(30),
         choose(20_000),
     );
+
+    // The rules have the priorities from error to informational.
     let priority = Priority::ALL[3 + rule % 4];
     let command = format!(
         "tool-{tool} --user user-{user} --input /var/log/app-{}.log item-{item}",
@@ -199,6 +214,8 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
             },
         ),
     ];
+
+    // As in Falco, the message repeats the values of the fields.
     let listed: Vec<String> = values
         .iter()
         .map(|(name, value)| format!("{}={value}", name.replace('.', "_")))
@@ -207,6 +224,7 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         "Unexpected activity number {rule} was detected in a workload | {}",
         listed.join(" ")
     );
+
     let mut fields: Vec<_> = values
         .map(|(name, value)| (name.into(), FieldValue::Text(value.into())))
         .into();
@@ -222,6 +240,7 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         tags: Arc::from(["container".into(), "mitre_execution".into()]),
         processes: Vec::new(),
     };
+
     let outcome = match item % 5 {
         0 => AlertOutcome::Notified {
             receivers: Arc::from(["pager".into(), "chat".into()]),
@@ -229,6 +248,7 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         1 => AlertOutcome::RateLimited,
         _ => AlertOutcome::NoRoute,
     };
+
     Record {
         incident: None,
         id: AlertId {

@@ -187,6 +187,7 @@ impl<M: Members> Replica<M> {
         };
         check.through = own.through;
 
+        // An empty or damaged block has no digest, so no member is asked about it.
         let mut others = self.members.others();
         others.retain(|node| own.digest.is_some() && !check.failures.contains_key(node));
         for node in others {
@@ -385,7 +386,8 @@ struct PageBuilder {
 }
 
 impl PageBuilder {
-    /// Adds the alerts of these blocks that are in the span, and shortens the span at the limits.
+    /// Adds the alerts of these blocks that are in the span of the page. If the page reaches its
+    /// maximum number of alerts or bytes, its span is shortened to end at the last alert that fits.
     fn add(mut self, blocks: &[Arc<Block>]) -> Result<Self, HistoryError> {
         let bytes_max =
             ARCHIVE_PAGE_BYTES_MAX.max(self.alerts_max.saturating_mul(ARCHIVE_ALERT_BYTES)) as u64;

@@ -44,8 +44,8 @@ impl Backend for Store {
         self.page(query, PAGE_TIME_MAX)
     }
 
-    /// Alerts without a spool can get the same ID again after a new log has started. The later
-    /// alert with that ID is returned.
+    /// Returns the alerts with these IDs that match the filter. Alerts without a spool can get the
+    /// same ID again after a new log has started; the later alert with that ID is returned.
     fn find(
         &self,
         alert_ids: &[AlertId],
@@ -172,6 +172,8 @@ impl Store {
             })
         })?;
 
+        // A full page continues after its last alert, and a search that ran out of time where it
+        // stopped.
         let next_cursor = alerts
             .last()
             .filter(|_| alerts.len() >= query.limit)

@@ -147,6 +147,8 @@ impl Segments {
         let _changing = lock(&self.changing);
         self.remove_damaged_blocks()?;
 
+        // The holes between the known spans are filled. An empty span at the very end makes
+        // everything after the last segment a hole too.
         let end = Span::at(Span::ALL.through);
         let known = self
             .list()

@@ -250,6 +250,8 @@ mod tests {
             k8s_pod_name: "web-0".to_owned(),
             tags: ",a,b,".to_owned(),
         };
+
+        // The alerts at times 1 and 2 are counted, and then replayed as after a crash.
         let mut table = SeriesTable::default();
         [1, 2, 1, 2]
             .into_iter()
@@ -271,6 +273,8 @@ mod tests {
     fn number_of_series_is_limited_and_no_alert_is_lost() {
         let mut table = SeriesTable::default();
         let total = SERIES_WITH_OVERFLOW_MAX as u64 + 500;
+
+        // Each alert has a new rule and pod, except the last alert, which repeats the first.
         for (at, n) in (1..).zip((0..total).chain([0])) {
             count(
                 &mut table,
@@ -279,11 +283,15 @@ mod tests {
                 &format!("pod {n}"),
             );
         }
+
+        // The alerts beyond the limit share one further series.
         assert_eq!(table.counts.len(), SERIES_WITH_OVERFLOW_MAX + 1);
         assert_eq!(
             table.counts.values().map(|count| count.alerts).sum::<u64>(),
             total + 1
         );
+
+        // An existing series keeps counting when the table is full.
         assert_eq!(
             table
                 .counts

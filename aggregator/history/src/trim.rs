@@ -37,6 +37,9 @@ impl Segments {
             let _changing = lock(&self.changing);
             self.remove_damaged_blocks()?;
             let segments = self.list();
+
+            // Expired alerts are removed first. Then alerts are evicted while the history is too
+            // large. Merging comes last.
             if let Some(segment) = segments
                 .iter()
                 .find(|segment| self.is_overdue(segment, now))

@@ -104,17 +104,20 @@ async fn rejected_by(
     }
 }
 
-/// Returns a small alert with a new ID, which tells the readers of the archive what may be missing.
-///
-/// It has the current time, because some services reject old alerts; and the fields that nearly all
-/// alerts have, because a server that rejects those accepts nothing.
+/// Creates the alert that tests whether an archive accepts anything at all, after it has rejected
+/// the alert with the ID `rejected`. The message tells readers of the archive which alert may be
+/// missing. `first` is the first alert of the batch, and is only the template for a new ID.
 fn test_alert(first: &ArchiveAlert, rejected: &str) -> ArchiveAlert {
     let message = format!(
         "This archive has rejected alert {rejected}. If it is missing, the history has it."
     );
+
+    // The alert has the current time, because some services reject old alerts.
     let now = UnixMillis::from(SystemTime::now());
     let mut alert = internal_alert(TEST_RULE, Priority::Informational, &message, now);
 
+    // The alert gets the fields that nearly all alerts have, with dummy values. A server that
+    // rejects these fields would reject real alerts too.
     let fields = &mut alert.fields;
     fields.extend(
         COMMON_TEXTS
@@ -158,8 +161,10 @@ mod tests {
     use super::*;
     use crate::{examples, testing};
 
-    /// Sends alerts 1 to 3 one by one to a server that answers 400 to some requests, counted from 1.
-    /// Returns what happened to each, and what the server has stored.
+    /// Sends alerts 1 to 3 one by one to a server that answers 400 if `is_rejected` says so. That
+    /// function gets the number of the request (from 1), the name of the alert, and the alert. The
+    /// name is the alert's number, or `t` for a test alert. Returns what happened to each of the
+    /// three alerts, and the names of all alerts that the server has stored.
     async fn check(
         is_rejected: fn(usize, &str, &ArchiveAlert) -> bool,
     ) -> (Vec<&'static str>, String) {
@@ -180,6 +185,7 @@ mod tests {
             stored.push_str(&name);
             StatusCode::OK.into_response()
         });
+
         let archive = testing::archive("webhook", &format!("url: '{url}'"));
         let mut results = Vec::new();
         for sequence in 1..=3 {

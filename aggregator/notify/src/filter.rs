@@ -111,6 +111,9 @@ mod tests {
         let entry =
             format!("matchers: [priority <= error, hostname = web-1], file: {{path: {path}}}");
         let archive = testing::receivers(&entry).archive("test").unwrap().clone();
+
+        // Only the second alert matches: the first is not severe enough, and the third has another
+        // host.
         let alerts = [
             (1, Priority::Warning, "web-1"),
             (2, Priority::Error, "web-1"),
@@ -128,10 +131,13 @@ mod tests {
                 ..example
             }
         });
+
+        // A batch without any matching alert succeeds too.
         crate::store_or_give_up(&*archive, &alerts[..1])
             .await
             .unwrap();
         crate::store_or_give_up(&*archive, &alerts).await.unwrap();
+
         let stored = std::fs::read_to_string(&file).unwrap();
         let stored: Vec<_> = stored
             .lines()

@@ -84,6 +84,7 @@ impl TestServer {
         (url, server)
     }
 
+    /// Records each HTTP request of a connection, and responds as `behaviour` says.
     async fn answer(&self, mut stream: TcpStream, behaviour: Behaviour) -> std::io::Result<()> {
         let mut received = Vec::new();
         loop {
@@ -145,6 +146,7 @@ impl TestServer {
                 Behaviour::Hangs => return std::future::pending().await,
                 Behaviour::Closes => return Ok(()),
                 Behaviour::TalksForever => {
+                    // The announced length is so large that the body never ends.
                     let head = format!(
                         "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{ACCEPTED}",
                         usize::MAX >> 2
@@ -168,6 +170,8 @@ fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
         .map(|(_, value)| value)
 }
 
+/// Sends `alert` through the receiver `test` and describes the result. A notifier gets one finding,
+/// and an archive gets a batch of two alerts.
 async fn send(receivers: &Receivers, alert: &Arc<Alert>) -> String {
     let result = if let Some(notifier) = receivers.get("test") {
         let Content::Finding(finding) = examples::finding().content else {
@@ -302,7 +306,8 @@ fn values(head: &str, body: &[u8]) -> Result<Vec<Value>, String> {
         .map_err(|error| format!("{error}: {head}{text}"))
 }
 
-/// Returns where the credentials of the example are.
+/// Returns which part of a request carries the credentials, such as `URL`, `body` or the name of a
+/// header. `secrets` are the secrets that the receiver was configured with.
 fn credentials(head: &str, body: &str, secrets: &[String]) -> String {
     let authorization = header(head, "authorization").unwrap_or_default();
     let basic = authorization
@@ -318,7 +323,8 @@ fn credentials(head: &str, body: &str, secrets: &[String]) -> String {
     if authorization.starts_with("AWS4-HMAC-SHA256 Credential=") {
         return "signature".to_owned();
     }
-    // The URL of a service with one address is made from examples.
+
+    // If a service has a fixed URL, the example values in its path have the token `my-token`.
     let has_secret = |text: &str| {
         text.contains("my-token") || secrets.iter().any(|secret| text.contains(secret))
     };
@@ -369,13 +375,16 @@ fn options(kind: &dyn Kind) -> &'static [&'static str] {
     }
 }
 
-/// Returns a line of the table, and what is not as expected.
+/// Runs one kind of HTTP receiver against servers that accept, fail and misbehave. Returns its line
+/// in the table of capabilities, and a text with each expectation that it has missed.
 async fn check(kind: &dyn Kind) -> (String, String) {
     let name = kind.name();
     let mut problems = String::new();
     let Content::Finding(finding) = examples::finding().content else {
         unreachable!("the example is a finding")
     };
+
+    // First, a server accepts an alert. The request shows the credentials and the template.
     let (url, server) = TestServer::start(Behaviour::Accepts).await;
     let keys = properties(&mut kind.schema(&mut SchemaGenerator::default())).clone();
     let has_text = keys.contains_key("text");
@@ -394,6 +403,8 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         &send(&receivers, &finding.alert).await,
         "delivered",
     );
+
+    // The name of each file in the directory stands for a secret (see `from_example`).
     let secrets = std::fs::read_dir(directory.path())
         .unwrap()
         .map(|entry| entry.unwrap().file_name());
@@ -440,17 +451,22 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         .iter()
         .any(|id| format!("{text}{content:?}").contains(id));
     let content = content.len();
+
+    // `send` gives an archive two alerts, and one request was taken from the server above.
     let is_batch =
         receivers.archive("test").is_some() && server.requests.lock().unwrap().is_empty();
     let [batch, id, resolve] = [is_batch, has_id, resolves(&receivers, &server).await]
         .map(|is| if is { "yes" } else { "-" });
 
+    // Second, each behaviour of a server must lead to the expected result of the delivery.
     for (behaviour, expected) in EXPECTED {
         let (url, server) = TestServer::start(behaviour).await;
         let (_directory, receivers) = from_example(kind, &url, options);
         let found = send(&receivers, &finding.alert).await;
         let requests = server.requests.lock().unwrap().clone();
-        // Some read the response to find alerts that were rejected.
+
+        // Some receivers read the response to find rejected alerts. They may retry if the response
+        // never ends.
         if behaviour != Behaviour::TalksForever || found != "retry, may have arrived" {
             expect(&format!("{behaviour:?}"), &found, expected);
         }
@@ -466,6 +482,7 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         );
     }
 
+    // Third, a huge alert must give a valid body within the length limits of the service.
     let (url, server) = TestServer::start(Behaviour::Accepts).await;
     let (_directory, receivers) = from_example(kind, &url, options);
     expect(

@@ -428,6 +428,8 @@ documentation of the service. No test uses an account of a hosted service.
                 modes.join(" or ")
             )
             .unwrap();
+
+            // The options that all HTTP receivers share are listed only for `webhook`.
             let shared = HttpOptions::json_schema(&mut generator);
             let is_http = name != "webhook" && schema["properties"].get("url").is_some();
             let is_own = |key: &str| {
@@ -481,6 +483,8 @@ documentation of the service. No test uses an account of a hosted service.
         let (mut keys, mut problems) = (0, Vec::new());
         for kind in kinds() {
             let lines: Vec<String> = kind.example().lines().map(str::to_owned).collect();
+
+            // A line without indentation starts a key. `with` replaces that key and its value.
             for (index, line) in lines
                 .iter()
                 .enumerate()
@@ -493,12 +497,18 @@ documentation of the service. No test uses an account of a hosted service.
                         .is_none_or(|it| it.starts_with(char::is_alphabetic))
                 });
                 let with = |new: &[String]| [&lines[..index], new, &lines[end.unwrap()..]].concat();
+
+                // Without the key, `errors_in` asserts that there is a receiver or else an error.
                 errors_in(kind.name(), &with(&[]));
+
+                // A misspelt key and a wrong type must each be reported in the line of the key.
                 for (wrong, expected) in [
                     (format!("{key}x: a"), "unknown key"),
                     (format!("{key}: [[]]"), "expected"),
                 ] {
                     let errors = errors_in(kind.name(), &with(std::slice::from_ref(&wrong)));
+
+                    // The options begin in line 3 of the file.
                     let place = format!("receivers.yaml:{}:", index + 3);
                     if !errors
                         .iter()
@@ -512,6 +522,8 @@ documentation of the service. No test uses an account of a hosted service.
         }
         assert!(keys > 100, "found only {keys} keys");
         assert!(problems.is_empty(), "{}", problems.join("\n"));
+
+        // A required key that is missing is reported at the kind of the receiver.
         let errors = errors_in("s3", &["region: eu-west-1".to_owned()]);
         assert_eq!(errors, ["receivers.yaml:2:3: missing key `[0].s3.bucket`"]);
     }

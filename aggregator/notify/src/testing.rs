@@ -128,6 +128,8 @@ pub(crate) async fn proxy_with_tls(directory: &Path, host: &str, port: u16) -> H
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy_url = format!("http://{}", listener.local_addr().unwrap());
+
+    // The proxy accepts any `CONNECT` request, and then passes on the decrypted bytes.
     let relay = async |acceptor: TlsAcceptor, mut client: tokio::net::TcpStream, port| {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
@@ -183,14 +185,16 @@ pub(crate) fn free_port() -> u16 {
     tiercel_ports::free_address().unwrap().port()
 }
 
-/// Builds a receiver with the name `test` from the example of its kind, with further lines. Its
-/// secrets are files with their own names, and its server is `url`.
+/// Builds a receiver named `test` from the documented example of `kind` and the lines in `more`. It
+/// sends to `url`. Its secrets are files in the returned directory, and most contain their own file
+/// name.
 pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDir, Receivers) {
     let directory = tempfile::tempdir().unwrap();
     let preset = presets::all()
         .iter()
         .find(|preset| Kind::name(*preset) == kind.name());
-    // The path of the service stays.
+
+    // If the service has a fixed URL, its path is kept and only its host is replaced.
     let path = preset.and_then(Preset::service_path).unwrap_or_default();
     let mut lines = vec![format!("url: {url}{path}"), "timeout: 5s".to_owned()];
     if [
@@ -217,6 +221,8 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
             .any(|key| line.starts_with(key))
     };
     lines.extend(example.filter(|line| !is_replaced(line)));
+
+    // Each path of a secret is replaced by that of a new temporary file.
     for line in &mut lines {
         while let Some((start, rest)) = line.split_once("/etc/tiercel/secrets/") {
             let (name, end) = rest.split_at(rest.find(['}', ',']).unwrap_or(rest.len()));

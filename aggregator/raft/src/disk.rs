@@ -85,6 +85,7 @@ impl DiskTrend {
         }
         trend.latest = writes;
 
+        // The statistics are totals since the start, so those from before this hour are subtracted.
         let seconds = (writes.seconds_total - trend.before.seconds_total).max(0.0);
         let count = (writes.writes - trend.before.writes).max(1);
         let mean = Duration::from_secs_f64(seconds / count as f64);
@@ -133,6 +134,9 @@ mod tests {
                 }),
             );
         };
+
+        // The writes and their seconds are running totals. Hour 0 has 10 writes in 0.01 s, and hour
+        // 1 has 10 more in 0.1 s. At their ends, 100 and 50 of the 200 bytes are free.
         record(0, 0, 0.0, 200);
         record(60_000, 10, 0.01, 100);
         record(HOUR_MS, 20, 0.11, 50);
@@ -147,6 +151,9 @@ mod tests {
             },
         ];
         assert_eq!(trend.hours(), hours);
+
+        // After many hours without writes, only the last 24 hours are kept, and the newest has a
+        // mean of 0.
         (2..40).for_each(|hour| record(hour * HOUR_MS, 20, 0.11, 50));
         assert_eq!(
             (trend.hours().len(), trend.hours()[23].write_us),

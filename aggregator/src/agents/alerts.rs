@@ -59,6 +59,9 @@ impl AgentAlerts {
         };
 
         let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
+
+        // `is_notified` means that the agent was reported as gone. The alert about its return names
+        // the heartbeat before the gap.
         let reported_heartbeat = if known.is_notified { &before } else { &last };
         let fields = vec![
             text("agent.boot_id", &known.report.boot_id),

@@ -41,8 +41,9 @@ pub(super) struct LivenessTracker {
     /// Since when this node has checked the agents without a gap. No timeout starts earlier.
     since: Instant,
     checked_at: Option<Instant>,
-    /// The last heartbeat of each agent that is new, or listed and not yet reported as gone. The
-    /// value is `None` until this leader receives a heartbeat of the agent.
+    /// The last heartbeat of each agent that the leader watches: new agents, and agents in the
+    /// replicated state that were not yet reported as gone. The value is `None` until this leader
+    /// receives a heartbeat of the agent.
     heartbeats: BTreeMap<Text, Option<LastHeartbeat>>,
 }
 
@@ -101,6 +102,8 @@ impl LivenessTracker {
             self.restart_timeouts(agents, now.here);
         }
 
+        // This pass collects the updates, and forgets the agents that need no more watching.
+        // `known` is what the replicated state has about an agent.
         let mut updates = Vec::new();
         let since = self.since;
         self.heartbeats.retain(|name, last| {
@@ -108,7 +111,7 @@ impl LivenessTracker {
             let last_seen = last.as_ref().map_or(since, |last| last.at.max(since));
             let is_missed = now.here.saturating_duration_since(last_seen) >= offline_after;
             if is_missed && known.is_none_or(|known| known.is_notified) {
-                // The agent was removed from the list, or receivers were already notified.
+                // The agent was removed from the state, or was already reported as gone.
                 return false;
             }
 
@@ -139,8 +142,8 @@ impl LivenessTracker {
                 });
             }
 
-            // A new agent that does not fit into the full list is no longer tracked, so that it is
-            // reported once for each heartbeat and not at each check.
+            // If the state has no room for a new agent, the agent is forgotten here. It then causes
+            // one update for each heartbeat, and not one at each check.
             known.is_some() || !agents.are_full()
         });
         updates
@@ -241,7 +244,8 @@ mod tests {
             self.liveness.record(vec![heartbeat], self.now(second).here);
         }
 
-        /// Runs a check and commits its changes; returns them as text.
+        /// Runs a check at this second and commits its changes. Describes each change as `AGENT
+        /// CHANGE`, followed by the end of the rule name if the change raises an alert.
         fn check(&mut self, second: u64) -> Vec<String> {
             let now = self.now(second);
             let updates =
@@ -260,6 +264,8 @@ mod tests {
                 format!("{} {change}{}", updates.agent, notified.unwrap_or_default())
             };
             let notified = updates.iter().map(describe).collect();
+
+            // The command needs a policy, whose values do not matter here.
             let policy = Policy {
                 dedup_window_ms: 1,
                 rule_rate_per_minute: 9,

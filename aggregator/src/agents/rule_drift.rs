@@ -84,6 +84,7 @@ impl RuleDrift {
         let agents = state.agents();
         self.0.retain(|name, _| agents.get(name).is_some());
 
+        // Agents with the same digest of their rules become companions of each other.
         let by_digest = connected_agents_by_digest(state);
         for names in by_digest.values().filter(|names| names.len() > 1) {
             self.pair_up(names, now);
@@ -95,6 +96,9 @@ impl RuleDrift {
                 .map_or(0, Vec::len)
         };
         let bundle_of = |name: &str| state.rule_bundles().report_of(name).assigned;
+
+        // An agent drifts if it is alone with its rules, while its companion has the same bundle
+        // assigned and still shares its rules with others.
         let mut outliers = Vec::new();
         for (name, companion) in &mut self.0 {
             let pair = agents.get(name).zip(agents.get(&companion.name));
@@ -197,9 +201,10 @@ mod tests {
 
     use super::*;
 
-    /// Each word is one minute and has the digest of each agent: in upper case with a new version,
-    /// `-` if it has stopped. `1` is that of a bundle for this agent. Returns the reported agents
-    /// with the minute.
+    /// Plays a history of heartbeats, and returns the agents reported for drift as `web-N@MINUTE`.
+    /// Each word of `minutes` is one minute. Its Nth character, from 0, is the digest of the rules
+    /// of agent `web-N`. An upper-case letter also means a new version of the agent, `-` means that
+    /// it has stopped, and `1` means that it has its own rule bundle.
     fn reported(minutes: &str) -> String {
         let (mut state, mut drift, start) =
             (State::default(), RuleDrift::default(), Instant::now());
@@ -252,11 +257,8 @@ mod tests {
                     action: UserAction::ChangeBundles(report),
                 });
             }
-            for outlier in drift.check(
-                &state,
-                Duration::from_mins(2),
-                start + Duration::from_mins(minute),
-            ) {
+            let grace = Duration::from_mins(2);
+            for outlier in drift.check(&state, grace, start + Duration::from_mins(minute)) {
                 drift.set_reported(&outlier.name);
                 reported.push(format!("{}@{minute}", outlier.name));
             }

@@ -127,6 +127,7 @@ pub(super) async fn start(
 }
 
 impl Core {
+    /// Opens the history, starts the Raft node, and starts the ingestion of alerts.
     async fn start(
         config: &Config,
         settings: ClusterConfig,
@@ -141,7 +142,8 @@ impl Core {
         // The shared settings from the file apply only until the cluster has stored a version of
         // them.
         let config = CurrentConfig::new(config.shared.clone());
-        sync::use_version(&cluster, &config, false).await;
+        let is_reload = false;
+        sync::use_version(&cluster, &config, is_reload).await;
 
         let parser = Parser::new(config.clone()).with_custom_data(custom);
         let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()));
@@ -318,7 +320,9 @@ fn custom_data(config: &Config) -> CustomData {
     }
 }
 
-/// Without `cluster.members`, the node forms a cluster of one at its actual listen addresses.
+/// Returns the Raft settings of this node. A node that has joined a cluster ignores
+/// `cluster.members`. Any other node without that list forms a cluster of one at its actual listen
+/// addresses.
 fn cluster_config(config: &Config, identity: NodeIdentity, listeners: &Listeners) -> ClusterConfig {
     let NodeIdentity { node, has_joined } = identity;
     let cluster = &config.cluster;

@@ -204,6 +204,8 @@ impl<M: Members> ArchiveWorker<M> {
                 return Ok(self.record_failure(after, &source));
             }
         };
+
+        // After a success, the batch size grows back. `archive_next` applies the upper limit.
         self.batch_alerts_max *= 2;
         self.record_success(&given_up);
 
@@ -211,6 +213,9 @@ impl<M: Members> ArchiveWorker<M> {
         if let Some(warning) = archive.take_warning() {
             components.warn(&self.component, &warning, LOSS_SHOWN);
         }
+
+        // The cursors count alerts. If they are further apart than the batch is long, alerts are
+        // missing.
         let sent = alerts.len() as u64;
         if through.number > after.number + sent {
             let reason = "it has missed alerts that no member has in its history";

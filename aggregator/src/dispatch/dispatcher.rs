@@ -162,6 +162,9 @@ impl Dispatcher {
                 count = attempts.len(),
                 "expired claims of the previous leader"
             );
+
+            // An expired attempt may have arrived, so it is not repeated for at-most-once
+            // receivers.
             let (failed, attempts) = attempts
                 .into_iter()
                 .partition(|(id, _)| self.is_at_most_once(*id));

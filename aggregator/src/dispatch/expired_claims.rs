@@ -73,6 +73,9 @@ mod tests {
         let claims = [claim(1, theirs), claim(2, own)];
         let start = Instant::now();
         let mut expired_claims = ExpiredClaims::default();
+
+        // The claim of the other leader expires 8,800 ms after this leader first sees it: its 8,000
+        // ms plus a tenth. The leader's own claim is never returned.
         assert_eq!(expired_claims.find(claims, own, start), []);
         assert_eq!(
             expired_claims.find(claims, own, start + Duration::from_millis(8_799)),

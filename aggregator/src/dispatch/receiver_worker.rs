@@ -265,6 +265,8 @@ impl ReceiverWorker {
             Err(failure) => failure,
         };
 
+        // `after` is the pause that the receiver has asked for. A rejected alert may be tried
+        // again, but any other rejected notification is final.
         let error = cut(failure.to_string());
         let (after, may_have_arrived, rejection) = match failure {
             DeliveryError::Retryable {
@@ -289,6 +291,8 @@ impl ReceiverWorker {
         let component = Component::name_of_receiver(receiver);
         let components = self.claim_store.cluster.components();
         let now = self.claim_store.now();
+
+        // The notification is given up for one of three reasons, and is otherwise retried.
         let (reason, why) = if rejection == Some(Rejection::Final) {
             (
                 FailureReason::Rejected,

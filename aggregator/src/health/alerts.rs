@@ -115,6 +115,7 @@ impl Outages {
     }
 }
 
+/// Returns the internal alert that reports the state of a component of a member or an agent.
 fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     let (rule, priority) = match component.state {
         State::Failed => ("Tiercel internal: component failed", Priority::Error),

@@ -63,6 +63,7 @@ struct Monitor {
 }
 
 impl Monitor {
+    /// Updates the components of this node, and tracks the outages of all members and agents.
     async fn round(&mut self) {
         let health = self.cluster.health();
         self.update_history();
@@ -180,6 +181,7 @@ impl Monitor {
             recent.map(|(receiver, _)| receiver.clone()).collect()
         });
 
+        // Each round renews the warning, so it ends five rounds after the dead letters are gone.
         for receiver in recent
             .iter()
             .filter(|receiver| receivers.get(receiver).is_some())

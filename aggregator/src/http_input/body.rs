@@ -179,8 +179,11 @@ mod tests {
 
     #[test]
     fn valid_documents_are_found_beside_invalid_ones() {
+        // Each check has a body and the documents that are found in it. A blank body has none.
         check("", &[]);
         check(" \n", &[]);
+
+        // Objects can follow each other and span lines. An invalid part does not hide the others.
         check("{\"a\":1}\n", &["{\"a\":1}"]);
         check(
             "{\"a\":1}{\"a\":2} {\"a\":3}\r\n\r\n{\"a\":4}",
@@ -196,6 +199,8 @@ mod tests {
         );
         check("{\"a\":1} trailing text", &["{\"a\":1}", "invalid"]);
         check("text", &["invalid"]);
+
+        // The items of an array are documents, even if the array is cut off.
         check("[]", &[]);
         check(
             " [{\"a\":1}, 2,\n{\"a\":3}]",
@@ -205,6 +210,8 @@ mod tests {
             "[{\"a\":1}, {\"a\":2}, {\"a\":",
             &["{\"a\":1}", "{\"a\":2}", "invalid"],
         );
+
+        // A byte order mark is ignored.
         check("\u{feff}{\"a\":1}", &["{\"a\":1}"]);
     }
 

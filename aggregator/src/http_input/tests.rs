@@ -124,6 +124,9 @@ async fn custom_fields_and_tags_are_added_to_each_alert() {
     let alert = r#"{"rule": "r", "priority": "Error", "time": "2026-01-02T03:04:05Z", "output_fields": {"proc.name": "sh", "proc.aname[2]": "init"}, "tags": ["z", "host"]}"#;
     assert_eq!(server.post(alert).await.status(), StatusCode::OK);
     assert_eq!(server.get("/test").await.0, StatusCode::OK);
+
+    // The custom field `proc.name` replaces that of the alert, and brackets in names are replaced.
+    // The test alert from `/test` gets the custom fields too.
     let taken = server.cluster.taken.lock().unwrap();
     let documents = taken
         .iter()
@@ -145,7 +148,8 @@ async fn senders_need_the_token() {
             .post(url)
             .body(testing::falco_json(1, "web-1"))
     };
-    // As Falco does with the URL in its configuration.
+
+    // Falco can send the token only as the password in its URL.
     let falco = server
         .url
         .replace("http://", &format!("http://falco:{secret}@"));
@@ -166,6 +170,8 @@ async fn senders_need_the_token() {
     }
     assert_eq!(server.get("/test").await.0, StatusCode::UNAUTHORIZED);
     assert_eq!(server.get("/healthz").await.0, StatusCode::OK);
+
+    // Three posts and `/test` were rejected for their token, and two posts were stored.
     assert_eq!(server.inputs.rejected_alerts()[0], ("token", 4));
     assert_eq!(server.cluster.taken.lock().unwrap().len(), 2);
 }
@@ -225,6 +231,7 @@ async fn tls_is_used_with_a_certificate() {
         .concat();
     let identity = Identity::from_pem(identity.as_bytes()).unwrap();
 
+    // A client without a certificate is accepted only if the server has no CA for clients.
     for client_ca in [None, Some(&*ca)] {
         let tls = https_config(&server.certificate, &server.key, client_ca).unwrap();
         let server = TestServer::open_with(Some(tls), CustomData::default(), None);
@@ -269,6 +276,8 @@ async fn any_path_accepts_an_alert() {
         );
     }
     assert_eq!(server.cluster.taken.lock().unwrap().len(), paths.len());
+
+    // Other methods than POST fail. Only PUT counts as a rejected alert.
     for path in ["/", "/falco/", "/api/v1/events"] {
         let expected = (
             StatusCode::BAD_REQUEST,
@@ -347,6 +356,8 @@ async fn all_alerts_of_a_request_are_stored() {
 #[tokio::test]
 async fn rejected_alerts_are_reported() {
     let server = TestServer::open();
+
+    // Each invalid body has the reason under which it is counted, and a part of the response.
     for (body, reason, error) in [
         ("", "body", "the body is empty"),
         ("[]", "body", "the body is empty"),
@@ -377,6 +388,7 @@ async fn rejected_alerts_are_reported() {
     }
     assert!(server.cluster.taken.lock().unwrap().is_empty());
 
+    // The valid alerts before and after a broken line are stored.
     let partly = format!(
         "{}\n{{\"rule\":\n{}",
         testing::falco_json(1, "web-1"),
@@ -389,6 +401,8 @@ async fn rejected_alerts_are_reported() {
         server.inputs.rejected_alerts()[1..5],
         [("method", 0), ("body", 2), ("json", 2), ("alert", 2)]
     );
+
+    // The metrics count the text that was no JSON, and the broken line.
     let metrics = server.get("/metrics").await.1;
     assert!(
         metrics.contains("tiercel_aggregator_http_input_alerts_rejected_total{reason=\"json\"} 2"),
@@ -432,6 +446,8 @@ async fn alert_of_any_size_is_stored() {
             r#"{{"output_fields":{{"ka.req.configmap.obj":"{value}"}},"priority":"Critical","rule":"Large"}}"#
         )
     };
+
+    // An alert of up to 6 MiB is stored with its large field truncated.
     for bytes in [300_000, 1_500_000, 6 << 20] {
         assert_eq!(server.post(alert(bytes)).await.status(), StatusCode::OK);
         let stored = server.cluster.taken.lock().unwrap().pop().unwrap();
@@ -440,6 +456,8 @@ async fn alert_of_any_size_is_stored() {
             "(ka.req.configmap.obj)"
         );
     }
+
+    // A body above the limit is rejected. The server may close the connection before it responds.
     let response = server
         .client
         .post(&server.url)
@@ -496,6 +514,7 @@ async fn other_paths_match_falcosidekick() {
         "Test rule"
     );
 
+    // Without a leader, the node is not ready but still healthy.
     {
         let mut status = server.cluster.status.lock().unwrap();
         (status.leader, status.last_quorum_contact_ms) = (None, None);

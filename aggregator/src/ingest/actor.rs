@@ -104,6 +104,7 @@ impl BatcherActor {
             .store(self.batcher.pending_bytes() as u64, Ordering::Relaxed);
     }
 
+    /// Proposes the submissions as one command, and tells the batcher when the proposal has ended.
     fn propose(
         &mut self,
         urgency: Urgency,

@@ -426,6 +426,8 @@ mod tests {
 
     #[test]
     fn estimated_size_is_at_least_the_encoded_size() {
+        // The items have long texts, large numbers and many targets, so that every part of the
+        // estimate matters.
         let group = Grouping {
             key: tiercel_state::GroupKey(u128::MAX),
             labels: vec![
@@ -481,6 +483,8 @@ mod tests {
         for item in items {
             let stored = postcard::to_stdvec(&item).unwrap().len();
             let estimated = item_bytes(&item);
+
+            // The estimate must never be too low, and may be a few kilobytes too high.
             assert!(
                 (stored..=stored + ITEM_OVERHEAD_BYTES + 4_000).contains(&estimated),
                 "{estimated} for {stored}"

@@ -45,6 +45,8 @@ impl BundleSync {
         }
     }
 
+    /// Reports the agent's rule bundle to the cluster, and sends the agent its assigned bundle,
+    /// each only if it has changed. A status without labels is ignored.
     async fn sync(&self, status: Option<&v1::BundleStatus>) -> anyhow::Result<()> {
         if status.is_some_and(|status| status.labels.is_empty())
             || self.changes(status) == Changes::default()

@@ -87,7 +87,8 @@ impl CertificateUses {
 }
 
 impl Uses {
-    /// Records a heartbeat from this address and boot ID.
+    /// Records a heartbeat from this address and boot ID. A reconnecting agent does not return to
+    /// its previous connection, so repeated returns prove that two machines share the certificate.
     fn see(&mut self, connection: (SocketAddr, Text), now: Instant) {
         if now > self.returned_at + REMEMBERED {
             self.returns = 0;
@@ -130,12 +131,14 @@ impl Uses {
 mod tests {
     use super::*;
 
-    /// A heartbeat every five seconds. Each letter is a connection; small letters are of one
-    /// machine, and each capital letter is of another one that claims the same boot ID. Returns `!`
-    /// for each heartbeat with a fault.
+    /// Plays heartbeats of one agent, five seconds apart, and returns `!` for each heartbeat with a
+    /// fault and `.` for the others. Each letter names the connection of a heartbeat. All small
+    /// letters are on one machine, and each capital letter is another machine with the same boot
+    /// ID.
     fn faults(heartbeats: &str) -> String {
         let (mut uses, start) = (CertificateUses::default(), Instant::now());
         let fault = |(number, letter): (u64, u8)| {
+            // The letter is the port. A capital letter is also the last byte of the IP address.
             let address = (
                 [
                     10,

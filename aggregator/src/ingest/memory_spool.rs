@@ -82,6 +82,7 @@ impl MemorySpool {
         &self,
         alerts: Vec<StoredAlert>,
     ) -> Result<oneshot::Receiver<Result<(), ProposeError>>, ProposeError> {
+        // The request reserves its size in the spool, with one permit for each KiB.
         let bytes = alerts.iter().map(|alert| alert.body.len()).sum::<usize>();
         let kib = u32::try_from(bytes / 1024 + 1).unwrap_or(u32::MAX);
         let room = self
@@ -192,6 +193,8 @@ impl Forwarder {
         self.batch.iter().map(|request| request.bytes).sum()
     }
 
+    /// Proposes the alerts of the current requests as one batch, and advances the sequence if the
+    /// cluster accepts the batch.
     async fn submit(&mut self) -> Result<(), ProposeError> {
         let origin = Origin::Spool {
             node: self.owner.clone(),
@@ -204,9 +207,10 @@ impl Forwarder {
         let alerts = self.batch.iter().flat_map(|request| &request.alerts);
         let items = alerts.cloned().map(Item::Alert).collect();
 
+        let is_forwarded = false;
         let admitted = self
             .submitter
-            .submit(vec![Batch { origin, items }], false)
+            .submit(vec![Batch { origin, items }], is_forwarded)
             .await?;
         match admitted.replies.first() {
             Some(BatchReply::Accepted { through }) => {

@@ -273,16 +273,20 @@ mod tests {
             command_line: "sh".into(),
             user: "root".into(),
         });
+
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
         let plain = parser.validate(&alert, testing::agent("web-1")).unwrap();
         let stored = parser
             .with_custom_data(custom)
             .validate(&alert, testing::agent("web-1"))
             .unwrap();
+
         assert_eq!(
             stored.decode().unwrap().field("cluster"),
             Some(&FieldValue::Text("prod".into()))
         );
+
+        // Adding the fields must not lose the processes of the alert.
         assert!(!plain.processes.is_empty() && stored.processes == plain.processes);
     }
 
@@ -308,7 +312,11 @@ mod tests {
             honor_hostnames: vec!["kubernetes".into()],
             ..route.into()
         });
-        let check = |sender: Sender, reported: &str, hostname: &str, is_kept: bool| {
+
+        // Validates an alert with the host name `reported`, and expects that it is stored with
+        // `hostname`. If the name is replaced, the field `REPORTED_HOSTNAME` must hold the reported
+        // name instead of the value that the sender has put there.
+        let check = |sender: Sender, reported: &str, hostname: &str, is_replaced: bool| {
             let before = parser.replaced_hostnames();
             let mut alert = Alert::from_falco_json(&testing::falco_json(1, reported)).unwrap();
             alert
@@ -317,13 +325,15 @@ mod tests {
             let stored = parser.validate(&alert, sender).unwrap();
             let alert = stored.decode().unwrap();
             assert_eq!((&*stored.hostname, &*alert.hostname), (hostname, hostname));
-            let field = if is_kept { reported } else { "forged" };
+            let field = if is_replaced { reported } else { "forged" };
             assert_eq!(
                 alert.field(REPORTED_HOSTNAME),
                 Some(&FieldValue::Text(field.into()))
             );
-            assert_eq!(parser.replaced_hostnames() - before, u64::from(is_kept));
+            assert_eq!(parser.replaced_hostnames() - before, u64::from(is_replaced));
         };
+
+        // The name of another host is replaced with the name of the agent.
         for reported in [
             "db-1",
             "web-10",
@@ -334,17 +344,25 @@ mod tests {
         ] {
             check(testing::agent("web-1"), reported, "web-1", true);
         }
+
+        // Case does not matter, and one of the two names may lack the domain.
         for reported in ["web-1", "WEB-1", "web-1.example.org"] {
             check(testing::agent("web-1"), reported, reported, false);
         }
         check(testing::agent("web-1.example.org"), "web-1", "web-1", false);
+
+        // Another domain means another host.
         check(
             testing::agent("web-1.example.org"),
             "web-1.example.com",
             "web-1.example.org",
             true,
         );
+
+        // An alert without a host name gets the name of the agent.
         check(testing::agent("web-1"), "", "web-1", false);
+
+        // Agents in `honor_hostnames` and senders that are not agents may name any host.
         check(testing::agent("kubernetes"), "node-7", "node-7", false);
         check(
             Sender {
@@ -397,14 +415,16 @@ mod tests {
     #[test]
     fn reserved_spool_id_is_rejected() {
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
-        let parse = |spool: u8| {
+
+        // Parses a valid batch whose spool ID repeats this byte. The ID of all zeros is reserved.
+        let parse = |byte: u8| {
             let items = vec![v1::Item {
                 kind: Some(v1::item::Kind::SkippedRange(v1::SkippedRange {
                     count: 1,
                     ..v1::SkippedRange::default()
                 })),
             }];
-            let spool_id = vec![spool; 16].into();
+            let spool_id = vec![byte; 16].into();
             parser.batch(
                 &"web-1".into(),
                 v1::Batch {
@@ -416,6 +436,7 @@ mod tests {
                 },
             )
         };
+
         assert!(parse(1).is_ok());
         let error = parse(0).unwrap_err().to_string();
         assert!(

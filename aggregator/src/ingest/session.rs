@@ -115,6 +115,8 @@ impl Session {
         }
     }
 
+    /// Handles the requests of the agent and sends the responses, until the stream ends or the
+    /// agent is revoked.
     async fn serve(
         &mut self,
         mut requests: Requests,
@@ -124,6 +126,8 @@ impl Session {
         let mut ended = false;
         let mut membership = self.submitter.membership();
         let mut revocations = self.submitter.cluster.revocations_version();
+
+        // The loop checks the revocations once at its start, too.
         revocations.mark_changed();
 
         while !ended || !self.unanswered.is_empty() {
@@ -139,8 +143,9 @@ impl Session {
                 Ok(()) = membership.changed() => self.send_members(),
                 Ok(()) = revocations.changed() => {
                     // A revoked agent is recorded as stopped, so that it can join again at once.
+                    let is_stopping = true;
                     check_revocation(&self.submitter.cluster, &self.peer)
-                        .inspect_err(|_| self.record_heartbeat(true))?;
+                        .inspect_err(|_| self.record_heartbeat(is_stopping))?;
                 }
                 request = requests.next(), if !ended && self.unanswered.len() < UNANSWERED_BATCHES_MAX => {
                     match request {

@@ -31,6 +31,7 @@ fn write_exporter(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCo
     }
 }
 
+/// Writes the numbers of alerts with the metric name and the labels of falcosidekick.
 fn write_sidekick(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCount)]) {
     // falcosidekick has no label for tags, so series that differ only in tags are added up.
     let mut sums: BTreeMap<SeriesLabels, u64> = BTreeMap::new();

@@ -167,10 +167,18 @@ mod tests {
         exposition
             .family(gauge("plain", "Nothing special."))
             .sample(&[], 7);
+
+        // Backslashes, quotes and line breaks in a label must be escaped.
         let mut samples = exposition.family(counter("labelled_total", "With labels."));
         samples.sample(&[("path", "C:\\x \"y\"\nz"), ("empty", "")], 1);
+
+        let bounds = [0.5, 1.0];
+        let at_most = [1, 2];
+        let count = 3;
+        let sum = 7.25;
         let mut samples = exposition.family(histogram("took_seconds", "In time."));
-        samples.histogram(&[("receiver", "pager")], &[0.5, 1.0], &[1, 2], 3, 7.25);
+        samples.histogram(&[("receiver", "pager")], &bounds, &at_most, count, sum);
+
         expect![[r#"
             # HELP plain Nothing special.
             # TYPE plain gauge

@@ -61,6 +61,8 @@ impl Metrics {
         self.render(has_events)
     }
 
+    /// Returns all metrics in the text format of Prometheus. The series that count alerts by rule
+    /// and host are included only with `has_events`.
     fn render(&self, has_events: bool) -> String {
         let mut exposition = Exposition::default();
         let status = self.view.status();

@@ -83,8 +83,9 @@ impl NoQuorumState {
         }
     }
 
-    /// Selects notifications for batches that cannot be committed. `alone_for` is how long this
-    /// node has been without a leader.
+    /// Selects the notifications that this node sends by itself, because the cluster cannot commit
+    /// these batches: one for each critical finding and configured receiver, within a rate limit.
+    /// `alone_for` is how long this node has been without a leader.
     pub(super) fn choose<'a>(
         &mut self,
         config: &NoQuorum,
@@ -95,10 +96,14 @@ impl NoQuorumState {
         if alone_for < config.after {
             return Vec::new();
         }
+
+        // The outage goes on, so the time until sent notifications are forgotten must not run.
         self.over_since = None;
 
+        // The token bucket enforces the rate limit. Its clock counts from `started_at`.
         let elapsed = now.saturating_duration_since(self.started_at);
-        let time = Timestamp(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
+        let bucket_time = Timestamp(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
+
         let critical_alerts = batches
             .flat_map(alerts)
             .filter(|(_, alert)| alert.priority <= Priority::Critical);
@@ -117,7 +122,7 @@ impl NoQuorumState {
                         now.saturating_duration_since(*at) >= RETRY_AFTER
                     }
                 };
-                if is_due && self.token_bucket.take(time) {
+                if is_due && self.token_bucket.take(bucket_time) {
                     self.notifications.insert(key, NotificationState::Sending);
                     notifications.push(PendingNotification {
                         receiver: target.receiver.clone(),
@@ -215,10 +220,10 @@ impl NoQuorumState {
 
 /// The alerts of a batch with their IDs. Alerts without a sequence get a placeholder.
 fn alerts(batch: &Batch) -> impl Iterator<Item = (AlertId, &StoredAlert)> {
-    let mut passed = 0;
+    let mut next_offset = 0;
     batch.items.iter().filter_map(move |item| {
-        let before = passed;
-        passed += item.sequences();
+        let offset = next_offset;
+        next_offset += item.sequences();
         let Item::Alert(alert) = item else {
             return None;
         };
@@ -234,7 +239,7 @@ fn alerts(batch: &Batch) -> impl Iterator<Item = (AlertId, &StoredAlert)> {
                 spool: *spool,
                 generation: *generation,
                 lane: *lane,
-                sequence: first.plus(before),
+                sequence: first.plus(offset),
             },
             Origin::Direct => direct_id(alert, Sequence(0)),
         };
@@ -280,6 +285,8 @@ mod tests {
         let now = Instant::now();
         let (mut state, config) = (NoQuorumState::new(now), config());
         let batch = batch("pager", 0..1);
+
+        // The node sends nothing until it has been without a leader for `AFTER`.
         assert_eq!(
             state.choose(&config, [&batch].into_iter(), AFTER / 2, now),
             []
@@ -297,8 +304,11 @@ mod tests {
             [],
             "the attempt is in progress"
         );
+
+        // A failed attempt is repeated, but only after `RETRY_AFTER`.
         let finding = &notifications[0].alert;
-        state.done(finding, &"pager".into(), false, now);
+        let has_arrived = false;
+        state.done(finding, &"pager".into(), has_arrived, now);
         assert_eq!(
             state.choose(&config, [&batch].into_iter(), AFTER, now),
             [],
@@ -308,7 +318,10 @@ mod tests {
             state.choose(&config, [&batch].into_iter(), AFTER, now + RETRY_AFTER),
             notifications
         );
-        state.done(finding, &"pager".into(), true, now);
+
+        // A delivered notification is not repeated.
+        let has_arrived = true;
+        state.done(finding, &"pager".into(), has_arrived, now);
         assert_eq!(
             state.choose(&config, [&batch].into_iter(), AFTER, now + AFTER),
             []
@@ -338,12 +351,16 @@ mod tests {
     fn notifications_above_the_rate_limit_are_left_to_the_quorum() {
         let now = Instant::now();
         let (mut state, config) = (NoQuorumState::new(now), config());
+
+        // Of 100 findings, only as many as the limit of one minute are sent and delivered.
         let mut batches = [batch("pager", 0..100)];
         let notifications = state.choose(&config, batches.iter(), AFTER, now);
         assert_eq!(notifications.len(), PER_MINUTE_MAX as usize);
         notifications
             .iter()
             .for_each(|pending| state.done(&pending.alert, &pending.receiver, true, now));
+
+        // A minute later, as many again are chosen. These attempts stay in progress.
         assert_eq!(
             state
                 .choose(&config, batches.iter(), AFTER, now + MINUTE)
@@ -351,6 +368,7 @@ mod tests {
             PER_MINUTE_MAX as usize
         );
 
+        // Only the delivered findings are marked. The cluster notifies about all others later.
         state.mark(&mut batches);
         let already_notified =
             |item: &Item| matches!(item, Item::Alert(alert) if alert.targets[0].already_notified);
@@ -372,7 +390,12 @@ mod tests {
         let batch = batch("pager", 0..1);
         let notifications = state.choose(&config, [&batch].into_iter(), AFTER, now);
         state.done(&notifications[0].alert, &"pager".into(), true, now);
+
+        // One notification was delivered. There is no summary while the node has no leader.
         assert_eq!(state.poll(&config, AFTER, now), None);
+
+        // `Duration::ZERO` without a leader means that the quorum is back. The summary is returned
+        // until it is marked as reported.
         let summary = Summary {
             since: now,
             until: now,
@@ -389,6 +412,8 @@ mod tests {
             (state.poll(&config, Duration::ZERO, now), state.delivered()),
             (None, 1)
         );
+
+        // After `REMEMBERED_FOR` with a quorum, the node forgets what it has sent.
         state.poll(&config, Duration::ZERO, now + REMEMBERED_FOR);
         assert_eq!(
             state.choose(&config, [&batch].into_iter(), AFTER, now + REMEMBERED_FOR),

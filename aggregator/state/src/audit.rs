@@ -187,6 +187,7 @@ mod tests {
 
     #[test]
     fn number_and_size_of_entries_are_limited() {
+        // Record one entry too many, each with a text of twice the allowed size.
         let mut log = AuditLog::default();
         for number in 0..=ENTRIES_MAX {
             let change = Change::new("create silence", number, "", "é".repeat(TEXT_BYTES_MAX));
@@ -197,6 +198,8 @@ mod tests {
             });
         }
         assert_eq!(log.iter().count(), ENTRIES_MAX);
+
+        // The newest entry comes first. Its text is cut, and the mark for the cut takes 3 bytes.
         let latest = log.iter().next().unwrap();
         assert_eq!(
             (&*latest.change.object, latest.change.after.len()),
@@ -204,6 +207,7 @@ mod tests {
         );
         assert_eq!(latest.author.to_string(), "token ci");
 
+        // A user cannot push an action out of the log by repeating another action.
         let entry = |name: &str, action: &str| AuditEntry {
             at: UnixMillis(0),
             author: Author::new(AuthorKind::User, name),

@@ -63,6 +63,7 @@ fn only_agents_without_heartbeats_are_reported() {
             panic!()
         };
 
+        // Three agents connect to different members. Only `alive` keeps sending heartbeats.
         let alive = Agent::connect(&bench, one, "alive").await.unwrap();
         let beating = actix::spawn(async move {
             loop {
@@ -79,6 +80,9 @@ fn only_agents_without_heartbeats_are_reported() {
                 || (state(&bench, other, name) == Some(AgentState::Connected)).then_some(());
             wait_until("all nodes to list the agent", is_listed).await;
         }
+
+        // `killed` vanishes, and `stopped` says goodbye. Each notification is written as the last
+        // word of its rule and the name of the agent.
         drop(killed);
         stopped.leave().await;
 
@@ -99,6 +103,8 @@ fn only_agents_without_heartbeats_are_reported() {
             (notified(&receiver) == expected).then_some(())
         })
         .await;
+
+        // The new leader also notices when the heartbeats of `alive` end.
         beating.abort();
         wait_until("the new leader to miss one", || {
             notified(&receiver)
@@ -122,13 +128,18 @@ fn agent_that_restarts_with_other_rules_is_reported() {
             node.submitter.parser().clone(),
             MemorySpool::start(node.submitter.clone()),
         );
+
+        let grace = Duration::from_millis(300);
         report_rule_drift(
             node.cluster.clone(),
             parser,
             spool,
-            Duration::from_millis(300),
+            grace,
             Default::default(),
         );
+
+        // The three web agents share their rules. The database has always had its own, which must
+        // not be reported.
         let mut agents = Vec::new();
         for (name, rules) in [
             ("database", "own"),
@@ -141,6 +152,8 @@ fn agent_that_restarts_with_other_rules_is_reported() {
             agents.push(agent);
         }
         wait_until("the agents to be listed", || state(&bench, id, "web-3")).await;
+
+        // web-3 restarts with other rules. The only notification must be that its rules differ.
         agents.pop().unwrap().leave().await;
         wait_until("the shutdown", || {
             state(&bench, id, "web-3").filter(|state| *state == AgentState::Stopped)

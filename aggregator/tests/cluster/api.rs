@@ -59,7 +59,7 @@ fn session_is_valid_on_every_member_until_it_ends() {
             .map(|id| format!("{}/api/v1", serve(&bench, id)))
             .collect();
         let admin = client(&bench, ClientRole::Admin, "root");
-        // A client whose certificate the cluster does not need.
+        // Without a valid session, this client is known by the name in its certificate, "browser".
         let browser = client(&bench, ClientRole::Viewer, "browser");
         let user = json!({"name": "ada", "role": "analyst", "password": "correct horse battery"});
         assert_eq!(
@@ -73,6 +73,7 @@ fn session_is_valid_on_every_member_until_it_ends() {
             StatusCode::OK
         );
 
+        // Logs in as ada, and returns the session cookie.
         let log_in = async |url: &str| {
             let login = json!({"name": "ada", "password": "correct horse battery"});
             let response = browser
@@ -108,6 +109,8 @@ fn session_is_valid_on_every_member_until_it_ends() {
                 name(&urls[2], session).await,
             ]
         };
+
+        // A session from one member is valid on all.
         let session = log_in(&urls[0]).await;
         for url in &urls {
             assert_eq!(
@@ -116,6 +119,8 @@ fn session_is_valid_on_every_member_until_it_ends() {
                 "immediately, on every member"
             );
         }
+
+        // Logging out everywhere, from a second session, ends the first session too.
         let other = log_in(&urls[1]).await;
         let log_out = browser
             .delete(format!("{}/session?everywhere=true", urls[2]))
@@ -127,6 +132,7 @@ fn session_is_valid_on_every_member_until_it_ends() {
             "only the certificate remains"
         );
 
+        // Disabling the user also ends the session on every member.
         let session = log_in(&urls[2]).await;
         let disable = admin
             .patch(format!("{}/users/ada", urls[1]))
@@ -148,6 +154,7 @@ fn changes_need_a_permission_and_have_the_name_of_the_sender() {
         let viewer = client(&bench, ClientRole::Viewer, "vera");
         let analyst = client(&bench, ClientRole::Analyst, "ada");
 
+        // A viewer may change nothing.
         let silence = json!({"matchers": ["rule = x"], "endsAt": "2999-01-01T00:00:00Z", "createdBy": "vera"});
         for (path, body) in [
             ("/api/v2/silences", &silence),
@@ -168,6 +175,8 @@ fn changes_need_a_permission_and_have_the_name_of_the_sender() {
                 .unwrap();
             assert_eq!(response.status(), StatusCode::FORBIDDEN, "{path}");
         }
+
+        // An analyst may create the silence. Its author is ada, although the body names vera.
         let made = analyst
             .post(format!("{url}/api/v2/silences"))
             .json(&silence)
@@ -201,7 +210,8 @@ fn changes_need_a_permission_and_have_the_name_of_the_sender() {
     });
 }
 
-/// Reads events until one has this name, and returns its data and the last ID.
+/// Reads server-sent events until one has this name. Returns the data of that event, and the last
+/// event ID that was read.
 async fn next_event(stream: &mut Response, name: &str) -> (Value, String) {
     let (mut text, mut id) = (String::new(), String::new());
     loop {
@@ -211,6 +221,8 @@ async fn next_event(stream: &mut Response, name: &str) -> (Value, String) {
             .unwrap()
             .unwrap();
         text.push_str(std::str::from_utf8(&chunk).unwrap());
+
+        // An empty line ends an event. The incomplete rest waits for the next chunk.
         let (complete, rest) = text.rsplit_once("\n\n").unwrap_or(("", &text));
         let mut data = None;
         for event in complete.split("\n\n") {
@@ -252,6 +264,8 @@ fn findings_and_streams_continue_on_another_member() {
                 .await
                 .unwrap()
         };
+
+        // Open a stream of events on one follower.
         let start = get(&one, "/api/v1/findings").await;
         let mut stream = analyst
             .get(format!(
@@ -262,6 +276,8 @@ fn findings_and_streams_continue_on_another_member() {
             .await
             .unwrap();
 
+        // Three alerts make two findings. The stream shows them, and so does the other follower,
+        // where `noise` comes first with its two alerts.
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(
             agent.send(1, &["shell", "noise", "noise"]).await,
@@ -276,6 +292,7 @@ fn findings_and_streams_continue_on_another_member() {
             "{open}"
         );
 
+        // A finding that is resolved on one follower is resolved on the other, and in the stream.
         let fingerprint = &open["findings"][0]["fingerprint"];
         let status = json!({"fingerprints": [fingerprint], "status": "resolved", "classification": "benign", "note": "backup"});
         let set = analyst
@@ -297,6 +314,7 @@ fn findings_and_streams_continue_on_another_member() {
             }
         };
 
+        // After the leader fails, the stream continues on the other member from the last event ID.
         bench.kill(leader);
         let next = bench.settle().await;
         let mut agent = Agent::connect(&bench, next, "web-2").await.unwrap();

@@ -114,7 +114,8 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
         }
         let leader = bench.leader().await;
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
-        // Archives also receive duplicates.
+        // The archive is down at first, and gets all 20 alerts when it is back. Archives also
+        // receive duplicates.
         assert_eq!(agent.send(1, &["shell"; 20]).await, Answer::Ack(20));
         wait_until("a failed attempt", || {
             (archive.requests() > 0).then_some(())
@@ -126,6 +127,8 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
         })
         .await;
 
+        // The archive stores the next 10 alerts but never responds, and the leader fails. The next
+        // leader has to send these 10 again.
         archive.set(Behaviour::Hang);
         assert_eq!(agent.send(21, &["read"; 10]).await, Answer::Ack(30));
         wait_until("a batch without response", || {
@@ -170,6 +173,8 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
         for id in bench.ids() {
             bench.start_with(id, archive.receivers()).await;
         }
+
+        // Each round replaces the oldest member while an agent sends batches of 20 alerts.
         let (mut members, mut acked) = (vec![1, 2, 3], 0);
         let stats = |bench: &Bench, id| bench.node(id).history.as_ref().unwrap().stats();
         for _ in 0..3 {
@@ -185,6 +190,8 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             };
+
+            // Send enough batches for a snapshot, and keep sending during the replacement.
             send(35).await;
             assert!(bench.node(leader).cluster.status().snapshot_index.is_some());
             bench.kill(old);
@@ -204,6 +211,8 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
                 new
             };
             let (new, ()) = tokio::join!(replace, send(20));
+
+            // The new member must get all alerts, including those that the log no longer has.
             members.push(new);
             wait_until("the copy", || {
                 (stats(&bench, new).totals.records == acked).then_some(())
@@ -211,9 +220,11 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
             .await;
             assert!(
                 stats(&bench, new).dropped_records > 0,
-                "the log still had all alerts"
+                "the log should have lacked some alerts"
             );
         }
+
+        // When the archive is back, it gets every alert exactly once.
         archive.set(Behaviour::Store);
         let leader = bench.leader().await;
         let progress = || {
@@ -228,6 +239,8 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
         .await;
         let stored = archive.stored();
         assert!(stored.len() as u64 == acked && stored.values().all(|count| *count == 1));
+
+        // The history of each new member has the same alerts as the archive.
         for id in members {
             let history = bench.node(id).history.as_ref().unwrap().backend();
             let (mut query, mut found) = (
@@ -253,7 +266,8 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
     });
 }
 
-/// Also at once after a snapshot, and whatever keeps the others from copying.
+/// A member cannot be removed while it has alerts that the others lack, whatever has kept the
+/// others from copying them.
 #[test]
 fn last_member_with_the_whole_history_is_not_removed() {
     run(async {
@@ -266,6 +280,8 @@ fn last_member_with_the_whole_history_is_not_removed() {
         let leader = bench.leader().await;
         let node = bench.ids().into_iter().find(|id| *id != leader).unwrap();
         let received_at = tiercel_raft::wall_clock();
+
+        // Makes the history of a member skip the first `number` alerts, as a snapshot would.
         let lose = |id, number| {
             let latest = ArchiveCursor {
                 received_at,
@@ -275,6 +291,8 @@ fn last_member_with_the_whole_history_is_not_removed() {
             };
             bench.node(id).history.as_ref().unwrap().skip_to(latest);
         };
+
+        // The other members lack 100 alerts. `node` must stay whether it has all of them or one.
         let remove = Operation::Remove { node, force: false };
         bench
             .ids()
@@ -296,7 +314,7 @@ fn last_member_with_the_whole_history_is_not_removed() {
                 "{error}"
             );
         }
-        // Alerts that no member has are no reason to keep one.
+        // Once `node` lacks these alerts too, it may be removed.
         lose(node, 100);
         bench.operate(leader, remove).await;
     });

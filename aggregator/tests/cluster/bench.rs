@@ -182,6 +182,7 @@ impl Bench {
         self.folder.path().join(format!("aggregator-{id}.yaml"))
     }
 
+    /// Starts a member with all its services, on a runtime of its own so that a test can kill it.
     async fn start_node(&mut self, id: NodeId, current: CurrentConfig) {
         let has_archive = current.get().receivers.archives().next().is_some();
         let history = (self.has_history || has_archive).then(|| {
@@ -191,6 +192,7 @@ impl Bench {
         let sink: Arc<dyn AlertSink> = history
             .clone()
             .map_or_else(|| Arc::new(NoSink) as _, |history| history as _);
+
         let runtime = Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
@@ -213,6 +215,8 @@ impl Bench {
             })
         };
         let cluster = cluster.await.unwrap();
+
+        // Serve the other members and the agents.
         let submitter = ingest::start(cluster.clone(), Parser::new(current.clone()), None);
         let stop = CancellationToken::new();
         {
@@ -254,6 +258,8 @@ impl Bench {
             .unwrap();
             agents::start(cluster.clone(), submitter.clone(), stop.clone());
         }
+
+        // Copy missing alerts from the other members, and feed the archives.
         if let Some(history) = &history {
             let _entered = runtime.enter();
             let replica = history.replica(tiercel_aggregator::history::Peers(cluster.clone()));
@@ -265,6 +271,7 @@ impl Bench {
             );
             archives::start(cluster.clone(), replica, current.clone());
         }
+
         let dispatch = dispatch::start(cluster.clone(), current);
         self.nodes.insert(
             id,
@@ -286,6 +293,8 @@ impl Bench {
         self.add_with(through, Receivers::default()).await
     }
 
+    /// Invites a new member through the member `through`, lets it join, and starts it with these
+    /// receivers. Returns its ID.
     pub(crate) async fn add_with(&mut self, through: NodeId, receivers: Receivers) -> NodeId {
         let expected = self.members.keys().last().unwrap() + 1;
         let name = format!("aggregator-{expected}");
@@ -670,7 +679,8 @@ fn listener(address: &str) -> tokio::net::TcpListener {
     tokio::net::TcpListener::from_std(listener).unwrap()
 }
 
-/// Returns a listener to which a proxy at this address forwards, as over a long distance.
+/// Returns a listener whose connections have this round-trip time. A proxy listens at `address`,
+/// and forwards to the listener with a delay in each direction.
 fn slow_listener(address: &str, round_trip: Duration) -> tokio::net::TcpListener {
     if round_trip.is_zero() {
         return listener(address);

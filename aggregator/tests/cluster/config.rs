@@ -75,6 +75,8 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         let (mut bench, leader, follower) = started("first").await;
         let all = bench.ids();
 
+        // Each configuration is named after its receiver, and `agreed` returns its version. A
+        // change of one member's file becomes version 2 everywhere.
         write(&bench, follower, "second");
         assert_eq!(agreed(&bench, &all, "second").await, 2);
         write(&bench, leader, "second");
@@ -96,6 +98,9 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         assert_eq!(agreed(&bench, &all, "second").await, 2);
         write(&bench, follower, "second");
 
+        // Through the API, a faulty text is rejected, a dry run only lists the changes, and a valid
+        // text becomes version 3.
+        let dry_run = true;
         let directory = tempfile::tempdir().unwrap();
         let url = serve(&bench, follower);
         let admin = client(&bench, ClientRole::Admin, "ada");
@@ -112,7 +117,7 @@ fn members_use_the_latest_change_of_a_file_or_user() {
             status == StatusCode::BAD_REQUEST && message.contains("new.yaml:3:19"),
             "{message}"
         );
-        let (_, change) = post(&admin, &url, &third, true).await;
+        let (_, change) = post(&admin, &url, &third, dry_run).await;
         assert_eq!(
             (change["version"].as_u64(), change["changes"][0].as_str()),
             (Some(2), Some("receivers[second]"))
@@ -153,6 +158,8 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         let second = get("/api/v1/config?version=2").await;
         post(&admin, &url, second["text"].as_str().unwrap(), false).await;
         assert_eq!(agreed(&bench, &all, "second").await, 4);
+
+        // The versions are listed with their authors, the newest first.
         let versions = get("/api/v1/config/versions").await;
         let authors: Vec<_> = versions["versions"]
             .as_array()
@@ -179,10 +186,11 @@ fn each_alert_is_notified_by_one_version() {
         let (bench, leader, follower) = started("before").await;
         write(&bench, follower, "after");
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
+
         let mut sent = 0;
-        // Until some alerts were sent after the change.
-        let mut rest = 10;
-        while rest > 0 {
+        // Send alerts while the change spreads, and ten more batches once the leader uses it.
+        let mut batches_left = 10;
+        while batches_left > 0 {
             let rules: Vec<String> = (0..BATCH)
                 .map(|number| format!("rule {}", sent + number))
                 .collect();
@@ -192,13 +200,17 @@ fn each_alert_is_notified_by_one_version() {
                 Answer::Ack(sent + BATCH)
             );
             sent += BATCH;
-            rest -= u64::from(&*bench.node(leader).config().get().route.receiver == "after");
+            batches_left -=
+                u64::from(&*bench.node(leader).config().get().route.receiver == "after");
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
         wait_until("all deliveries", || {
             (bench.node(leader).cluster.counters().delivered == sent).then_some(())
         })
         .await;
+
+        // Each receiver writes to a file with its name. Returns the rules of the alerts in that
+        // file.
         let rules = |receiver: &str| -> Vec<String> {
             let text = std::fs::read_to_string(bench.config_file(leader).with_file_name(receiver))
                 .unwrap();

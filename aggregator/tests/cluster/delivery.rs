@@ -33,6 +33,8 @@ fn notification_arrives_once_and_is_recorded() {
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
+
+        // The second `shell` is a duplicate, so three alerts cause two notifications.
         assert_eq!(
             agent.send(1, &["shell", "shell", "read"]).await,
             Answer::Ack(3)
@@ -46,6 +48,7 @@ fn notification_arrives_once_and_is_recorded() {
             ),
             (2, 2, 1)
         );
+
         let seen = receiver.seen();
         assert_eq!(seen.len(), 2);
         let Content::Finding(finding) = &seen[0].content else {
@@ -68,6 +71,8 @@ fn notification_arrives_once_and_is_recorded() {
 fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
     run(async {
         let mut bench = Bench::new(1);
+
+        // The receiver rejects the first attempt, fails the second, and accepts the third.
         let receiver = Receiver::new([Behaviour::Reject, Behaviour::Fail]);
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
@@ -117,6 +122,8 @@ fn notification_that_is_rejected_after_another_was_accepted_is_given_up() {
 fn attempt_that_may_have_arrived_is_repeated_with_a_mark() {
     run(async {
         let mut bench = Bench::new(1);
+
+        // The response to the first attempt is lost, and the next attempt never gets one.
         let receiver = Receiver::new([Behaviour::Lose, Behaviour::Hang]);
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
@@ -128,6 +135,8 @@ fn attempt_that_may_have_arrived_is_repeated_with_a_mark() {
             sums.delivered == 2 && sums.retries == 2
         })
         .await;
+
+        // Each of the two notifications has an unmarked attempt and a marked repetition.
         let mut marks: Vec<_> = receiver
             .seen()
             .iter()
@@ -177,6 +186,9 @@ fn next_leader_repeats_what_may_have_arrived_and_says_so() {
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["shell"]).await, Answer::Ack(1));
         wait_until("the first attempt", || receiver.seen().first().cloned()).await;
+
+        // The leader fails while its attempt hangs. The next leader must wait until the claim has
+        // expired before it repeats the notification.
         let claim = bench
             .node(leader)
             .cluster

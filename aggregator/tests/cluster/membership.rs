@@ -35,6 +35,8 @@ fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
             .map(|it| it.member.name)
             .collect();
         assert_eq!(names, ["aggregator-1", "aggregator-2", "aggregator-3"]);
+
+        // A new node joins, and takes over the vote of the leader.
         let new = bench.add(follower).await;
         assert_eq!(
             voters(&bench, leader),
@@ -59,6 +61,8 @@ fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
         expected.remove(&leader);
         assert_eq!(voters(&bench, bench.leader().await), expected);
 
+        // The old leader learns that it was removed. The agent continues, and hears of the new
+        // node.
         let failure = bench.node(leader).cluster.failed().await;
         assert!(
             matches!(&failure, Failure::Removed(reason) if reason.contains("was removed")),
@@ -74,6 +78,8 @@ fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
             3,
             "the new node has what came before it"
         );
+
+        // The audit log has each step, the newest first.
         let audit_log: Vec<_> = bench.node(new).cluster.read(|state| {
             state
                 .audit_log()
@@ -101,6 +107,8 @@ fn node_that_lost_its_disk_must_not_come_back_under_its_id() {
         let wiped = bench.ids().into_iter().find(|id| *id != leader).unwrap();
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["a", "b"]).await, Answer::Ack(2));
+
+        // A follower restarts with an empty disk, and must stop by itself.
         bench.stop(wiped).await;
         bench.wipe(wiped).await;
         bench.start(wiped).await;
@@ -129,6 +137,8 @@ fn change_that_would_leave_no_quorum_is_rejected_with_the_reason() {
         bench.start_all().await;
         let leader = bench.leader().await;
         let others: Vec<_> = bench.ids().into_iter().filter(|id| *id != leader).collect();
+
+        // One follower is dead. Removing the living follower would leave no quorum.
         bench.kill(others[0]);
         let remove = |node| Operation::Remove { node, force: false };
         let rejected = bench
@@ -142,6 +152,7 @@ fn change_that_would_leave_no_quorum_is_rejected_with_the_reason() {
         };
         let expected = "the change would need a quorum of 2 of 2 voters, but only 1 respond";
         assert!(reason.starts_with(expected), "{reason}");
+
         bench.operate(others[1], remove(others[0])).await;
         assert_eq!(
             voters(&bench, leader),
@@ -161,6 +172,7 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["a"]).await, Answer::Ack(1));
 
+        // A member cannot move to the leader's addresses.
         let (raft, ingest) = (
             bench.raft_address(leader).to_owned(),
             bench.ingest_address(leader).to_owned(),
@@ -182,6 +194,7 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
             "{rejected}"
         );
 
+        // The member stops, and gets unused addresses.
         bench.stop(moving).await;
         let (raft, ingest) = bench.rehouse(moving);
         let done = bench
@@ -204,6 +217,8 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
             Answer::Ack(2),
             "the others go on"
         );
+
+        // It returns as the same voter, and the agent hears of its new address.
         bench.start(moving).await;
         bench.settle().await;
         bench.agreed_state().await;
@@ -224,6 +239,8 @@ fn lead_is_handed_over_in_good_order() {
         let mut bench = Bench::new(3);
         bench.start_all().await;
         let leader = bench.leader().await;
+
+        // An operator moves the leadership to another node.
         let target = bench.ids().into_iter().rfind(|id| *id != leader).unwrap();
         let done = bench
             .operate(target, Operation::Transfer { to: Some(target) })
@@ -241,6 +258,8 @@ fn lead_is_handed_over_in_good_order() {
             Answer::Ack(1),
             "through the one that led"
         );
+
+        // The new leader resigns, as it does before it stops.
         bench.node(target).cluster.resign().await;
         assert_ne!(
             bench.leader().await,

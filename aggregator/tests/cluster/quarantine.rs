@@ -39,12 +39,16 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["a"]).await, Answer::Ack(1));
         bench.agreed_state().await;
+
+        // Make the state of one follower differ, by changing a name in its snapshot.
         bench.node(wrong).cluster.snapshot().await.unwrap();
         bench.stop(wrong).await;
         bench.falsify_snapshot(wrong, b"web-1", b"web-9");
         bench.start(wrong).await;
 
-        let next = send_until_quarantine(&bench, &mut agent, wrong, 2).await;
+        // Only that follower is quarantined, and the leader warns about it.
+        let first_sequence = 2;
+        let next = send_until_quarantine(&bench, &mut agent, wrong, first_sequence).await;
         for id in bench.ids() {
             assert_eq!(
                 bench.node(id).cluster.quarantine_reason().is_some(),
@@ -80,6 +84,7 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
         assert!(bench.node(wrong).cluster.leads().is_err());
         bench.start(bystander).await;
 
+        // A new member replaces the quarantined one.
         let leader = bench.leader().await;
         let new = bench.add(leader).await;
         bench
@@ -102,8 +107,10 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
             "nothing acknowledged is missing"
         );
 
+        // The data of the quarantined member cannot be used to recover a cluster.
+        let is_log_lost = false;
         let error = bench
-            .try_recover(wrong, &bench.ids(), false)
+            .try_recover(wrong, &bench.ids(), is_log_lost)
             .await
             .unwrap_err()
             .to_string();

@@ -22,6 +22,7 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
             "three nodes from nothing"
         );
 
+        // Through member 2, add a fourth voter and remove the first.
         let fourth = bench.add(2).await;
         bench
             .operate(
@@ -53,6 +54,8 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
             "with the fourth, without the first"
         );
 
+        // Stop all members, and restore a backup as a new cluster of one. It has the three alerts,
+        // and holds their three notifications.
         bench.node(fourth).cluster.catch_up().await.unwrap();
         let backup = bench.node(fourth).cluster.backup().await.unwrap();
         let old_cluster = bench.node(fourth).cluster.status().cluster_id;
@@ -68,6 +71,8 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
             (restored.counters().accepted, restored.read(State::held_len)),
             (3, 3)
         );
+
+        // Grow to three voters again.
         let fifth = bench.add(fourth).await;
         bench
             .operate(
@@ -89,6 +94,7 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
             )
             .await;
 
+        // Change the CA, and restart one member.
         bench.rotate_certificates();
         bench.stop(fifth).await;
         bench.start(fifth).await;
@@ -114,11 +120,15 @@ fn what_was_owed_when_the_backup_was_made_is_not_sent_until_somebody_says_so() {
     run(async {
         let mut bench = Bench::new(1);
         bench.start_all().await;
+
+        // The backup contains a pending notification about `old`.
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["old"]).await, Answer::Ack(1));
         let backup = bench.node(1).cluster.backup().await.unwrap();
         bench.stop(1).await;
         bench.restore(1, &backup, PendingPolicy::Hold).await;
+
+        // The restored cluster sends the notification about `new`, but holds the old one.
         let receiver = Receiver::new([]);
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
@@ -126,6 +136,8 @@ fn what_was_owed_when_the_backup_was_made_is_not_sent_until_somebody_says_so() {
         assert_eq!(agent.send(1, &["new"]).await, Answer::Ack(1));
         wait_until("the new one", || receiver.seen().first().cloned()).await;
         assert_eq!(bench.node(1).cluster.read(State::held_len), 1);
+
+        // An operator releases the held notification.
         bench
             .operate(
                 1,
@@ -226,26 +238,34 @@ fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
     run(async {
         let mut bench = Bench::new(1);
         bench.start_all().await;
+
+        // The snapshot has `a` and `b`. `c` is only in the log, which is then deleted.
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["a", "b"]).await, Answer::Ack(2));
         bench.node(1).cluster.snapshot().await.unwrap();
         assert_eq!(agent.send(3, &["c"]).await, Answer::Ack(3));
         bench.stop(1).await;
         std::fs::remove_file(bench.snapshots(1).with_file_name("log.redb")).unwrap();
+
+        // Recovery fails unless the operator confirms that the log is lost.
+        let is_log_lost = true;
         let error = bench
-            .try_recover(1, &[], false)
+            .try_recover(1, &[], !is_log_lost)
             .await
             .unwrap_err()
             .to_string();
         assert!(error.contains("log.redb is missing or empty"), "{error}");
+
         // A node with another name is not node 1, even if it uses its ID.
         let error = bench
-            .try_recover_as("aggregator-9", 1, &[], true)
+            .try_recover_as("aggregator-9", 1, &[], is_log_lost)
             .await
             .unwrap_err()
             .to_string();
         assert!(error.ends_with("--lost-members 1"), "{error}");
-        bench.try_recover(1, &[], true).await.unwrap();
+
+        // The recovered node lacks `c`, so it asks the agent for sequence 3.
+        bench.try_recover(1, &[], is_log_lost).await.unwrap();
         bench.start(1).await;
         bench.leader().await;
         assert_eq!(bench.node(1).cluster.counters().accepted, 2);
@@ -268,6 +288,8 @@ fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
         for id in [1, 2, 3] {
             bench.stop(id).await;
         }
+
+        // Node 1 is recovered as a new cluster, but stays off. Nodes 2 and 3 continue the old one.
         bench.recover(1).await;
         for id in [2, 3] {
             bench.start(id).await;
@@ -279,6 +301,8 @@ fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
             Answer::Ack(1),
             "it takes what the new cluster never sees"
         );
+
+        // The old members stop as soon as they meet the new cluster.
         bench.start(1).await;
         for id in [2, 3] {
             let failure = bench.node(id).cluster.failed().await;
@@ -286,6 +310,8 @@ fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
                 matches!(&failure, Failure::Removed(reason) if reason.contains("was restored or recovered without"))
             );
         }
+
+        // The new cluster names the old one as its ancestor, and asks for the alert that it lacks.
         let mut agent = Agent::connect(&bench, 1, "web-2").await.unwrap();
         assert_eq!(agent.send(1, &["b"]).await, Answer::Ack(1));
         assert_eq!(agent.members.ancestors, [late.members.cluster_id]);

@@ -19,6 +19,9 @@ fn alerts_sent_to_any_node_are_counted_once_and_survive_the_leader() {
         let mut bench = Bench::new(3);
         bench.start_all().await;
         let leader = bench.leader().await;
+
+        // `send` takes the sequence of its first alert. Each agent sends three alerts, two of them
+        // twice.
         for id in bench.ids() {
             let name = format!("web-{id}");
             let mut agent = Agent::connect(&bench, id, &name).await.unwrap();
@@ -33,6 +36,8 @@ fn alerts_sent_to_any_node_are_counted_once_and_survive_the_leader() {
                 "with a repeat"
             );
         }
+
+        // After the leader fails, web-1 repeats its third alert and adds a fourth.
         bench.kill(leader);
         let next = bench.leader().await;
         let mut agent = Agent::connect(&bench, next, "web-1").await.unwrap();
@@ -43,6 +48,7 @@ fn alerts_sent_to_any_node_are_counted_once_and_survive_the_leader() {
             "what was acknowledged is known to the next leader"
         );
 
+        // That makes 3 * 3 + 1 accepted alerts, and 3 * 2 + 1 repeated ones.
         let follower = bench
             .ids()
             .into_iter()
@@ -74,6 +80,9 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
         };
         let first = bench.leader().await;
         let follower = bench.ids().into_iter().find(|id| *id != first).unwrap();
+
+        // The leader and a follower each store 200 requests of one to three alerts, 399 alerts in
+        // all. Meanwhile the leader resigns.
         let spools =
             [first, follower].map(|id| MemorySpool::start(bench.node(id).submitter.clone()));
         let mut requests = Vec::new();
@@ -95,6 +104,8 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
                 "after a leadership transfer"
             );
         }
+
+        // A follower stores 100 more alerts. Meanwhile the new leader is killed.
         let second = bench.leader().await;
         let survivor = bench.ids().into_iter().find(|id| *id != second).unwrap();
         let spool = MemorySpool::start(bench.node(survivor).submitter.clone());
@@ -113,6 +124,7 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
                 "after the leader was killed"
             );
         }
+
         assert_eq!(spool.pending_bytes(), 0);
         bench.agreed_state().await;
         assert_eq!(
@@ -152,6 +164,9 @@ fn node_that_was_away_too_long_gets_a_snapshot() {
         let leader = bench.leader().await;
         let away = bench.ids().into_iter().find(|id| *id != leader).unwrap();
         bench.stop(away).await;
+
+        // While the follower is off, the leader takes a snapshot and purges the entries that the
+        // follower lacks.
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         for number in 1..=30 {
             assert_eq!(agent.send(number, &["a"]).await, Answer::Ack(number));
@@ -165,6 +180,7 @@ fn node_that_was_away_too_long_gets_a_snapshot() {
                 .filter(|purged| *purged > 10)
         })
         .await;
+
         bench.start(away).await;
         bench.agreed_state().await;
         assert_eq!(bench.node(away).cluster.counters().accepted, 30);
@@ -183,6 +199,8 @@ fn single_node_is_the_same_after_a_restart() {
             bytes_kept: 0,
         });
         bench.start_all().await;
+
+        // Part of the state is in a snapshot, and the last alert is only in the log.
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         for number in 1..=12 {
             assert_eq!(agent.send(number, &["a"]).await, Answer::Ack(number));
@@ -194,6 +212,7 @@ fn single_node_is_the_same_after_a_restart() {
         assert_eq!(agent.send(13, &["b"]).await, Answer::Ack(13));
         let before = bench.agreed_state().await;
         let cluster_id = bench.node(1).cluster.status().cluster_id;
+
         bench.stop(1).await;
         bench.start(1).await;
         bench.leader().await;
@@ -202,6 +221,8 @@ fn single_node_is_the_same_after_a_restart() {
             (bench.node(1).cluster.read(encode) == before).then_some(())
         })
         .await;
+
+        // The node still knows sequence 13, so it counts only `c` as new.
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         assert_eq!(agent.send(13, &["b", "c"]).await, Answer::Ack(14));
         assert_eq!(bench.node(1).cluster.counters().accepted, 14);
@@ -221,6 +242,8 @@ fn leader_without_a_quorum_takes_nothing_in() {
             bench.node(leader).cluster.leads().err()
         })
         .await;
+
+        // The node rejects its own proposals.
         let tick = Command::Tick { at: UnixMillis(0) };
         let error = bench.node(leader).cluster.propose(tick).await.unwrap_err();
         assert!(
@@ -240,6 +263,8 @@ fn leader_without_a_quorum_takes_nothing_in() {
                 .then_some(())
         })
         .await;
+
+        // An agent is told to retry. An expected sequence of 0 means that no gap is the reason.
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         let answer = agent.send(1, &["shell"]).await;
         assert!(
@@ -277,6 +302,8 @@ fn item_that_is_no_alert_does_not_wedge_the_lane() {
         let mut bench = Bench::new(1);
         bench.start_all().await;
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
+
+        // An invalid alert without a rule and five skipped alerts use up sequences 1 to 6.
         let nameless = v1::Alert {
             priority: 4,
             ..v1::Alert::default()
@@ -321,6 +348,9 @@ fn each_door_opens_only_for_its_role() {
     run(async {
         let mut bench = Bench::new(1);
         bench.start_all().await;
+
+        // Both clients send an empty vote to the Raft port. `InvalidArgument` shows that a client
+        // got past the check of its role, which the agent must not.
         let agent = ClientTls::new(&bench.credentials(Role::Agent, "web-1"));
         let vote = v1::RaftRequest {
             body: Vec::new().into(),
@@ -333,6 +363,7 @@ fn each_door_opens_only_for_its_role() {
             Err(_) => true,
         };
         assert!(rejected, "an agent was accepted on the Raft port");
+
         let peer = ClientTls::new(&bench.credentials(Role::Aggregator, "aggregator-1"));
         let channel = peer.connect(bench.raft_address(1), None).await.unwrap();
         let status = RaftClient::new(channel)
@@ -356,6 +387,8 @@ fn stopped_node_answers_what_it_took_and_hands_leadership_on() {
         bench.start_all().await;
         let leader = bench.leader().await;
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
+
+        // The leader stops while batches are on their way.
         for number in 1..=20 {
             agent.submit(number, &["x"]).await;
         }
@@ -368,6 +401,8 @@ fn stopped_node_answers_what_it_took_and_hands_leadership_on() {
         while let Ok(Answer::Ack(sequence)) = agent.try_answer().await {
             acknowledged = sequence;
         }
+
+        // The next leader has every alert that was acknowledged.
         let next = bench.leader().await;
         assert_ne!(next, leader);
         let accepted = wait_until("the next leader to apply", || {
@@ -376,6 +411,8 @@ fn stopped_node_answers_what_it_took_and_hands_leadership_on() {
         })
         .await;
         assert!(acknowledged > 0 && acknowledged <= accepted);
+
+        // The next leader leads in a later term than the first.
         let seen = wait_until("the others to follow", || {
             match bench.node(next).leadership() {
                 Leadership::Here { term } => Some(term),

@@ -36,6 +36,7 @@ fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
         let mut open = Agent::connect(&bench, follower, "stolen").await.unwrap();
         assert_eq!(open.send(1, &["shell"]).await, Answer::Ack(1));
 
+        // The revocation ends the open stream of the agent, and prevents a renewal.
         let revocation = NewRevocation {
             role: Role::Agent,
             name: "stolen".into(),
@@ -56,6 +57,7 @@ fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
         let backup = cluster.backup().await.unwrap();
         drop(cluster);
 
+        // The member that missed the revocation runs alone, and must not renew the certificate.
         bench.stop(follower).await;
         bench.stop(leader).await;
         bench.start(away).await;
@@ -66,6 +68,7 @@ fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
         );
         bench.stop(away).await;
 
+        // A cluster that is restored from the backup refuses this agent, but no other.
         bench.restore(leader, &backup, PendingPolicy::Send).await;
         bench.start(leader).await;
         bench.leader().await;
@@ -95,6 +98,8 @@ fn one_certificate_on_two_machines_at_different_members_raises_an_alert() {
             leader.submitter.parser().clone(),
             stop.clone(),
         );
+
+        // Two machines with different boot IDs connect as web-1, one to each follower.
         let mut machines = Vec::new();
         for follower in bench
             .ids()
@@ -118,6 +123,9 @@ fn one_certificate_on_two_machines_at_different_members_raises_an_alert() {
                 .iter()
                 .any(|it| it.alert_json.contains("two machines use"))
         };
+
+        // The machines send heartbeats in turn until the alert is raised. The test fails if 100
+        // heartbeats are not enough.
         for (beats, machine) in machines
             .iter()
             .cycle()

@@ -32,6 +32,8 @@ fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
         }
         let leader = bench.leader().await;
         let follower = bench.ids().into_iter().find(|id| *id != leader).unwrap();
+
+        // The first attempt fails, so the notification about `noise` stays pending.
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["noise"]).await, Answer::Ack(1));
         wait_until("a failed attempt", || {
@@ -39,6 +41,7 @@ fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
         })
         .await;
 
+        // A silence, set through a follower, cancels that notification.
         let silence = silence(&bench, follower, "rule = noise");
         let id = silence.id;
         let asked = &bench.node(follower).cluster;
@@ -53,6 +56,7 @@ fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
             "who answers shows it too"
         );
 
+        // The next `noise` is silenced, and only `shell` is delivered.
         assert_eq!(agent.send(2, &["noise", "shell"]).await, Answer::Ack(3));
         wait_until("the other alert", || {
             (bench.node(leader).cluster.counters().delivered == 1).then_some(())
@@ -79,6 +83,7 @@ fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
             "the one attempt before, and what is not silenced"
         );
 
+        // The next leader knows the silence, and can end it once.
         bench.kill(leader);
         let next = bench.leader().await;
         bench

@@ -132,6 +132,7 @@ impl Agent {
         }
     }
 
+    /// Runs one process of the agent, which produces and sends alerts until it is asked to restart.
     async fn run(&self, lanes: &mut [VecDeque<Stream>; 3], generation: u64) {
         let (sender, mut events) = mpsc::channel(64);
         let addresses = self.nodes.iter().map(ToString::to_string).collect();
@@ -144,6 +145,7 @@ impl Agent {
             requests: None,
             events: sender,
         };
+
         let mut next_alert_at = Instant::now();
         while self.counts.restarts_asked.load(Ordering::Relaxed) < generation {
             let now = Instant::now();
@@ -151,6 +153,7 @@ impl Agent {
                 process.produce();
                 next_alert_at += up_to(ALERT_MS_MAX);
             }
+
             let has_sent = process.act(now);
             self.counts
                 .waiting
@@ -158,6 +161,9 @@ impl Agent {
             if has_sent {
                 continue;
             }
+
+            // Wait for an event of the connection until the next tick or alert is due, but between
+            // 1 and 500 ms. Events of earlier connections are ignored.
             let alert_at = (now < self.busy_until).then_some(next_alert_at);
             let wake_at = process
                 .uplink
@@ -277,6 +283,7 @@ impl Process<'_> {
         }
     }
 
+    /// Sends the next batch of unsent alerts of the lane.
     fn send(&mut self, lane: Lane, now: Instant) {
         let Some(stream) = self.lanes[lane.index()]
             .iter_mut()
@@ -289,6 +296,7 @@ impl Process<'_> {
             stream.alerts.len().min(stream.sent + BATCH_ALERTS_MAX),
         );
         stream.sent = end;
+
         let item = |alert: &Alert| v1::Item {
             kind: Some(v1::item::Kind::Alert(alert.into())),
         };
@@ -300,9 +308,11 @@ impl Process<'_> {
             spool_id: id.spool.0.to_vec().into(),
             generation: id.generation.0,
             lane: id.lane.number(),
+            // Sequences start at 1, indexes at 0.
             first_sequence: first as u64 + 1,
             items,
         };
+
         self.uplink.handle(
             Input::Sent {
                 stream: id,

@@ -27,6 +27,8 @@ impl Simulation {
     pub(super) async fn meddle(&mut self) -> &'static str {
         let random = &mut rand::rng();
         tokio::time::sleep(up_to(PAUSE_MS_MAX)).await;
+
+        // The width of each range is the weight of its fault.
         let fault = match random.random_range(0..23) {
             20 => self.meddle_with_history().await,
             21..23 => {
@@ -93,11 +95,13 @@ impl Simulation {
         "repaired power"
     }
 
-    /// Damages a history or replaces its node, but only if the others have all its alerts: nothing
-    /// survives the loss of its last copy.
+    /// Cuts the power of a random node, and then damages its history or replaces the node. It does
+    /// the latter only if the other nodes have all its alerts, because nothing survives the loss of
+    /// its last copy. Returns the name of the fault.
     async fn meddle_with_history(&mut self) -> &'static str {
         let at = rand::rng().random_range(0..self.nodes.len());
         self.nodes[at].cut_power(&self.setup).await;
+
         let mut histories: Vec<_> = self
             .nodes
             .iter()
@@ -115,6 +119,7 @@ impl Simulation {
         {
             return "power cut";
         }
+
         // Agents know only the first members, so one replacement is enough.
         if rand::rng().random()
             && self
@@ -132,6 +137,7 @@ impl Simulation {
             ));
             return "replaced member";
         }
+
         history.damage();
         self.power_on().await;
         "damaged history"
@@ -156,10 +162,13 @@ impl Simulation {
         }
     }
 
+    /// Cuts, degrades or repairs the network at random, and returns the name of the fault.
     fn meddle_with_lan(&mut self) -> &'static str {
         let random = &mut rand::rng();
         let lan = &self.setup.lan;
         let ids: Vec<NodeId> = self.nodes.iter().map(|node| node.id).collect();
+
+        // All directed connections between the nodes.
         let ways = || {
             ids.iter()
                 .flat_map(|from| ids.iter().map(move |to| (*from, *to)))
@@ -171,13 +180,17 @@ impl Simulation {
         });
         let chosen = leader.map_or(ids[0], |leader| leader.id);
         match random.random_range(0..8) {
+            // Cut the chosen node off in both directions, or in only one.
             0 => lan.cut(ways().filter(|(from, to)| *from == chosen || *to == chosen)),
             1 => lan.cut(ways().filter(|(from, _)| *from == chosen)),
             2 => lan.cut(ways().filter(|(_, to)| *to == chosen)),
+            // Split the nodes into two random sides.
             3 => {
                 let side: BTreeMap<_, bool> = ids.iter().map(|id| (*id, random.random())).collect();
                 lan.cut(ways().filter(|(from, to)| side[from] != side[to]));
             }
+
+            // The quality is the percentage of lost messages and the longest delay in milliseconds.
             4 => {
                 lan.set_quality(random.random_range(5..40), random.random_range(2..50));
                 return "lossy lan";

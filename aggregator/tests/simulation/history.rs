@@ -32,7 +32,9 @@ pub(super) struct DrivenHistory {
 }
 
 impl DrivenHistory {
-    /// Opens a copy of the files of the previous run, whose tasks may still have them open.
+    /// Opens the history of a node for a new run, and drives its writer at random intervals until
+    /// the power is cut. It starts from a copy of the files of the previous run, whose tasks may
+    /// still have the originals open.
     pub(super) fn open(
         previous: Option<&Self>,
         checker: &InvariantChecker,
@@ -57,11 +59,14 @@ impl DrivenHistory {
             checker: checker.clone(),
             directory,
         });
+
         let driven = Arc::clone(&opened);
         tokio::spawn(power.clone().run_until_cancelled_owned(async move {
             loop {
                 tokio::time::sleep(super::up_to(400)).await;
-                driven.writer.lock().unwrap().catch_up(false);
+
+                let must_flush = false;
+                driven.writer.lock().unwrap().catch_up(must_flush);
             }
         }));
         opened

@@ -177,6 +177,8 @@ impl InvariantChecker {
             .map(|(id, (index, _))| (*index, *id))
             .collect();
         in_order.sort_unstable();
+
+        // In the order of the log, the sequences of each stream must have no gaps.
         let mut violations = Vec::new();
         for (index, id) in in_order {
             let stream = StreamId {
@@ -189,6 +191,8 @@ impl InvariantChecker {
                 violations.push(format!("entry {index} counts {id} after {last}"));
             }
         }
+
+        // Every acknowledged alert must have been counted.
         for (stream, acknowledged) in &memory.acknowledged {
             let counted = through.get(stream).copied().unwrap_or(Sequence(0));
             if counted < *acknowledged {

@@ -309,13 +309,16 @@ impl Simulation {
         }
     }
 
-    /// Compares the counters of the state with the recorded events.
+    /// Checks the invariants that must hold at the end of a simulation, and returns its summary.
     fn check(&self) -> Summary {
         let checker = &self.setup.checker;
         if !checker.is_satisfied() {
             return checker.summary();
         }
         checker.compare_alerts();
+
+        // The history of every node must have the same alerts as the archive, and no node may have
+        // reported that its alerts differ from those of another.
         let archived = Vec::from_iter(self.setup.archive.stored.lock().unwrap().clone());
         for node in &self.nodes {
             let mut alerts = node
@@ -335,12 +338,16 @@ impl Simulation {
                 ));
             }
         }
+
+        // Receivers with at-least-once delivery must know about every alert.
         let receivers = self
             .setup
             .receivers
             .iter()
             .filter(|(_, (_, delivery))| *delivery == DeliveryGuarantee::AtLeastOnce);
         checker.compare_notifications(&receivers.map(|(name, _)| *name).collect::<Vec<_>>());
+
+        // The counters of the state must agree with what the checker has seen.
         let produced = self.sum(|counts| &counts.produced);
         let sums = self.nodes[0].cluster().unwrap().counters();
         let seen = checker.summary();
@@ -362,6 +369,9 @@ impl Simulation {
                 sums.delivered, seen.messages
             ));
         }
+
+        // The only permitted failure is an unknown result, for a receiver with at-most-once
+        // delivery.
         if sums
             .failed
             .keys()
@@ -373,6 +383,8 @@ impl Simulation {
     }
 }
 
+/// Runs one simulation: causes faults for a while, repairs everything, waits until all work is
+/// done, and checks the result.
 async fn live(seed: u64) -> (Summary, Faults) {
     let mut simulation = Simulation::new(seed).await;
     simulation.start_agents();
@@ -386,6 +398,8 @@ async fn live(seed: u64) -> (Summary, Faults) {
     while Instant::now() < ends_at && simulation.setup.checker.is_satisfied() {
         *faults.entry(simulation.meddle().await).or_default() += 1;
     }
+
+    // Repair the network, the receivers, the archive and the nodes.
     simulation.setup.checker.log("the trouble is over");
     simulation.setup.lan.cut([]);
     simulation.setup.lan.set_quality(0, 2);
@@ -397,7 +411,9 @@ async fn live(seed: u64) -> (Summary, Faults) {
     simulation.setup.archive.mode.set(receiver::Behaviour::Well);
     simulation.power_on().await;
     simulation.calm_down().await;
-    // If a finding leaves a reply to begin a thread, the others wait once more.
+
+    // Advance the clock so that waiting groups are sent. This is needed twice: if a finding leaves
+    // a reply to begin a thread, the other findings of that reply wait once more.
     for ahead in [LAST_GROUPS, 2 * LAST_GROUPS] {
         tiercel_interpose::set_wall_clock_ahead(ahead);
         simulation.calm_down().await;

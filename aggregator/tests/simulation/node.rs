@@ -120,6 +120,8 @@ impl Node {
             snapshot: SNAPSHOT_TRIGGERS,
             checksum_interval: Duration::from_secs(300),
         };
+
+        // Open the storage, and start Raft on the simulated network.
         let log = DrivenLog::open(&self.disk, run);
         let snapshots = SnapshotFolder::open(self.snapshots.path()).unwrap();
         let power = CancellationToken::new();
@@ -152,16 +154,19 @@ impl Node {
         )
         .await
         .unwrap();
-        let known = watch::channel(true).1;
+
+        // The node need not verify its membership with the other members first.
+        let is_known = watch::channel(true).1;
         let (cluster, _) = Cluster::new(
             &config,
             &setup.credentials,
             raft.clone(),
             store,
             peers,
-            known,
+            is_known,
         );
 
+        // Start the services: ingest, replication of the history, archives and delivery.
         let receivers = self.receivers(setup, &power);
         let config = CurrentConfig::from(SharedConfig {
             policy: POLICY,
@@ -201,6 +206,8 @@ impl Node {
         );
         actix::spawn(async move { power_off.cancelled().then(|()| archives.shutdown()).await });
         tiercel_aggregator::dispatch::start(cluster.clone(), config);
+
+        // Start the tasks that report to the invariant checker.
         actix::spawn(watch_leadership(raft, setup.checker.clone(), run));
         actix::spawn(ask(
             cluster.clone(),

@@ -104,7 +104,8 @@ impl NotificationChecker {
         violations
     }
 
-    /// Checks the last of these alerts of a subject.
+    /// Checks that the outcome of the last of these alerts is justified, or returns why it is not.
+    /// The alerts are those of one subject, in the order in which they were accepted.
     fn check(
         &self,
         subject: &Subject,
@@ -128,6 +129,10 @@ impl NotificationChecker {
                 let last_at = earlier
                     .last()
                     .map_or(UnixMillis(0), |accepted| accepted.record.received_at);
+
+                // The simulated people write the subject into the note. Their acknowledgement must
+                // not have been idle for too long, and the alert must not be more severe than all
+                // earlier ones.
                 let is_acknowledged = self.actions.values().any(|(set_at, action)| {
                     matches!(action, UserAction::SetStatus { status: NewStatus::Acknowledged { note, idle_timeout_ms }, .. }
                         if **note == subject.to_string()
@@ -165,6 +170,8 @@ impl NotificationChecker {
             return true;
         };
         let now = record.received_at;
+
+        // A notification or a summary covers the alert only if it is recent enough.
         let known_since = UnixMillis(
             now.0
                 - if receiver == WITH_INCIDENTS {
@@ -204,21 +211,24 @@ impl NotificationChecker {
         })
     }
 
-    /// Compares the number of rate-limited alerts of each host with the rate-limit summaries.
+    /// Returns a violation for each host that has more rate-limited alerts than the summaries for
+    /// this receiver count.
     fn find_uncounted<'a>(
         &self,
         alerts: impl Iterator<Item = &'a AcceptedAlert<'a>>,
         receiver: &str,
     ) -> Vec<String> {
         let mut uncounted: BTreeMap<&str, i64> = BTreeMap::new();
+
+        // Add up the rate-limited alerts that the receiver has no other way to know about.
         for AcceptedAlert { record, alert } in
             alerts.filter(|it| it.record.seen == 1 && it.is_rate_limited(receiver))
         {
             let is_silenced = self
                 .silences_of(alert)
                 .any(|(_, silence)| record.received_at < silence.ends_at);
-            // The outcome is also that of other receivers, while a thread may already have the
-            // finding.
+            // An alert has one outcome for all receivers. So it can be rate-limited although this
+            // receiver has the finding in a thread.
             let mut arrivals = self
                 .arrivals
                 .iter()
@@ -229,6 +239,8 @@ impl NotificationChecker {
             *uncounted.entry(&record.alert.hostname).or_default() +=
                 i64::from(!is_silenced && !is_in_thread);
         }
+
+        // Subtract the alerts that the summaries count.
         for ((to, _), (_, content)) in &self.arrivals {
             if let Content::RateLimitSummary(summary) = content
                 && **to == *receiver
@@ -238,6 +250,7 @@ impl NotificationChecker {
                 }
             }
         }
+
         uncounted.retain(|_, alerts| *alerts > 0);
         let describe = |(hostname, alerts)| {
             format!("no summary for {receiver} counts {alerts} alerts of {hostname}")

@@ -96,6 +96,8 @@ impl Notifier for SimulatedReceiver {
             // Every receiver is slow at times, so that attempts of two leaders overlap.
             let is_slow = behaviour == Behaviour::Slow || rand::rng().random_ratio(1, 8);
             tokio::time::sleep(up_to(if is_slow { 6_000 } else { 10 })).await;
+
+            // A sender that has lost power never learns the result, so its attempt never ends.
             match behaviour {
                 _ if self.power.is_cancelled() => return std::future::pending().await,
                 Behaviour::Down => return failed(None, "connection refused"),
@@ -104,13 +106,12 @@ impl Notifier for SimulatedReceiver {
                 }
                 Behaviour::Well | Behaviour::Silent | Behaviour::Slow => {}
             }
+
             // The request is already sent, so it arrives even if the sender loses power.
             let (answer, answered) = oneshot::channel();
-            let (checker, message, may_duplicate) = (
-                self.checker.clone(),
-                notification.clone(),
-                self.may_duplicate,
-            );
+            let checker = self.checker.clone();
+            let message = notification.clone();
+            let may_duplicate = self.may_duplicate;
             tokio::spawn(async move {
                 tokio::time::sleep(up_to(10)).await;
                 checker.arrived(&message, may_duplicate);
@@ -119,6 +120,8 @@ impl Notifier for SimulatedReceiver {
                     answer.send(()).ok();
                 }
             });
+
+            // If the receiver is silent or the power is lost by now, the attempt never ends.
             match answered.await {
                 Ok(()) if !self.power.is_cancelled() => Ok(None),
                 Ok(()) | Err(_) => std::future::pending().await,

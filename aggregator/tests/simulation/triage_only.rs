@@ -99,6 +99,8 @@ impl Triage {
         });
     }
 
+    /// Ends each claimed delivery attempt. An attempt succeeds with the probability `success_rate`,
+    /// and otherwise can be retried at once.
     fn complete(&mut self, at: UnixMillis, success_rate: f64) {
         let mut completions = Vec::new();
         for claim in self.state.open_claims() {
@@ -127,6 +129,8 @@ impl Triage {
     }
 }
 
+/// Runs one random sequence of commands, and describes each alert about which a receiver should
+/// have been notified but was not.
 fn find_unnotified(seed: u64) -> Vec<String> {
     tiercel_interpose::simulate(seed, BEGINNING);
     let parser = Parser::new(route());
@@ -134,6 +138,8 @@ fn find_unnotified(seed: u64) -> Vec<String> {
     let mut now = UnixMillis(0).plus(BEGINNING);
     let pause_ms_max = rand::random_range(50..800);
     let success_rate = rand::random();
+
+    // Most steps admit an alert. The others are actions of users and the two halves of a delivery.
     for step in 0..STEPS {
         now = now.plus_ms(rand::random_range(0..pause_ms_max));
         match rand::random_range(0..20) {
@@ -146,7 +152,9 @@ fn find_unnotified(seed: u64) -> Vec<String> {
             println!("seed {seed}, step {step}:\n{:#?}", triage.state);
         }
     }
-    // Notifications about the same are sent one after another.
+
+    // Deliver everything that is left, now without failures. That takes many rounds, because
+    // notifications about the same subject are sent one after another.
     for _ in 0..STEPS {
         now = now.plus_ms(10_000);
         triage.complete(now, 1.0);

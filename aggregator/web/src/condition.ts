@@ -101,6 +101,7 @@ export function completionAt(text: string, caret: number): Completion {
   const field = earlier.findLast((token) => token.kind === "field")?.text ?? "";
   if (previous?.kind === "field") return { kind: "operator", from, prefix, field };
 
+  // A value follows a comparison operator, or the `(` or a `,` of an open `in (...)`.
   const isInList =
     previous !== undefined &&
     /^[(,]$/.test(previous.text) &&
@@ -108,6 +109,7 @@ export function completionAt(text: string, caret: number): Completion {
   const isCompared = previous?.kind === "operator" && !/^([(),]|exists)$/.test(previous.text);
   if (field && (isCompared || isInList)) return { kind: "value", from, prefix, field };
 
+  // A keyword such as `and` follows a complete test. Anywhere else a field begins a new test.
   const isComplete =
     previous?.kind === "value" || previous?.text === ")" || previous?.text === "exists";
   return { kind: isComplete ? "keyword" : "field", from, prefix, field };

@@ -150,6 +150,8 @@ async fn refused_connection_names_the_configuration_key() {
 
 #[tokio::test]
 async fn proxy_is_named_in_errors_and_not_used_for_loopback() {
+    // The variable must not affect other tests, so this test runs itself again in a child process
+    // that has the variable. Nothing listens on port 9, so the proxy refuses every connection.
     if std::env::var_os("HTTPS_PROXY").is_none() {
         let mut itself = std::process::Command::new(std::env::current_exe().unwrap());
         itself.args([
@@ -165,6 +167,8 @@ async fn proxy_is_named_in_errors_and_not_used_for_loopback() {
         );
         return;
     }
+
+    // A request to a loopback address succeeds, so it does not use the proxy.
     let installation = Installation::new();
     let server = installation.serve(OK).await;
     Client::new(&installation.connection(&server))
@@ -172,6 +176,8 @@ async fn proxy_is_named_in_errors_and_not_used_for_loopback() {
         .get::<Value>("/x", &[])
         .await
         .unwrap();
+
+    // A request to another host uses the proxy, and the error names the proxy.
     let error = failure(&installation.connection("https://aggregator.example:2802")).await;
     check(
         &error,
@@ -216,6 +222,8 @@ fn check_invalid(connection: &Connection, expected: &str) {
 fn missing_options_are_named_with_their_environment_variable() {
     let installation = Installation::new();
     let good = installation.connection("https://127.0.0.1:2802");
+
+    // Each case spoils one part of a good connection, and gives a part of the expected error.
     check_invalid(
         &Connection {
             server: "127.0.0.1:2802".into(),
@@ -266,6 +274,8 @@ fn missing_options_are_named_with_their_environment_variable() {
         },
         "failed to read token file /no/such",
     );
+
+    // The certificate of an agent is refused, because the role must be client.
     let TlsFiles {
         certificate, key, ..
     } = installation.files("agent-web-1");

@@ -246,6 +246,8 @@ mod tests {
 
     #[test]
     fn silence_can_start_later_and_recur() {
+        // Returns `[start, end, recurrence]` of the silence that these flags create at the
+        // beginning of 1970, or `None` if the flags are refused.
         let periods = |flags: &str| {
             let words = ["add", "rule=Read"]
                 .into_iter()
@@ -261,6 +263,8 @@ mod tests {
                 silence.recurrence
             ]))
         };
+
+        // By default a silence starts at once and lasts an hour.
         assert_eq!(
             periods(""),
             Some(json!([null, "1970-01-01T01:00:00.000Z", null]))
@@ -273,10 +277,15 @@ mod tests {
                 null
             ]))
         );
+
+        // For a recurring silence, `--duration` is the length of each period.
         assert_eq!(
             periods("--duration 2h --every 1day --until 2027-02-01T00:00:00Z"),
             Some(json!([null, "2027-02-01T00:00:00.000Z", {"every": "1day", "duration": "2h"}]))
         );
+
+        // `--every` and `--until` need each other, a time must be in UTC, and the end must be a
+        // possible date.
         for invalid in [
             "--every 1day",
             "--until 2027-02-01T00:00:00Z",

@@ -129,6 +129,7 @@ fn convert_integration<'t>(
     converter.apply(table, integration, &mut options);
     converter.apply_rest(&TABLE["common"], table, integration, &mut options);
 
+    // The HTTP settings of the integration replace the global ones. Mail does not use HTTP.
     let global_http = Section::root(integration.root)
         .get("global.http_config")
         .filter(|_| kind != "smtp");

@@ -42,6 +42,8 @@ impl Check<'_> {
         self.remove_rejected_receivers(converted, converter)
     }
 
+    /// Checks each section alone, except for routes and receivers, and removes and reports what the
+    /// aggregator rejects.
     fn remove_rejected_sections(
         &self,
         converted: &mut Value,

@@ -351,6 +351,7 @@ mod tests {
 
     #[test]
     fn what_has_no_equivalent_is_named() {
+        // Each case is a Go template, and the part of it that the error names.
         for (go, expected) in [
             (r#"{{ template "slack.title" . }}"#, "template"),
             (r#"{{ .Status | reReplaceAll "a" "b" }}"#, "reReplaceAll"),
@@ -370,6 +371,9 @@ mod tests {
         ] {
             assert_eq!(jinja(go, Dot::Notification).unwrap_err(), expected, "{go}");
         }
+
+        // The remaining templates are those of falcosidekick, where the dot is the fields or the
+        // event.
         assert_eq!(jinja("{{ . }}", Dot::Fields).unwrap_err(), ".");
         assert_eq!(jinja("{{ .a | lower }}", Dot::Fields).unwrap_err(), "lower");
         assert_eq!(

@@ -77,6 +77,7 @@ pub(super) enum RuleError {
 impl<'a> Rule<'a> {
     /// Parses the text of one rule.
     pub(super) fn parse(text: &'a str) -> Result<Self, RuleError> {
+        // A rule is empty, `OPTION`, `OPTION=PATTERN`, `- REASON`, or `VERB OPTION`.
         if text.is_empty() {
             return Ok(Self::Ignore);
         }

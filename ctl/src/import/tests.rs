@@ -18,6 +18,8 @@ fn convert(
 /// Looks like a secret of a service.
 const SECRET: &str = "xoxb0123456789abcdef0123";
 
+/// Imports `text`, and compares the configuration and the report, which follows after `---`. The
+/// word `SECRET` in `text` becomes a secret, which must appear in neither.
 #[track_caller]
 fn check(source: ImportSource, text: &str, expected: Expect) {
     let mut converter = Converter::new(Path::new("/secrets"));
@@ -29,6 +31,8 @@ fn check(source: ImportSource, text: &str, expected: Expect) {
 
 #[test]
 fn values_of_falco_become_those_of_tiercel() {
+    // The snapshot has the converted configuration, then `---`, then the report for the user. The
+    // input is Helm values of Falco's chart, with one misspelled value: `jsonOutput`.
     check(
         FalcoValues,
         "
@@ -99,6 +103,8 @@ falcoctl: {artifact: {install: {enabled: false}}}
 
 #[test]
 fn values_of_falco_without_effect_are_listed() {
+    // Three values have no effect: `rbac.create`, the misspelled `enabeld`, and the second host.
+    // The report after `---` names each of them.
     check(
         FalcoValues,
         "
@@ -160,6 +166,8 @@ fn copy_of_the_defaults_of_falcosidekick_has_no_notes() {
 
 #[test]
 fn unknown_value_is_named_itself_also_in_place_of_a_section() {
+    // Each text has a misspelled key, or a plain value where a section belongs. A line of the
+    // report must begin with the full path of that key.
     for (source, text, expected) in [
         (
             FalcoValues,
@@ -190,6 +198,9 @@ fn unknown_value_is_named_itself_also_in_place_of_a_section() {
 
 #[test]
 fn minimum_priority_of_an_output_becomes_a_route() {
+    // The snapshot has the converted configuration, then `---`, then the report for the user. The
+    // minimum priority of Slack becomes the matcher of a route. Loki is an archive and has no
+    // route, so its minimum priority becomes a matcher of the receiver.
     check(
         Falcosidekick,
         "
@@ -240,6 +251,8 @@ webhook: {address: 'http://soar:8080/falco', customHeaders: {X-Team: security, X
 
 #[test]
 fn environment_and_helm_values_are_read_like_the_file() {
+    // The settings of falcosidekick are given as environment variables. The snapshot has the
+    // converted configuration, then `---`, then the report for the user.
     check(
         Falcosidekick,
         "
@@ -294,6 +307,8 @@ HOME=/root
               elasticsearch: disabled in falcosidekick
         "#]],
     );
+
+    // The settings are given as Helm values. Only `falcosidekick.config` is converted.
     check(
         Falcosidekick,
         "
@@ -355,6 +370,9 @@ falcosidekick:
 
 #[test]
 fn alertmanager_receiver_with_several_integrations_becomes_several_receivers() {
+    // The snapshot has the converted configuration, then `---`, then the report for the user. The
+    // receiver `team` has three integrations. They become `team-slack-1`, `team-slack-2` and
+    // `team-pagerduty-3`, and the route to `team` gets a child for each of them.
     check(
         Alertmanager,
         r#"
@@ -558,6 +576,8 @@ fn configuration_is_found_in_the_files_that_contain_it() {
 
 #[test]
 fn settings_keep_their_meaning_or_are_named() {
+    // Each setting of these outputs must either be in the configuration, or be named in the report
+    // after `---`.
     check(
         Falcosidekick,
         "
@@ -599,6 +619,9 @@ syslog: {host: siem, port: 514, protocol: tcp}
               aws.s3: an object has many alerts, as compressed JSON lines; its key is PREFIX/YYYY/MM/DD/HH/ID.json.gz
         "#]],
     );
+
+    // Matchers on labels of Alertmanager become matchers on our fields. A matcher that no alert of
+    // Falco matches becomes `priority < emergency`, which is never true.
     check(
         Alertmanager,
         r##"
@@ -647,54 +670,51 @@ receivers: [{name: a, slack_configs: [{api_url: 'http://a/', channel: '#{{ .Comm
     );
 }
 
-/// Returns the name of each leaf as in notes, with its JSON pointer.
+/// Lists the plain values in `value`. Each has the name that a report would use, such as
+/// `receivers[team].url`, and its JSON pointer. `name` and `pointer` are those of `value` itself.
 fn leaves(value: &Value, name: &str, pointer: &str) -> Vec<(String, String)> {
-    let below = |name: String, key: &str, value| {
-        leaves(
-            value,
-            name.trim_start_matches('.'),
-            &format!("{pointer}/{key}"),
-        )
-    };
+    let mut found = Vec::new();
     match value {
-        Value::Object(entries) => entries
-            .iter()
-            .flat_map(|(key, it)| below(format!("{name}.{key}"), key, it))
-            .collect(),
+        Value::Object(entries) => {
+            for (key, child) in entries {
+                let name = format!("{name}.{key}");
+                let pointer = format!("{pointer}/{key}");
+                found.extend(leaves(child, name.trim_start_matches('.'), &pointer));
+            }
+        }
         Value::Array(items) => {
-            let label = |index: usize| {
-                items[index]["name"]
+            for (index, item) in items.iter().enumerate() {
+                // A report calls an item by its `name` if it has one.
+                let label = item["name"]
                     .as_str()
-                    .map_or(index.to_string(), str::to_owned)
-            };
-            (0..items.len())
-                .flat_map(|it| {
-                    below(
-                        format!("{name}[{}]", label(it)),
-                        &it.to_string(),
-                        &items[it],
-                    )
-                })
-                .collect()
+                    .map_or(index.to_string(), str::to_owned);
+                let name = format!("{name}[{label}]");
+                let pointer = format!("{pointer}/{index}");
+                found.extend(leaves(item, name.trim_start_matches('.'), &pointer));
+            }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-            vec![(name.to_owned(), pointer.to_owned())]
+            found.push((name.to_owned(), pointer.to_owned()));
         }
     }
+    found
 }
 
+/// No setting may be ignored silently. Each value of two large example files is changed in turn.
+/// The change must alter the result of the import, or the report must name the setting.
 #[test]
 fn each_leaf_changes_the_result_or_is_named() {
     let tables = [
         include_str!("falcosidekick.yaml"),
         include_str!("alertmanager.yaml"),
     ];
-    // A hint is about a whole output, and names no setting.
+    // A hint in the report is about a whole output, so it does not count as naming a setting.
     let hints: Vec<_> = tables
         .iter()
         .flat_map(|table| table.lines())
-        .filter_map(|it| it.split_once("hint: "))
+        .filter_map(|line| line.split_once("hint: "))
         .collect();
+
     let mut silent = Vec::new();
     for (source, text) in [
         (
@@ -706,6 +726,7 @@ fn each_leaf_changes_the_result_or_is_named() {
             include_str!("../../../tests/operations/import/alertmanager.yml"),
         ),
     ] {
+        // Returns the result, which is the configuration with its secrets, and the report.
         let import = |file: &Value| {
             let mut converter = Converter::new(Path::new("/secrets"));
             let config = convert(source, &file.to_string(), &mut converter).unwrap();
@@ -717,10 +738,12 @@ fn each_leaf_changes_the_result_or_is_named() {
         let file = super::parse(text).unwrap();
         let all = leaves(&file, "", "");
         assert!(all.len() > 150, "found only {} leaves", all.len());
+
         for (name, pointer) in all {
             let mut changed = file.clone();
             if matches!(source, Falcosidekick) {
-                // The other outputs only cost time. This one uses the client certificate.
+                // To save time, only the section with this leaf is imported. Rocket.Chat stays too,
+                // because it is the output that uses the settings of the client certificate.
                 let is_needed =
                     |key: &String| key == "rocketchat" || pointer.split('/').nth(1) == Some(key);
                 changed
@@ -729,11 +752,13 @@ fn each_leaf_changes_the_result_or_is_named() {
                     .retain(|key, _| is_needed(key));
             }
             let (unchanged, report_before) = import(&changed);
+
+            // Change the value of the leaf.
             let leaf = changed.pointer_mut(&pointer).unwrap();
             *leaf = match &*leaf {
                 Value::Bool(value) => (!value).into(),
                 Value::Number(number) => (number.as_i64().unwrap() + 1).into(),
-                // The last letter, because several schemes of a URL mean the same.
+                // A text is changed near its end, because several schemes of a URL mean the same.
                 Value::String(text) => {
                     let at = text
                         .rfind(|next: char| next.is_ascii_alphanumeric())
@@ -742,21 +767,25 @@ fn each_leaf_changes_the_result_or_is_named() {
                 }
                 Value::Null | Value::Array(_) | Value::Object(_) => panic!("{name} has no value"),
             };
-            // A value that means the same as ours needs no note, but the other one does.
+
+            // Both reports count: of two values, one may equal what Tiercel does anyway, and then
+            // only the other one gets a note.
             let (result, report) = import(&changed);
             let report = report + &report_before;
-            let notes = report.lines().filter(|it| {
+            let notes = report.lines().filter(|line| {
                 !hints
                     .iter()
-                    .any(|(_, hint)| it.ends_with(&hint.trim_matches('"').to_lowercase()))
+                    .any(|(_, hint)| line.ends_with(&hint.trim_matches('"').to_lowercase()))
             });
+
+            // A note is `NAME, NAME: REASON`. It may name the leaf or a section around the leaf.
             let mut named = notes
                 .filter_map(|note| note.trim().split_once(": "))
                 .flat_map(|(names, _)| names.split(", "));
             let name = name.to_lowercase();
             let is_named = named.any(|named| {
                 name.strip_prefix(named)
-                    .is_some_and(|it| it.is_empty() || it.starts_with(['.', '[']))
+                    .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
             });
             if result == unchanged && !is_named {
                 silent.push(name);
@@ -768,6 +797,10 @@ fn each_leaf_changes_the_result_or_is_named() {
 
 #[test]
 fn consumers_get_the_labels_and_formats_of_falcosidekick() {
+    // The snapshot has the converted configuration, then `---`, then the report for the user.
+    // Labels and message formats are carried over, so that the receiving systems see what they saw
+    // before. Long names that only look like secrets (the cluster, the broker, the bucket) stay in
+    // the configuration.
     check(
         Falcosidekick,
         "

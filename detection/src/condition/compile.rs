@@ -285,6 +285,8 @@ fn comparison(
         operator
     };
 
+    // For a field with several values, `!=` must hold for every value. For the other operators one
+    // value is enough.
     let every = operator == Operator::NotEqual
         && matches!(source, Source::Field(field) if has_several_values(field));
     let quantified = |literals: &[Literal]| {

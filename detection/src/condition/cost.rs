@@ -23,6 +23,8 @@ pub(crate) struct Cost {
 impl Cost {
     /// Estimates the cost of a test.
     pub(crate) fn of(predicate: &Predicate) -> Self {
+        // The numbers are estimates: costs in nanoseconds, and probabilities that the test is true.
+        // A coarse value is one of only a few possible values, so tests of it are true more often.
         let (value_cost, is_coarse) = match &predicate.source {
             Source::Field(field) => (field_cost(field), is_coarse(field)),
             Source::Constant(_) => (1.0, true),

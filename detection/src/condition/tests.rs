@@ -177,8 +177,8 @@ fn naive(expression: &Expression, fields: &[(&str, Option<&str>)]) -> bool {
             let left = check.left.to_string();
             let value = fields
                 .iter()
-                .find(|field| field.0 == left)
-                .and_then(|field| field.1);
+                .find(|(name, _)| *name == left)
+                .and_then(|(_, value)| *value);
             let Some(value) = value else { return false };
             match &check.test {
                 ast::Test::Exists => true,

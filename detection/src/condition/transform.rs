@@ -83,6 +83,8 @@ impl Source {
 }
 
 impl Transform {
+    /// Returns the result of the transformer for an event, or `None` if an argument is missing or
+    /// has the wrong type.
     fn apply<'a, F: Fields>(&'a self, fields: &'a F) -> Option<Value<'a>> {
         let argument = |index: usize| self.arguments.get(index)?.value(fields);
         match self.function {
@@ -204,6 +206,7 @@ fn parse_options(words: &[String], known: &str) -> Vec<Found> {
         let mut rest = letters.chars();
         while let Some(letter) = rest.next() {
             match takes_value(letter, known) {
+                // As in `getopt`, an unknown option is reported as `?`.
                 None => found.push(Found::without_value('?')),
                 Some(false) => found.push(Found::without_value(letter)),
                 Some(true) => {

@@ -272,6 +272,8 @@ impl State {
             owner: owner(fields),
             content: Content::Window(VecDeque::new()),
         });
+        // The window keeps the recent events. With `distinct`, it keeps only the latest event of
+        // each value.
         let mut started_at = None;
         if let Content::Window(events) = &mut entry.content {
             events.retain(|(at, earlier_value)| {

@@ -263,6 +263,8 @@ fn reload_keeps_the_state_unless_the_meaning_has_changed() {
 
 #[test]
 fn flood_evicts_only_its_own_entries_and_says_so_once_a_minute() {
+    // The correlation waits for an event `b` from each process that has had an event `a`. Its
+    // memory of 64 KiB holds only a few hundred waiting processes.
     let options = LoadOptions {
         correlation_memory: 64 << 10,
         ..LoadOptions::default()
@@ -273,16 +275,26 @@ fn flood_evicts_only_its_own_entries_and_says_so_once_a_minute() {
             "evt.rawtime": second * SECOND});
         evaluate(&mut engine, &event)
     };
+
+    // One process of a quiet container starts to wait. Then another container starts 100 processes
+    // a second for 90 seconds, which is long enough for two reports.
     send("a", "quiet", 1, 0);
     let reports: Vec<_> = (2..9_000)
         .flat_map(|pid| send("a", "noisy", pid, pid / 100))
         .collect();
     assert_eq!(reports.len(), 2);
     expect![[r#"{"hostname":"vm","output":"00:00:02.000000000: Error Correlation state full: 'c' forgets the oldest events of container noisy, and may miss a match. Find the cause of the flood, or raise rules.correlation_memory.","output_fields":{"correlation":"c","owner":"container noisy"},"priority":"Error","rule":"Correlation state full","source":"internal","tags":[],"time":"1970-01-01T00:00:02.000000000Z"}"#]].assert_eq(&reports[0].to_falco_json());
+
+    // The quiet process and the newest noisy process still raise an alert. The oldest noisy process
+    // was evicted.
+    let quiet = 1;
+    let oldest_noisy = 2;
+    let newest_noisy = 8_999;
     assert_eq!(
-        [1, 2, 8_999].map(|pid| send("b", "any", pid, 90).len()),
+        [quiet, oldest_noisy, newest_noisy].map(|pid| send("b", "any", pid, 90).len()),
         [1, 0, 1]
     );
+
     let (_, counters) = engine.take_correlation_counters().next().unwrap();
     assert!(
         counters.bytes <= 64 << 10 && counters.evicted > 8_500 && counters.expired == 0,
@@ -350,6 +362,7 @@ fn check_errors(texts: &[String], expected: &Expect) {
 
 #[test]
 fn mistakes_have_a_position_and_a_hint() {
+    // Each of these texts is the keys of a correlation with one mistake.
     let keys = [
         "by: [], steps: []",
         "by: [], steps: [{condition: a}]",
@@ -376,6 +389,7 @@ fn mistakes_have_a_position_and_a_hint() {
         &format!("output: '%step3.proc.name', {A_B}"),
         &format!("examples: {{fires: [{{evt.type: execve}}]}}, {A_B}"),
     ];
+    // Each of these items is wrong, and follows the valid correlation `c`.
     let changes = [
         "- {rule: c, condition: and a, override: {condition: append}}",
         "- {correlation: c, steps: [{condition: a}], override: {steps: append}}",
@@ -387,6 +401,9 @@ fn mistakes_have_a_position_and_a_hint() {
         .map(correlation)
         .into_iter()
         .chain(changes.map(|change| correlation(A_B) + change));
+
+    // The snapshot has one line for each case, in the same order: the text at the reported position
+    // | the message | the hint.
     check_errors(
         &texts.collect::<Vec<_>>(),
         &expect![[r#"
@@ -423,6 +440,9 @@ fn mistakes_have_a_position_and_a_hint() {
     );
 }
 
+/// Compares our alerts for random sequences with the recorded results of the `eql` package. In a
+/// case, a step is `[letter, key]` with the key `x` or `y`, an event is `[second, letters, x, y]`,
+/// and an alert is the indexes of its first and its last event.
 #[test]
 fn sequences_have_the_alerts_of_eql() {
     let Some(directory) = directory("correlation") else {
@@ -432,6 +452,9 @@ fn sequences_have_the_alerts_of_eql() {
     let mut alerts = 0;
     for line in cases.lines() {
         let case: Value = serde_json::from_str(line).unwrap();
+
+        // Write the case as a correlation. `x` becomes `proc.pid`, and `y` becomes `proc.ppid`. A
+        // count of 1 means that the first step does not count events.
         let steps = case["steps"].as_array().unwrap().iter().enumerate().map(|(index, step)| {
             let mut written =
                 json!({"condition": step[0], "by": [if step[1] == "x" { "proc.pid" } else { "proc.ppid" }]});
@@ -446,13 +469,16 @@ fn sequences_have_the_alerts_of_eql() {
             Value::from_iter(steps)
         );
         let mut engine = engine(&correlation(&keys));
+
         let events = case["events"].as_array().unwrap();
         let second = |index: &Value| {
             events[usize::try_from(index.as_u64().unwrap()).unwrap()][0]
                 .as_u64()
                 .unwrap()
         };
-        // With a count, only the time of the first event is known.
+
+        // With a count, our alert tells only the time of its first event, not the index. Then the
+        // times are compared instead.
         let is_counted = case["count"] != 1;
         let mut found = Vec::new();
         for (index, event) in events.iter().enumerate() {
@@ -470,16 +496,19 @@ fn sequences_have_the_alerts_of_eql() {
                 ]));
             }
         }
+
         let expected = case["alerts"].as_array().unwrap().iter();
-        let expected = expected.map(|it| {
+        let expected = expected.map(|indexes| {
             if is_counted {
-                json!([second(&it[0]), it[1]])
+                json!([second(&indexes[0]), indexes[1]])
             } else {
-                it.clone()
+                indexes.clone()
             }
         });
         assert_eq!(found, expected.collect::<Vec<_>>(), "{line}");
         alerts += found.len();
     }
+
+    // The totals show that the whole file was checked.
     assert_eq!((cases.lines().count(), alerts), (600, 1_828));
 }

@@ -98,6 +98,7 @@ fn field_map_with_audit_fields_is_an_audit_event() {
 #[test]
 fn event_from_the_future_does_not_stop_the_clock_of_correlations() {
     const SECOND: u64 = 1_000_000_000;
+    // The correlation raises an alert for two events within 10 seconds.
     let text = "- {correlation: c, desc: d, output: o, priority: INFO, source: k8s_audit, within: 10s, by: [],
         steps: [{condition: ka.verb = create, count: 2}]}";
     let (rules, _) = RuleSet::load(
@@ -108,6 +109,10 @@ fn event_from_the_future_does_not_stop_the_clock_of_correlations() {
         &LoadOptions::default(),
     );
     let mut engine = Engine::new(rules, context());
+
+    // Each pair is the second in the event and the second on our clock. If the first event moved
+    // the clock to its own time, all later events would seem simultaneous and raise an alert too
+    // early. Only the last two events are really within 10 seconds.
     let alerts = [(1_000_000, 0), (20, 20), (40, 40), (41, 41)].map(|(time, now)| {
         let mut alerts = Vec::new();
         engine.evaluate_audit_event(

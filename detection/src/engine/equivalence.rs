@@ -42,6 +42,8 @@ fn constant() -> impl Strategy<Value = (String, Vec<String>)> {
     })
 }
 
+/// Generates the text of one random test, such as `proc.name = "cat"`. The numbers before `=>` are
+/// weights.
 fn check() -> impl Strategy<Value = String> {
     let single = prop::sample::select(vec![
         "=",
@@ -92,6 +94,8 @@ fn rule() -> impl Strategy<Value = String> {
     prop::collection::vec(condition(), 1..5).prop_map(|parts| parts.join(" and "))
 }
 
+/// Generates a random event from the values that the conditions use. Most fields are sometimes
+/// missing.
 fn event() -> impl Strategy<Value = FieldMap> {
     let text = |values: [&'static str; 6]| {
         prop::option::weighted(0.85, prop::sample::select(values.to_vec()))
@@ -103,7 +107,8 @@ fn event() -> impl Strategy<Value = FieldMap> {
             let mut map = serde_json::Map::new();
             for ((name, values), text) in TEXTS.iter().zip(texts) {
                 let Some(text) = text else { continue };
-                // A field with several values: conditions test each ancestor.
+                // `proc.aname` gets two values, a fixed and a random one, because conditions must
+                // test each ancestor.
                 let value = if *name == "proc.aname" {
                     serde_json::json!([values[4], text])
                 } else {

@@ -130,6 +130,7 @@ impl Engine {
             return &[];
         }
 
+        // The names of the file are numbered: 0 is the path that the program passed.
         let earlier = alerts.len();
         round.evaluate(&view, 0, alerts);
         for (name, alias) in (1..).zip(view.aliases()) {

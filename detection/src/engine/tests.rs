@@ -139,6 +139,8 @@ pub(crate) fn event(kind: EventKind, process: Process, parents: &[&str]) -> Even
     }
 }
 
+/// Returns an `openat` that opens `path` for reading as descriptor 3. `parents` are the names of
+/// the ancestors of the process, and `aliases` are other names of the file.
 fn open(process: Process, parents: &[&str], path: &str, aliases: &[&str]) -> Event {
     let path: Text = path.into();
     let fd = FileDescriptor {
@@ -239,6 +241,7 @@ fn all_rules_cause_alerts_with_matching_all() {
         append_output: false,
         ..LoadOptions::default()
     };
+    // Both rules of `ORDERED` match the event, so each raises an alert and counts one match.
     let mut engine = engine(ORDERED, &options);
     let mut alerts = Vec::new();
     engine.evaluate_fields(
@@ -334,6 +337,9 @@ fn match_of_a_harmless_name_does_not_hide_other_names() {
             ..LoadOptions::default()
         },
     );
+
+    // The program opens `/tmp/x`, which is another name of `/etc/shadow`. The first matching rule
+    // raises an alert for each of the two names, so `any open` raises none.
     let mut alerts = Vec::new();
     engine.evaluate(
         &open(
@@ -382,6 +388,8 @@ fn output_for_a_packet_socket_in_a_container_is_identical_to_falco() {
         container: Some(Arc::new(container)),
         ..process("pkt", "/x/pkt", &[])
     };
+
+    // The event is `socket(AF_PACKET, SOCK_RAW, htons(ETH_P_ALL))`, which returns descriptor 3.
     let mut event = event(kinds::SOCKET, process, &["actions.sh"]);
     let fd = FileDescriptor {
         number: 3,
@@ -407,12 +415,15 @@ fn output_for_a_packet_socket_in_a_container_is_identical_to_falco() {
     .into_iter()
     .collect();
     event.fd = Some(fd);
+
     let mut alerts = Vec::new();
     engine.evaluate(&event, &mut alerts);
     expect![[r#"
         10:33:53.419063181: Notice Packet socket was created in a container | socket_info=fd=3(<o>) domain=17(AF_PACKET) type=3 proto=768 flags=0(O_NONE) connection= lport=<NA> rport=<NA> fd_type=<NA> fd_proto=<NA> evt_type=socket user=root user_uid=0 user_loginuid=-1 process=pkt proc_exepath=/x/pkt parent=actions.sh command=pkt terminal=0 container_id=48c79bbc242d container_name=<NA> container_image_repository=<NA> container_image_tag=<NA> k8s_pod_name=<NA> k8s_ns_name=<NA>
     "#]]
     .assert_eq(&lines(&alerts));
+
+    // In JSON, Falco writes the missing values of this socket in three different ways.
     let json = alerts[0].to_falco_json();
     for part in [
         r#""fd.type":"<NA>""#,
@@ -440,6 +451,9 @@ fn missing_descriptors_are_printed_as_in_falco() {
             ..LoadOptions::default()
         },
     );
+
+    // Neither event has a descriptor. Falco prints `<NA>` for `rmdir` (first line), but the values
+    // of an unnamed descriptor for `unlinkat` (second line).
     let mut alerts = Vec::new();
     for kind in [kinds::RMDIR, kinds::UNLINKAT] {
         let mut event = event(kind, process("rm", "/bin/rm", &[]), &[]);
@@ -464,6 +478,8 @@ fn missing_descriptors_are_printed_as_in_falco() {
 
 #[test]
 fn addresses_and_ports_of_both_ends_are_compared() {
+    // `fd.ip`, `fd.net` and `fd.port` look at both ends: `=` needs one end to match, and `!=` needs
+    // both ends to differ. The alert in the snapshot shows that the whole condition is true.
     let yaml = "
 - rule: outbound
   desc: a test
@@ -480,6 +496,7 @@ fn addresses_and_ports_of_both_ends_are_compared() {
             ..LoadOptions::default()
         },
     );
+
     let end = |address: [u8; 4], port| {
         Some(Endpoint {
             address: IpAddr::from(address),
@@ -502,6 +519,7 @@ fn addresses_and_ports_of_both_ends_are_compared() {
         socket: Some(socket),
         ..FileDescriptor::default()
     });
+
     let mut alerts = Vec::new();
     engine.evaluate(&event, &mut alerts);
     expect![[r#"
@@ -526,12 +544,17 @@ fn ancestor_fields_without_index_test_all_ancestors_but_not_the_process() {
             ..LoadOptions::default()
         },
     );
+
     let mut alerts = Vec::new();
     let cat = || process("cat", "/bin/cat", &[]);
+
+    // This event matches: `sshd` is an ancestor, and the name of the process itself does not count.
     engine.evaluate(
         &event(kinds::EXECVE, cat(), &["bash", "sshd", "systemd"]),
         &mut alerts,
     );
+
+    // These events do not match: one has an ancestor `cat`, and the other has no ancestors.
     engine.evaluate(
         &event(kinds::EXECVE, cat(), &["bash", "cat", "sshd"]),
         &mut alerts,

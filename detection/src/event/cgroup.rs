@@ -272,6 +272,9 @@ mod tests {
         let in_kind =
             format!("/kubelet.slice/kubelet-kubepods.slice/kubelet-kubepods-pod{POD}.slice");
         let user = "/user.slice/user-1000.slice/user@1000.service";
+
+        // Each case is a cgroup, and the expected engine and container ID. `%` and `&` stand for
+        // two different IDs of 64 digits. With nested containers, the inner one counts.
         for (cgroup, expected) in [
             ("/docker/%", "docker %"),
             ("/system.slice/docker-%.scope", "docker %"),
@@ -357,6 +360,7 @@ mod tests {
 
     #[test]
     fn engines_without_ids_are_recognised() {
+        // Each case is a cgroup, and the expected engine and name of the container.
         for (cgroup, expected) in [
             ("/lxc/debian13", "lxc debian13"),
             ("/lxc/101/ns/system.slice/ssh.service", "lxc 101"),

@@ -158,6 +158,8 @@ impl Interpreter {
                     break;
                 }
                 (None, Some(letters)) => {
+                    // Skip the letters that are plain flags. The next letter may introduce an
+                    // inline program, or take the next argument as its value.
                     let rest = letters.trim_start_matches(|letter| !self.takes_text(letter));
                     if rest.starts_with(|letter| self.inline.contains(letter)) {
                         return None;
@@ -222,6 +224,8 @@ mod tests {
 
     #[test]
     fn script_is_found_in_each_form() {
+        // A line has these words: the executable, the path passed to exec, the command line, the
+        // file on standard input (`-` for none), and the expected script (or `none`).
         for case in CASES.lines().skip(1) {
             let words: Vec<&str> = case.split_whitespace().collect();
             let [program, executed, first, arguments @ .., input, expected] = &words[..] else {

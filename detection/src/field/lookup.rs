@@ -208,6 +208,7 @@ fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldE
                 argument: Argument::Index(index.ok_or_else(wrong)?),
             })
         }
+        // Some fields take either an index or a text. For all other fields the argument is a key.
         (_, Some(argument)) => match argument.parse().ok().filter(|index| *index <= INDEX_MAX) {
             Some(index) if takes_index_or_key(id) => Ok(FieldRef {
                 id,

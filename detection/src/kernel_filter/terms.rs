@@ -43,8 +43,8 @@ impl Term {
             }
         }
 
-        // In a full term, a test of a path replaces the test for success: nearly all events
-        // succeed, so the path rejects far more of them.
+        // In a full term, a test of a path replaces the test of the descriptor number, which only
+        // tells whether the call succeeded. Nearly all calls do, so the path rejects far more.
         if self.0.len() == TESTS_MAX
             && matches!(test, KernelTest::Path(..))
             && let Some(at) = self

@@ -106,6 +106,8 @@ fn list(items: &'static [&'static str]) -> impl Strategy<Value = String> {
     })
 }
 
+/// Generates the text of one random test, mostly of a field that the kernel can test. The numbers
+/// before `=>` are weights.
 fn check() -> impl Strategy<Value = String> {
     let path_field = pick(&[
         "fd.name",
@@ -295,6 +297,8 @@ impl Dice {
                 octal,
             ],
         };
+
+        // Each parameter is missing in one of ten events.
         list.into_iter()
             .filter(|_| self.chance(90))
             .map(|(name, value)| Parameter { name, value })
@@ -432,6 +436,7 @@ fn filter_of(kind: &str, condition: &str) -> String {
 
 #[test]
 fn filter_contains_the_necessary_tests() {
+    // The kernel can test the path and the write flag, but not the name of the process.
     let wanted = "evt.type in (open, openat) and evt.is_open_write = true and fd.name startswith /etc and proc.name = x";
     let filters = load(&[wanted.to_owned()]).value_filters();
     let [term] = filters.of(kinds::OPENAT).terms() else {
@@ -441,15 +446,20 @@ fn filter_contains_the_necessary_tests() {
         panic!("{term:?}")
     };
     assert_eq!(patterns, &PathPatterns::prefixes(["/etc".into()]));
+    let write_flag = 2;
     assert_eq!(
         flags,
         &KernelTest::Bits {
             parameter: "flags",
             table: None,
-            any: 2
+            any: write_flag
         }
     );
+
+    // The rule is not about `creat`, so that filter has no term and lets no event pass.
     assert_eq!(filter_of("creat", wanted), "[]");
+
+    // Of this condition, only the test of the descriptor is left for the kernel.
     assert_eq!(
         filter_of(
             "creat",
@@ -460,8 +470,10 @@ fn filter_contains_the_necessary_tests() {
             format!("[Term([Number(Descriptor, {at_least_zero:?})])]")
         }
     );
-    let nothing = "evt.type = openat and (fd.name = /etc/shadow or proc.name = x)";
-    assert_eq!(filter_of("openat", nothing), "[Term([])]");
+
+    // One alternative cannot be tested in the kernel, so an empty term lets every event pass.
+    let untestable = "evt.type = openat and (fd.name = /etc/shadow or proc.name = x)";
+    assert_eq!(filter_of("openat", untestable), "[Term([])]");
 }
 
 #[test]

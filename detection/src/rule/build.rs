@@ -213,6 +213,7 @@ impl Builder {
             }
         }
 
+        // A rule can use all macros, also those that are defined after it.
         let expression = self
             .resolve(expression, usize::MAX)
             .map_err(|error| self.explain(&error))?;

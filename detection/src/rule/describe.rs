@@ -64,6 +64,7 @@ impl RuleSet {
         })
     }
 
+    /// Describes one rule: `info` has the rule as written, and `details` has what it uses.
     fn rule_json(&self, rule: &Rule) -> Value {
         let written = &rule.written;
         let conditions = written.conditions.iter().map(String::as_str);

@@ -153,7 +153,10 @@ impl<'a> LookupBuilder<'a> {
 }
 
 impl Lookup {
+    /// Builds the lookup for one field: a table of exact texts, and searches for prefixes and
+    /// parts.
     fn new(builder: LookupBuilder<'_>) -> Self {
+        // One bit for each length lets most values be rejected without a look at the table.
         let lengths = builder
             .exact
             .keys()

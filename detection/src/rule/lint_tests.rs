@@ -47,6 +47,9 @@ fn shadowed_rule_is_reported() {
     );
     let narrow = |condition| format!("{wide}{}", rule("narrow", condition));
     let shadowed = "6:9 LINT_SHADOWED the rule never causes an alert: all its events also match the earlier rule 'wide'";
+
+    // The earlier rule matches every event that these two rules match. `6:9` is the line and the
+    // column of the name `narrow`.
     check(
         &narrow("evt.type = openat and fd.name startswith /etc and proc.name = cat"),
         shadowed,
@@ -57,11 +60,15 @@ fn shadowed_rule_is_reported() {
         ),
         shadowed,
     );
+
+    // With another event type or another path, the later rule is not shadowed.
     check(
         &narrow("evt.type in (openat, openat2) and fd.name startswith /etc"),
         "",
     );
     check(&narrow("evt.type = openat and fd.name startswith /usr"), "");
+
+    // One alternative of the earlier rule is enough to shadow a rule.
     let either = format!(
         "{}{}",
         rule(
@@ -111,6 +118,8 @@ fn rule_with_file_name_is_not_shadowed_by_one_without() {
 
 #[test]
 fn conditions_that_always_or_never_match_are_reported() {
+    // A lint is written as `LINE:COLUMN CODE MESSAGE`. If two tests of a text field exclude each
+    // other, the lint names them and points at one of them.
     check(
         &rule(
             "r",
@@ -125,6 +134,8 @@ fn conditions_that_always_or_never_match_are_reported() {
         ),
         "3:61 LINT_NEVER_TRUE the rule never matches: 'fd.name = /etc/x' and 'not fd.name startswith /etc' exclude each other",
     );
+
+    // Other conditions that are never or always true are reported at the name of the rule.
     check(
         &rule("r", "evt.type = open and evt.type = close")
             .replace("evt.type = close", "(evt.type = close or evt.type = dup)"),
@@ -138,6 +149,9 @@ fn conditions_that_always_or_never_match_are_reported() {
         &rule("r", "proc.name = cat or not proc.name = cat"),
         &format!("1:9 LINT_ALWAYS_TRUE the rule matches every event\n{UNFILTERED}"),
     );
+
+    // These conditions are not reported: `evt.num = 0` is the usual way to never match, a process
+    // has several ancestors, and different fields can have different values.
     check(&rule("r", "evt.type = dup and (evt.num = 0)"), "");
     check(
         &rule(
@@ -205,7 +219,8 @@ fn one_official_rule_is_shadowed_and_one_is_unfiltered() {
         text: std::fs::read_to_string(folder.join(name)).unwrap(),
     });
     let lints = RuleSet::lint(&files, &LoadOptions::default());
-    // It is shadowed by the rule for network tools in any container.
+
+    // The rule about NPM is shadowed by the rule for network tools in any container.
     let found: Vec<_> = lints.iter().map(|lint| (lint.code, lint.rule())).collect();
     assert_eq!(
         found,
@@ -222,7 +237,8 @@ fn one_official_rule_is_shadowed_and_one_is_unfiltered() {
     );
 }
 
-/// Checks the warnings for a live source that captures these event types.
+/// Checks the lints, as `LINE:COLUMN CODE MESSAGE`, for a live source that captures the event types
+/// in `recorded`. Also checks that the same rules get no lints for a capture file.
 #[track_caller]
 fn check_live(yaml: &str, recorded: &[&str], expected: &[&str]) {
     let files = [RuleFile {
@@ -239,9 +255,10 @@ fn check_live(yaml: &str, recorded: &[&str], expected: &[&str]) {
     };
     let (_, report) = RuleSet::load(&files, &options);
     assert!(report.is_ok(), "{report}");
+
     let lines = report
         .warnings()
-        .filter(|it| it.code.name().starts_with("LINT"))
+        .filter(|warning| warning.code.name().starts_with("LINT"))
         .map(|warning| {
             let place = warning
                 .locations
@@ -257,6 +274,8 @@ fn check_live(yaml: &str, recorded: &[&str], expected: &[&str]) {
             )
         });
     assert_eq!(lines.collect::<Vec<_>>(), expected);
+
+    // Without `recorded`, the events come from a capture file.
     let (_, silent) = RuleSet::load(
         &files,
         &LoadOptions {
@@ -267,13 +286,14 @@ fn check_live(yaml: &str, recorded: &[&str], expected: &[&str]) {
     assert!(
         silent
             .warnings()
-            .all(|it| !it.code.name().starts_with("LINT")),
+            .all(|warning| !warning.code.name().starts_with("LINT")),
         "capture files may contain any event"
     );
 }
 
 #[test]
 fn unavailable_event_types_and_fields_are_reported() {
+    // In all cases the source captures only `open`. A rule that asks for another type is reported.
     check_live(
         &rule("r", "evt.type in (open, sendmmsg) and proc.name = cat"),
         &["open"],
@@ -281,6 +301,8 @@ fn unavailable_event_types_and_fields_are_reported() {
             "3:33 LINT_UNRECORDED_EVENT event type 'sendmmsg' is not captured: this part of the condition never matches",
         ],
     );
+
+    // A rule that only excludes the other type is not reported.
     check_live(
         &rule(
             "r",
@@ -289,6 +311,8 @@ fn unavailable_event_types_and_fields_are_reported() {
         &["open"],
         &[],
     );
+
+    // Fields without a value are reported, both in the condition and in the output.
     check_live(
         &rule("r", "evt.type = open and k8s.rc.name = x"),
         &["open"],

@@ -77,6 +77,7 @@ impl RuleSet {
         (report, lints)
     }
 
+    /// Merges the files in their order and compiles the rules. With `lint`, the lints run too.
     fn load_and_lint(files: &[RuleFile], options: &LoadOptions, lint: bool) -> Loaded {
         let mut merged = file::merge::MergedItems::new(options.lacks_plugins);
         for file in files {

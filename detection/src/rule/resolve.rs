@@ -226,6 +226,7 @@ impl Builder {
         let order = self.find_macro(name).map(|item| item.order);
         let state = self.macros.get(name).cloned();
 
+        // A macro can be used only if its position in the files is before `visibility`.
         match (state, order) {
             (Some(MacroState::Resolved(body, size)), Some(order)) if order.index < visibility => {
                 Ok((body, size))

@@ -79,6 +79,7 @@ impl RulesByEvent {
             let mut signature = compiler.signature(kind);
             signature.extend(kind_sets.iter().map(|set| set.contains(kind)));
             let index = known.entry(signature).or_insert_with(|| {
+                // Opens are frequent, so their common cases get smaller groups of their own.
                 let is_open = matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2);
                 let cases = if batches && is_open {
                     &OPEN_CASES[..]

@@ -33,6 +33,8 @@ fn check(condition: &str, source: &str, output: &str, expected: &str) {
 
 #[test]
 fn rules_can_use_only_fields_of_their_source() {
+    // The arguments of `check` are the condition, the source and the output of a rule, and a part
+    // of the expected error. The first two rules are valid, so no error is expected.
     check(
         "ka.verb = get and jevt.value[/stage] = x",
         "k8s_audit",
@@ -40,6 +42,8 @@ fn rules_can_use_only_fields_of_their_source() {
         "",
     );
     check("evt.type = open", "syscall", "%proc.name", "");
+
+    // These conditions use a field of the other source.
     check(
         "ka.verb = get",
         "syscall",
@@ -70,6 +74,8 @@ fn rules_can_use_only_fields_of_their_source() {
         "x",
         "nonexistent field proc.name",
     );
+
+    // These outputs use a field of the other source.
     check(
         "ka.verb = get",
         "k8s_audit",
@@ -125,6 +131,7 @@ fn rule_requires_only_events_of_its_source() {
 
 #[test]
 fn comparison_of_audit_fields_with_na_is_unsafe() {
+    // Each of these conditions causes a warning, in a rule with the output `x`.
     for unsafe_one in [
         "ka.verb = <NA>",
         "ka.verb == <NA>",
@@ -140,6 +147,8 @@ fn comparison_of_audit_fields_with_na_is_unsafe() {
     ] {
         check(unsafe_one, "k8s_audit", "x", "LOAD_UNSAFE_NA_CHECK");
     }
+
+    // These conditions compare no audit field with `<NA>`, and cause no message.
     for safe in [
         "ka.verb exists",
         "evt.source = <NA>",
@@ -148,7 +157,8 @@ fn comparison_of_audit_fields_with_na_is_unsafe() {
     ] {
         check(safe, "k8s_audit", "x", "");
     }
-    // Transformers may contain lists.
+
+    // An audit field in a list within a transformer causes no error.
     let (_, found) = load(
         r#"join(",", (ka.verb, evt.source)) = <NA>"#,
         "k8s_audit",

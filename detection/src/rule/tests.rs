@@ -116,23 +116,32 @@ fn lists_and_macros_can_be_appended_to_after_use() {
 
 #[test]
 fn rules_can_be_overridden_key_by_key() {
+    // Each expected line shows the loaded rule as `name [priority]: condition`. Warnings follow it.
     let close = rule("evt.type = close");
+
+    // One override appends to the condition and replaces the priority.
     check_load(
         &format!(
             "{close}- rule: test_rule\n  condition: and proc.name = cat\n  priority: WARNING\n  override: {{condition: append, priority: replace}}\n"
         ),
         "test_rule [Warning]: (evt.type = close and proc.name = cat)",
     );
+
+    // An override replaces the condition.
     check_load(
         &format!(
             "{close}- rule: test_rule\n  condition: evt.type = open\n  override: {{condition: replace}}\n"
         ),
         "test_rule [Informational]: evt.type = open",
     );
+
+    // The old form `append: true` works, with a warning.
     check_load(
         &format!("{close}- rule: test_rule\n  condition: and proc.name = cat\n  append: true\n"),
         "test_rule [Informational]: (evt.type = close and proc.name = cat)\nLOAD_DEPRECATED_ITEM: 'append' key is deprecated. Add an 'append' entry (e.g. 'condition: append') under 'override' instead.",
     );
+
+    // A rule can be disabled, and an override enables it again.
     check_load(
         &format!("{close}  enabled: false\n"),
         "test_rule (disabled) [Informational]: evt.type = close",
@@ -143,6 +152,8 @@ fn rules_can_be_overridden_key_by_key() {
         ),
         "test_rule [Informational]: evt.type = close",
     );
+
+    // `enabled` without `override` also enables the rule, with a warning.
     let toggled = load(&format!(
         "{close}  enabled: false\n- rule: test_rule\n  enabled: true\n"
     ));
@@ -214,6 +225,8 @@ fn supported_engine_versions_cause_no_message() {
 
 #[test]
 fn exceptions_are_added_to_the_condition() {
+    // Each case has the condition of a rule, the keys of its exception, and the resulting
+    // condition. A warning of the loader follows in a second line.
     check_exception(
         "proc.cmdline contains curl or proc.cmdline contains wget",
         "      fields: [proc.cmdline]\n      comps: [contains]\n      values: [[curl 127.0.0.1]]\n",
@@ -257,12 +270,16 @@ fn exceptions_can_be_appended_to() {
         "{}  exceptions:\n    - {{name: ex, fields: [proc.name], values: [[a]]}}\n",
         rule("evt.type = open")
     );
+
+    // An override adds the value `b` to the exception `ex`, and adds the exception `new`.
     check_load(
         &format!(
             "{base}- rule: test_rule\n  exceptions:\n    - {{name: ex, values: [[b]]}}\n    - {{name: new, fields: fd.name, values: [c]}}\n  override: {{exceptions: append}}\n"
         ),
         "test_rule [Informational]: (evt.type = open and not (proc.name = a or proc.name = b) and not fd.name in (c))",
     );
+
+    // Each of these appended exceptions is a mistake, which the loader reports.
     for (exception, message) in [
         (
             "{name: ex, fields: [proc.name], values: [[b]]}",
@@ -377,6 +394,7 @@ fn lists_expand_one_level_and_keep_their_quotes() {
 
 #[test]
 fn items_with_warnings_are_loaded() {
+    // Each file causes its warning, and no error.
     for (yaml, warning) in [
         (
             format!("{}  typo_field: x\n", rule("evt.type = close")),
@@ -428,9 +446,13 @@ fn items_with_warnings_are_loaded() {
         assert!(found.contains(warning), "{yaml}\n{found}");
         assert!(!found.contains("LOAD_ERR"), "{found}");
     }
+
+    // A condition that matches no event does not cause the warning about too many event types.
     for silent in ["evt.num = 0", "evt.type = open and evt.type = close"] {
         assert!(!load(&rule(silent)).contains("LOAD_NO_EVTTYPE"));
     }
+
+    // `warn_evttypes: false` turns that warning off.
     assert!(
         !load(&format!(
             "{}  warn_evttypes: false\n",
@@ -442,6 +464,7 @@ fn items_with_warnings_are_loaded() {
 
 #[test]
 fn size_of_nested_macros_is_limited() {
+    // Each macro uses the previous macro twice, so `m59` would expand to 2^59 comparisons.
     let doubled = |level: usize| {
         format!(
             "- {{macro: m{level}, condition: m{0} or m{0}}}\n",
@@ -460,6 +483,7 @@ fn size_of_nested_macros_is_limited() {
         }],
         &LoadOptions::default(),
     );
+
     assert!(rules.rules().is_empty());
     let report = report.to_string();
     // 2^16 comparisons are within the limit, 2^17 are not.
@@ -499,6 +523,9 @@ fn error_affects_only_its_rule() {
 
 #[test]
 fn error_in_a_folded_macro_has_its_original_position() {
+    // The macro `opened` has the typo `opneat` in line 6, and the rule `s` has `fd.nmae` in line
+    // 16. Both conditions are folded with `>` and use a list, which moves their text. The report
+    // must still point at these two lines.
     let yaml = "- list: names\n  items: [aaaaaaaaaa, bbbbbbbbbb]\n- macro: opened\n  condition: >\n    evt.type in (open,\n      opneat) and proc.name in (names)\n- rule: r\n  desc: d\n  condition: opened and fd.nmae = /x\n  output: o\n  priority: INFO\n- rule: s\n  desc: d\n  condition: >\n    evt.type = open and\n    proc.name in (names) and fd.nmae = /x\n  output: o %proc.nmae\n  priority: INFO\n";
     let files = [RuleFile {
         name: "rules.yaml".into(),
@@ -528,6 +555,8 @@ fn error_in_a_folded_macro_has_its_original_position() {
         hint: did you mean 'fd.name'?
         0 rules loaded, 0 enabled"#]]
     .assert_eq(&report.to_string());
+
+    // The JSON form of the report has the same line for the error in the macro.
     let json = report.to_json();
     let error = &json["falco_load_results"][0]["errors"][0];
     assert_eq!(error["code"], "LOAD_ERR_COMPILE_CONDITION");
@@ -661,10 +690,14 @@ fn default_rules_pass_their_examples() {
     let files: Vec<RuleFile> = paths.iter().map(file).collect();
     let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
     assert!(report.is_ok(), "{report}");
+
+    // Each example gives the result that its rule states.
     let (run, failures) = Engine::new(rules.clone(), context()).check_examples();
     println!("{} rules, {run} examples", rules.rules().len());
     let failures: Vec<String> = failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+
+    // Each rule has an example for which it fires, and an example for which it stays quiet.
     let unproven = rules
         .rules()
         .iter()
@@ -680,6 +713,8 @@ fn default_rules_pass_their_examples() {
 fn common_mistakes_have_a_hint() {
     let original = rule("evt.type = open");
     let exceptions = "- rule: test_rule\n  exceptions: [{name: e, values: [a]}]\n";
+
+    // Each case is an invalid rule file, and a part of the hint that its error must have.
     for (text, expected) in [
         (
             "customRules:\n  my.yaml: |-\n    - rule: r\n".to_owned(),

@@ -119,6 +119,8 @@ mod tests {
                 "{name}"
             );
         }
+
+        // These names resemble no label, so the hint lists the valid labels.
         for name in ["env", "team", "cluster", "region", "n_drops"] {
             assert!(
                 hint(name).is_some_and(|hint| hint.starts_with("expected one of rule, ")),

@@ -78,6 +78,8 @@ impl Matcher {
             LabelTest::new(&key, compared, &value)?
         };
 
+        // The result for each priority is computed in advance. The index is the number of the
+        // priority.
         let is_negated = operator.starts_with('!');
         let priorities = std::array::from_fn(|number| {
             test.holds_for(Some(Value::Unsigned(number as u64))) != is_negated
@@ -307,6 +309,9 @@ mod tests {
 
     #[test]
     fn matchers_select_alerts_by_their_properties() {
+        // The alert is a warning of the rule "Read sensitive file untrusted" on web-1, with the
+        // tags `T1555` and `host`. Its only fields with a value are `proc.name` (cat) and
+        // `user.uid` (0).
         let holds = |text: &str| matches(text, &alert());
         for text in [
             "priority <= warning",
@@ -329,14 +334,16 @@ mod tests {
             r"user.uid =~ \d+",
             "user.uid < 0.5",
             "proc.name != a\0b",
-            // Searches have properties with these names; matchers test output fields.
+            // A matcher reads these two names as output fields, which the alert does not have.
             "output = ''",
             "status = ''",
-            // Not the name of a field.
+            // A key that cannot be the name of a field also has the empty value.
             "a]b[ = ''",
         ] {
             assert!(holds(text), "{text}");
         }
+
+        // These matchers do not select the alert. A regular expression must match the whole value.
         for text in [
             "priority < warning",
             "rule =~ Read",
@@ -377,6 +384,9 @@ mod tests {
             let fields = vec![("proc.cmdline".into(), FieldValue::Text(value.into()))];
             matches(text, &Alert { fields, ..alert() })
         };
+
+        // An attacker can put line breaks and other odd characters into a command line. `.` must
+        // match them, and a pattern must still cover the whole value and not only one line.
         for between in ["\n", "\r\n", "\r", "\u{2028}", "\0", "\u{fffd}", "\u{85}"] {
             for value in [
                 format!("sh -c {between}cat /etc/shadow"),
@@ -396,6 +406,8 @@ mod tests {
                 );
             }
         }
+
+        // In a quoted value, `\n` is a line break, and an escaped dot matches only a dot.
         assert!(
             holds(r#"proc.cmdline = "a\nb""#, "a\nb") && holds(r#"proc.cmdline =~ "a\\.b""#, "a.b")
         );

@@ -34,13 +34,15 @@ const DEPTH_MAX: usize = 100;
 /// Limit for the length of a condition in bytes, so that a client cannot exhaust memory.
 const LENGTH_MAX: usize = 8 << 10;
 
-/// How many words of a searched text get a pattern of their own; see [`SearchField::words`].
+/// A search for a text of several words also gets a pattern for each of its longest words, up to
+/// this many; see [`SearchField::words`].
 const WORDS_MAX: usize = 3;
 
-/// The field that stands for the names of all ancestors, as in rules.
+/// The field with which a search tests the names of all ancestors of a process, as a rule does.
 pub const ANCESTORS: &str = "proc.aname";
 
-/// Whether an output field is the name of an ancestor.
+/// Returns whether an output field of an alert holds the name of the parent process or of an
+/// earlier ancestor.
 pub fn names_ancestor(field: &str) -> bool {
     field == "proc.pname" || field.starts_with(ANCESTORS)
 }
@@ -205,6 +207,7 @@ impl SearchField {
 
     /// Returns the value that an alert has for this field, before [`Self::convert`].
     fn value_of<'a>(&self, alert: &'a Alert) -> Option<Value<'a>> {
+        // A search for free text has a value only if the text occurs somewhere in the alert.
         if let Some(text) = &self.text {
             let properties = [alert.message(), &alert.rule, &alert.hostname];
             let mut texts = properties
@@ -424,7 +427,8 @@ fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
         _ => reference.to_string(),
     };
 
-    // For a searched text, the name is that text.
+    // In a search for free text, `name` is the searched text. The whole text and its longest words
+    // each get a pattern.
     let text = Some(&*name).filter(|_| reference.id == FieldId::AlertContains);
     let mut words: Vec<_> = text
         .iter()
@@ -562,6 +566,8 @@ fn resolve(expression: &mut Expression) -> Result<(), SearchError> {
     }
 }
 
+/// Adapts one comparison to alerts: resolves its fields and the names of priorities, and lets
+/// regular expressions match across line breaks.
 fn resolve_check(check: &mut Check) -> Result<(), SearchError> {
     let is_priority = matches!(&check.left, Operand::Field(name) if name.name == "priority");
     let as_number = matches!(&check.test, Test::Compare { operator, .. } if operator.orders());
@@ -618,6 +624,8 @@ fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchErr
         None => field.name.clone(),
     };
 
+    // An unknown name is accepted as a field of another program only if it has a dot and does not
+    // look like a mistake for a known label.
     if !is_property(&name) {
         let FieldError::Unknown(_) = error else {
             return Err(CompileError::new(field.offset, error.to_string()).into());

@@ -44,6 +44,8 @@ fn line_break_in_a_command_hides_it_from_no_operator() {
 
 #[test]
 fn searches_test_properties_of_alerts_and_text() {
+    // `finds` searches one alert: the warning "Terminal shell" of the host web-2, with the output
+    // "Terminal shell in web-1 (file=/etc/shadow)" and `proc.name` sh. These searches find it.
     for text in [
         "priority <= warning",
         "priority >= warning and priority < notice",
@@ -75,6 +77,8 @@ fn searches_test_properties_of_alerts_and_text() {
     ] {
         assert!(finds(text), "{text}");
     }
+
+    // These searches do not find the alert.
     for text in [
         "priority < warning",
         "priority > warning",
@@ -94,6 +98,8 @@ fn searches_test_properties_of_alerts_and_text() {
 
 #[test]
 fn errors_in_searches_have_kind_position_and_suggestion() {
+    // `error` returns the kind of the error, its byte offset in the search, and the suggested
+    // field.
     let error = |text: &str| {
         let error = SearchCondition::parse(text).unwrap_err();
         (error.kind, error.offset, error.suggestion)
@@ -119,6 +125,8 @@ fn errors_in_searches_have_kind_position_and_suggestion() {
     assert_eq!(error("shell and"), (Syntax, 9, None));
     assert_eq!(error("\"shell"), (Syntax, 0, None));
     assert_eq!(error(""), (Syntax, 0, None));
+
+    // A search that is nested too deeply or is too long is rejected.
     assert_eq!(error(&"(".repeat(5_000)).0, Syntax);
     assert_eq!(error(&"x".repeat(10_000)).0, Syntax);
 }

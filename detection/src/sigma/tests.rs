@@ -49,7 +49,8 @@ fn selecting(name: &str, selection: &str) -> String {
     )
 }
 
-/// Evaluates an event of a category. Names that are not Sigma's are ours.
+/// Returns the alerts for an event of a Sigma category. Sigma's field names in `event` are
+/// translated to those of Tiercel, and any other name is used as it is.
 fn evaluate(engine: &mut Engine, category: &str, event: &Value) -> Vec<Alert> {
     let kinds = BTreeMap::from([
         ("process_creation", "execve"),
@@ -107,6 +108,8 @@ fn check(selection: &str, field: &str, matching: &[&str], others: &[&str]) {
 
 #[test]
 fn texts_ignore_case_and_have_wildcards() {
+    // Each case has the modifiers and the value of a selection on `CommandLine`, then command lines
+    // that match, and then command lines that do not. The `User` of each event is "ann".
     let check = |selection, matching, others| {
         check(
             &format!("CommandLine{selection}"),
@@ -167,12 +170,16 @@ fn long_repetitions_of_classes_load() {
 
 #[test]
 fn no_rule_is_lost_to_another_with_its_title_or_name() {
+    // Three rules with the same title and no ID all fire, under numbered names.
     let rule = selecting("a", "User: ann").replace("id: id-a\n", "");
     let mut engine = engine(&[&rule, &rule, &rule]);
     assert_eq!(
         names(&mut engine, &json!({"User": "ann"})),
         ["a", "a (2)", "a (3)"]
     );
+
+    // `correlation` adds its own rule named `a`. A second rule with that name is an error, and so
+    // is a misspelt key of the correlation.
     let count = "type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}";
     for (texts, expected) in [
         (
@@ -331,6 +338,10 @@ fn alert_names_the_author_whatever_overrides_say() {
 #[test]
 fn report_says_what_has_become_of_each_rule() {
     let low = |name| selecting(name, "User: a") + "level: low\n";
+
+    // Each text is a file, named by its index. Both rules `same` are loaded, and so is `raised`,
+    // whose priority the last file raises. `low` is below the minimum level, `audit` and `windows`
+    // have other log sources, and `hashes` is rejected for its field.
     let texts = [
         &selecting("same", "User: a"),
         &selecting("same", "User: a").replace("id-same", "other"),
@@ -407,6 +418,7 @@ fn rules_of_a_correlation_are_quiet_unless_it_generates_them() {
 
 #[test]
 fn mistakes_have_a_position_and_a_hint() {
+    // Each entry of these three lists has one mistake, and is loaded as a file of its own.
     let selections = [
         "Imag: a",
         "TargetFilename: a",
@@ -448,6 +460,9 @@ fn mistakes_have_a_position_and_a_hint() {
     let texts = texts
         .chain(correlations.map(correlation))
         .chain(["title: f\nfilter: {rules: [a]}".to_owned()]);
+
+    // The snapshot has one line per file, in the same order: the severity, the first 10 characters
+    // at the reported position, the message, and the start of the hint.
     let describe = |text: String| {
         let (_, report) = load_with(&[&text], LoadOptions::default());
         assert_eq!(report.sigma.rejected, 1, "{text}");
@@ -523,6 +538,8 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
         &texts.iter().map(String::as_str).collect::<Vec<_>>(),
         LoadOptions::default(),
     );
+
+    // Of the rules of SigmaHQ, 164 are loaded, 81 have other log sources, and 3 are rejected.
     let skipped: usize = report.sigma.other_sources.values().sum();
     assert_eq!(
         (
@@ -534,6 +551,8 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
         (164, 81, 3, true),
         "{report}"
     );
+
+    // Each line has an event, and the IDs of the rules that match it according to pySigma.
     let cases = std::fs::read_to_string(directory.join("sigma-events.jsonl")).unwrap();
     let mut matches = 0;
     for line in cases.lines() {
@@ -552,6 +571,8 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
             serde_json::from_value(case["matches"].clone()).unwrap(),
             "{line}"
         );
+
+        // Each alert names the author of its rule.
         assert!(
             alerts
                 .iter()
@@ -559,6 +580,8 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
         );
         matches += alerts.len();
     }
+
+    // The totals of events and alerts show that the file of cases is complete.
     assert_eq!((cases.lines().count(), matches), (2_083, 1_738));
 }
 
@@ -567,6 +590,9 @@ fn correlations_have_the_first_alerts_of_pysigma() {
     let Some(directory) = directory("correlation") else {
         return;
     };
+
+    // Each line describes a correlation with the threshold or number of rules `n`, a series of
+    // events, and in `first` the second at which pySigma first alerts for each process.
     let cases = std::fs::read_to_string(directory.join("sigma-correlations.jsonl")).unwrap();
     for line in cases.lines() {
         let case: Value = serde_json::from_str(line).unwrap();
@@ -580,6 +606,9 @@ fn correlations_have_the_first_alerts_of_pysigma() {
             "type: {kind}, group-by: [ProcessId], timespan: {}s, {rest}",
             case["within"]
         ))]);
+
+        // An event is `[second, command line, PID, parent PID]`. The correlation is named
+        // "together".
         let mut first = BTreeMap::new();
         for event in case["events"].as_array().unwrap() {
             let time = event[0].as_u64().unwrap() * 1_000_000_000;

@@ -199,6 +199,7 @@ impl<'a> Field<'a> {
             ));
         }
 
+        // `neq` is a negation too, and two negations cancel each other.
         let is_negated = is_negated != modifiers.contains(&"neq");
         Ok(Self {
             category,

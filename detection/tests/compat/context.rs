@@ -40,7 +40,7 @@ pub(crate) fn without_mocks(condition: &str) -> String {
     text
 }
 
-/// Returns the event with this name.
+/// Returns the event that the test cases refer to by this name, such as `E4`.
 pub(crate) fn named(name: &str) -> Option<Context> {
     let event = match name {
         "E0" | "E17" => events::execve("myexe", &["bash", "init"]),
@@ -74,8 +74,8 @@ pub(crate) fn named(name: &str) -> Option<Context> {
     })
 }
 
-/// Returns the fields that the event cannot contain: those of Falco's tests, and bytes that are not
-/// UTF-8.
+/// Returns, as JSON, the additional fields of the test event with this name. An `Event` cannot hold
+/// them: they exist only in Falco's tests, or have bytes that are not UTF-8 (`ff` in `hex`).
 fn given(name: &str) -> &'static str {
     match name {
         "E0" => {

@@ -55,6 +55,9 @@ fn compat_description_of_rules() {
         all["required_plugin_versions"],
         json!([{"name": "container", "version": "0.4.0"}])
     );
+
+    // `info` repeats the first rule as written. `details` has what the rule uses, and its condition
+    // with the macros, lists and exceptions put in.
     let rule = &all["rules"][0];
     assert_eq!(
         rule["info"],
@@ -83,6 +86,8 @@ fn compat_description_of_rules() {
             "plugins": ["container"],
         })
     );
+
+    // The second rule has fields within transformers and `val`, which are listed too.
     let details = &all["rules"][1]["details"];
     assert_eq!(
         details["condition_fields"],

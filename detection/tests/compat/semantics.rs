@@ -52,6 +52,7 @@ fn check_invalid(cases: &[(&str, &str)]) {
 
 #[test]
 fn compat_constants_are_parsed_by_field_type() {
+    // Each condition is paired with its result for `EVENT`.
     check(&[
         ("fd.num = -1", true),
         ("evt.rawres < 0", true),
@@ -90,6 +91,8 @@ fn compat_constants_are_parsed_by_field_type() {
         ("proc.name = \"\\x6d\\x79exe\"", true),
         ("thread.cpu > 11", true),
     ]);
+
+    // These conditions do not compile. Each is paired with a part of its error message.
     check_invalid(&[
         ("proc.pid = 0x2a", "is not a decimal number"),
         ("proc.pid = 1.5", "is not a decimal number"),
@@ -124,6 +127,8 @@ fn compat_operators_depend_on_the_type() {
     let string = "operator not supported for string filters";
     let address = "operator not supported for ip address and network filters";
     let list = "operator not supported for list filters";
+
+    // These conditions do not compile. Each is paired with its error message.
     check_invalid(&[
         ("proc.pid contains 1", numeric),
         ("proc.pid startswith 1", numeric),
@@ -153,6 +158,9 @@ fn compat_operators_depend_on_the_type() {
         ("fd.types contains file", list),
         ("fd.types pmatch (file)", list),
     ]);
+
+    // These conditions compile. In `EVENT`, `fd.types` is `[file, ipv4]` and `proc.name` is
+    // `myexe`.
     check(&[
         ("fd.types in (file, ipv4, ipv6)", true),
         ("fd.types in (file)", false),
@@ -167,6 +175,8 @@ fn compat_operators_depend_on_the_type() {
 
 #[test]
 fn compat_text_operators_compare_bytes() {
+    // Each condition is paired with its result for `EVENT`. Its `proc.name` is `myexe`, its
+    // `fd.name` is `/var/run/docker.sock`, and its `proc.cmdline` has two lines.
     check(&[
         ("proc.name == myexe", true),
         ("proc.name = MYEXE", false),
@@ -206,6 +216,8 @@ fn compat_text_operators_compare_bytes() {
         ("fd.name pmatch ()", false),
         ("fd.name pmatch (/v*/x, /va*/run)", true),
     ]);
+
+    // These conditions do not compile. Each is paired with a part of its error message.
     check_invalid(&[
         ("proc.name regex '\\\\d+'", "is not POSIX syntax"),
         ("proc.name regex '(?i)a'", "is not POSIX syntax"),
@@ -261,6 +273,8 @@ fn compat_missing_values_match_nothing() {
 
 #[test]
 fn compat_transformers_return_the_values_of_falco() {
+    // Each condition is paired with its result for `EVENT`. Its `proc.name` is `myexe`, its
+    // `proc.exepath` ends with a slash, and its `PATH` is `/bin/sh` in Base64.
     check(&[
         ("toupper(proc.name) = MYEXE", true),
         ("tolower(proc.pname) = val(proc.name)", true),
@@ -295,6 +309,8 @@ fn compat_transformers_return_the_values_of_falco() {
         ("getopt((\"--long\", \"-a\"), \"a\") intersects (a)", true),
         ("proc.name in val(proc.name)", true),
     ]);
+
+    // These conditions do not compile. Each is paired with a part of its error message.
     check_invalid(&[
         ("toupper(proc.pid) = 1", "does not support these arguments"),
         ("b64(evt.rawres) = 1", "does not support these arguments"),

@@ -144,6 +144,7 @@ static __always_inline void fill_command_line(struct exec_record *record, struct
 			span_of(append_user_bytes(environment, environment_end - environment));
 }
 
+/* Records a successful exec of the current task. */
 static __always_inline int record_exec(struct linux_binprm *binprm)
 {
 	struct scratch *scratch = scratch_of_cpu();

@@ -275,6 +275,10 @@ static __always_inline bool finish_named(u64 ring, u64 user_data, s32 result)
 	return true;
 }
 
+/*
+ * Records the result of a stored request. The first two arguments of the tracepoint are the ring
+ * and the request.
+ */
 static __always_inline int record_completion(u64 *ctx)
 {
 	u64 arguments[4] = {}, completion[2] = {};

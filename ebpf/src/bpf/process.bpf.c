@@ -74,6 +74,10 @@ static __always_inline void fill_forking_call(struct record_header *header)
 		header->flags = HEADER_COMPAT;
 }
 
+/*
+ * Records a new process or thread, if the parent is in scope or the child starts in the cgroup
+ * of the scope. Children of the agent itself do not count for the second case.
+ */
 static __always_inline int record_fork(u64 *ctx)
 {
 	struct scratch *scratch = scratch_of_cpu();
@@ -152,6 +156,7 @@ static __always_inline bool has_left_scope(struct task_struct *task, u32 pid)
 	return started && *started == BPF_CORE_READ(task, group_leader, start_boottime);
 }
 
+/* Records the exit of the current thread, and forgets its process after the last thread. */
 static __always_inline int record_exit(void)
 {
 	struct scratch *scratch = scratch_of_cpu();

@@ -19,6 +19,7 @@ static __always_inline u32 layer_of(struct inode *inode)
 	return layer_flag(&layers);
 }
 
+/* Lists the running processes: writes one record for the main thread of each user process. */
 SEC("iter/task")
 int process_iter(struct bpf_iter__task *context)
 {

@@ -266,6 +266,7 @@ enum watched_call {
 #define NUMBER_OPENAT2 437
 #define NUMBER_PIDFD_GETFD 438
 
+/* Classifies a system call by its number in the 64-bit table. */
 static __always_inline enum watched_call native_call(u32 number)
 {
 	switch (number) {
@@ -274,29 +275,29 @@ static __always_inline enum watched_call native_call(u32 number)
 	case 85: /* creat */
 	case 257: /* openat */
 		return CALL_OPEN;
-	case 101:
+	case 101: /* ptrace */
 	case 521: /* x32 */
 		return CALL_TRACE;
-	case 310:
+	case 310: /* process_vm_readv */
 	case 539: /* x32 */
 		return CALL_READ_MEMORY;
-	case 311:
+	case 311: /* process_vm_writev */
 	case 540: /* x32 */
 		return CALL_WRITE_MEMORY;
-	case 321:
+	case 321: /* bpf */
 		return CALL_BPF;
 	case 302: /* prlimit64 */
 		return CALL_LIMIT;
 #elif defined(__TARGET_ARCH_arm64)
 	case 56: /* openat */
 		return CALL_OPEN;
-	case 117:
+	case 117: /* ptrace */
 		return CALL_TRACE;
-	case 270:
+	case 270: /* process_vm_readv */
 		return CALL_READ_MEMORY;
-	case 271:
+	case 271: /* process_vm_writev */
 		return CALL_WRITE_MEMORY;
-	case 280:
+	case 280: /* bpf */
 		return CALL_BPF;
 	case 261: /* prlimit64 */
 		return CALL_LIMIT;
@@ -310,6 +311,7 @@ static __always_inline enum watched_call native_call(u32 number)
 	}
 }
 
+/* Classifies a system call by its number in the 32-bit table. */
 static __always_inline enum watched_call compat_call(u32 number)
 {
 	switch (number) {
@@ -317,27 +319,27 @@ static __always_inline enum watched_call compat_call(u32 number)
 	case 8: /* creat */
 	case NUMBER_OPENAT2:
 		return CALL_OPEN;
-	case 26:
+	case 26: /* ptrace */
 		return CALL_TRACE;
 #if defined(__TARGET_ARCH_x86)
 	case 295: /* openat */
 		return CALL_OPEN;
-	case 347:
+	case 347: /* process_vm_readv */
 		return CALL_READ_MEMORY;
-	case 348:
+	case 348: /* process_vm_writev */
 		return CALL_WRITE_MEMORY;
-	case 357:
+	case 357: /* bpf */
 		return CALL_BPF;
 	case 340: /* prlimit64 */
 		return CALL_LIMIT;
 #elif defined(__TARGET_ARCH_arm64)
 	case 322: /* openat */
 		return CALL_OPEN;
-	case 376:
+	case 376: /* process_vm_readv */
 		return CALL_READ_MEMORY;
-	case 377:
+	case 377: /* process_vm_writev */
 		return CALL_WRITE_MEMORY;
-	case 386:
+	case 386: /* bpf */
 		return CALL_BPF;
 	case 369: /* prlimit64 */
 		return CALL_LIMIT;

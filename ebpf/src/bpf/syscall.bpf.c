@@ -80,12 +80,14 @@ static __always_inline struct call_row *compat_row(struct call_row *row, struct 
 	return bpf_map_lookup_elem(&calls, &native);
 }
 
+/* Records a finished system call, if its row in `calls` has a handler and the filters pass it. */
 static __always_inline int record_call(struct pt_regs *regs, long result)
 {
 	u32 number = call_number(regs);
 	struct call_row *row = bpf_map_lookup_elem(&calls, &number);
 	struct scratch *scratch;
 
+	/* In a 32-bit call, the number means another system call, whose row is found below. */
 	if (!row || (!row->plan.handler && (row->compat == COMPAT_NONE || !is_compat())))
 		return 0;
 

@@ -125,6 +125,9 @@ impl Description<'_> {
         let name = FieldName::new(key);
         let number = number(value);
         let meaning = name.meaning(number.is_some());
+
+        // Fields that differ between repetitions of one finding are left out. A small event ID is
+        // kept, because it names a kind of event and not one occurrence.
         let is_left_out = match meaning {
             Meaning::Changing if name.is_event_id() => {
                 number.is_none_or(|number| number > EVENT_KIND_MAX)
@@ -384,6 +387,7 @@ mod tests {
 
     #[test]
     fn what_changes_by_itself_does_not_change_the_finding() {
+        // Each pair is the output fields of two alerts, which must have the same fingerprint.
         for (left, right) in [
             (
                 r#"{"proc.pid":7,"evt.time":1,"fd.name":"/proc/12/environ"}"#,
@@ -427,12 +431,14 @@ mod tests {
                 r#"{"event":{"user":{"id":"8"},"items":[{"requestId":"2"}]}}"#,
             ),
         ] {
-            check(true, left, right);
+            let is_same = true;
+            check(is_same, left, right);
         }
     }
 
     #[test]
     fn what_a_person_would_tell_apart_are_two_findings() {
+        // Each pair is the output fields of two alerts, which must have different fingerprints.
         for (left, right) in [
             (
                 r#"{"ct.user":"anna","ct.srcip":"192.0.2.10"}"#,
@@ -495,12 +501,15 @@ mod tests {
                 r#"{"gcp.storage.bucket":"logs-prd25"}"#,
             ),
         ] {
-            check(false, left, right);
+            let is_same = false;
+            check(is_same, left, right);
         }
     }
 
     #[test]
     fn text_counts_as_far_as_the_fields_do_not_contain_it() {
+        // `say` returns the fingerprint of an alert with this output and one field. Times in the
+        // output do not change the fingerprint, but names and addresses do.
         let say = |output: &str| {
             let alert = format!(
                 r#"{{"rule":"r","priority":"Debug","time":"2026-01-05T08:00:00Z","output":"{output}","output_fields":{{"pid":7}}}}"#
@@ -517,6 +526,8 @@ mod tests {
         assert_ne!(say("anna signed in"), say("zoe signed in"));
         assert_ne!(say("sign-in from 192.0.2.1"), say("sign-in from 192.0.2.2"));
 
+        // `bare` does the same for an alert without fields. Then numbers in the output count too,
+        // except for times and PIDs.
         let bare = |output: &str| {
             let alert = format!(
                 r#"{{"rule":"r","priority":"Debug","hostname":"web-1","output":"{output}"}}"#
@@ -539,6 +550,7 @@ mod tests {
 
     #[test]
     fn replicas_are_one_resource_and_hosts_are_several() {
+        // Two pods of one workload have the same identity, even on different nodes.
         let pod = |name: &str| {
             format!(
                 r#"{{"k8s.ns.name":"shop","k8s.pod.name":"{name}","container.id":"{name}","proc.name":"sh"}}"#
@@ -550,6 +562,8 @@ mod tests {
         );
         assert_eq!(first, second);
         assert_eq!(&*first.resource, "shop/web");
+
+        // If the alert names the workload, the names of the pods do not matter.
         let owned = |name| pod(name).replace('}', r#","k8smeta.workload.name":"report-2"}"#);
         let [first, second] = identities(("node-1", &owned("one")), ("node-2", &owned("other")));
         assert_eq!(
@@ -557,17 +571,20 @@ mod tests {
             ("shop/report-2", second.fingerprint)
         );
 
+        // The same activity on two hosts is two findings with one spread key.
         let fields = r#"{"proc.name":"sh","fd.name":"10.0.0.1:4000->1.1.1.1:443"}"#;
         let [first, second] = identities(("web-1", fields), ("web-2", fields));
         assert_ne!(first.fingerprint, second.fingerprint);
         assert_eq!(first.spread_key, second.spread_key);
 
+        // That also holds if the command line contains the host's own name.
         let renew =
             |host: &str| format!(r#"{{"proc.cmdline":"renew --domain {host}.example.org"}}"#);
         let [first, second] = identities(("web-1", &renew("web-1")), ("web-2", &renew("web-2")));
         assert_ne!(first.fingerprint, second.fingerprint);
         assert_eq!(first.spread_key, second.spread_key);
 
+        // A container outside of Kubernetes is another resource than its host.
         let container = r#"{"container.id":"5892b41bcf46","container.name":"db","proc.name":"sh"}"#;
         let [first, second] = identities(
             ("web-1", container),

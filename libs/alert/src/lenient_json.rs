@@ -240,6 +240,7 @@ impl Corrector<'_> {
 
 /// Returns a string, number or literal as valid JSON with the same content.
 fn corrected_value(token: &str) -> Cow<'_, str> {
+    // In a string, a lone backslash and a control character are escaped.
     if token.starts_with('"') {
         return ESCAPES.replace_all(token, |found: &Captures<'_>| match found[0].as_bytes() {
             [b'\\'] => r"\\".to_owned(),
@@ -278,13 +279,15 @@ mod tests {
 
     #[test]
     fn invalid_values_become_texts() {
+        // Each case has the input, the corrected JSON, and the names of the members that were
+        // corrected.
         for (written, expected, members) in [
             (
                 r#"{"a":1,"b":[true,null,-1.5e3,"x\n\u00e4"]}"#,
                 r#"{"a":1,"b":[true,null,-1.5e3,"x\n\u00e4"]}"#,
                 "",
             ),
-            // Python writes the first two, C the next ones.
+            // Python writes `NaN` and `-Infinity`, and C writes `-nan` and `inf`.
             (
                 r#"{"a":NaN,"b":[1,-Infinity]}"#,
                 r#"{"a":"NaN","b":[1,"-Infinity"]}"#,

@@ -239,11 +239,14 @@ mod tests {
 
     #[test]
     fn audit_event_about_a_pod_has_the_scope_of_its_workload() {
+        // A system call in a pod has the scope of the workload `shop/cart`.
         let in_pod = scope("agent", "syscall", POD, None).unwrap();
         assert_eq!(
             (&*in_pod.name, &*in_pod.pod),
             ("shop/cart", "cart-7d9f6c5b8d-x2kqp")
         );
+
+        // Audit events name another pod of that workload in three ways, and all get the same scope.
         for target in [
             r#""ka.target.name": "cart-7d9f6c5b8d-x2kqz", "ka.target.subresource": "exec""#,
             r#""ka.resp.name": "cart-7d9f6c5b8d-x2kqz", "ka.target.resource": "pods""#,
@@ -257,6 +260,8 @@ mod tests {
                 "{target}"
             );
         }
+
+        // An audit event about an object that is not a pod has the scope of its user.
         let secret =
             r#""ka.user.name": "kim", "ka.target.namespace": "shop", "ka.target.name": "cart""#;
         assert_eq!(

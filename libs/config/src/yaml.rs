@@ -56,6 +56,7 @@ pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
     parse_with(text, DuplicateKeyPolicy::Error)
 }
 
+/// Parses all YAML documents of a text into nodes that know their position.
 pub(crate) fn parse_with(
     text: &str,
     duplicate_keys: DuplicateKeyPolicy,

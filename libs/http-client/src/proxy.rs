@@ -187,7 +187,7 @@ mod tests {
             ("http://evil.example/localhost", false),
             ("http://[::2]", false),
             ("http://169.254.169.254", false),
-            // It may be a name in DNS.
+            // DNS may resolve a name below `localhost` to another host.
             ("http://evil.localhost", false),
             ("ftp://localhost", false),
             ("file:///etc/passwd", false),
@@ -212,6 +212,8 @@ mod tests {
                 );
             }
         }
+
+        // Each case has a value of `NO_PROXY`, URLs that bypass the proxy, and URLs that use it.
         let (chat, pager) = ("https://chat.corp/hook", "http://pager.corp:8080/hook");
         check("", &[], &[chat, pager]);
         check("*", &[chat, pager], &[]);

@@ -174,6 +174,8 @@ async fn credentials_are_read_for_each_request() {
             .unwrap()
             .contains("\r\nauthorization: Bearer first\r\n")
     );
+
+    // The same client sends the new token after the file has changed.
     fs::write(&secret, "second\n").unwrap();
     client.send(client.post().body("alert")).await.unwrap();
     assert!(
@@ -183,6 +185,7 @@ async fn credentials_are_read_for_each_request() {
             .contains("\r\nauthorization: Bearer second\r\n")
     );
 
+    // A password is read from its file too. The expected header is `user:second` in Base64.
     options.bearer_token_file = None;
     options.basic_auth = Some(BasicAuth {
         username: "user".to_owned(),
@@ -220,6 +223,8 @@ async fn errors_name_the_proxy_without_its_password() {
 
 #[tokio::test]
 async fn loopback_is_requested_directly() {
+    // The test runs itself again in a child process with `HTTP_PROXY` set. Nothing listens on port
+    // 9, so each request through that proxy fails.
     if std::env::var_os("HTTP_PROXY").is_none() {
         let mut itself = Command::new(std::env::current_exe().unwrap());
         itself
@@ -228,6 +233,8 @@ async fn loopback_is_requested_directly() {
         assert!(itself.status().unwrap().success());
         return;
     }
+
+    // Requests to this host succeed, so they bypass the proxy of the variable and of `proxy_url`.
     let (port, _requests) = serve(&[OK, OK]);
     post(&options(format!("http://127.0.0.1:{port}/")))
         .await
@@ -239,6 +246,8 @@ async fn loopback_is_requested_directly() {
     })
     .await
     .unwrap();
+
+    // A request to another host does use the proxy.
     let error = post(&options("http://receiver.example/".to_owned()))
         .await
         .unwrap_err()
@@ -289,7 +298,7 @@ fn serve_tls(
         match connection.complete_io(&mut stream) {
             Ok(_) => respond(StreamOwned::new(connection, stream), response),
             Err(error) => {
-                // Closing with unread bytes would discard the alert.
+                // Closing with unread bytes would discard the TLS alert for the client.
                 stream.read_to_end(&mut Vec::new()).unwrap_or_default();
                 error.to_string()
             }
@@ -307,10 +316,15 @@ async fn a_server_certificate_in_ca_file_is_accepted() {
     let request = "-newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key";
     let self_signed =
         format!("req -x509 {request} -addext subjectAltName=DNS:localhost -out server.crt");
-    // Version 1 before OpenSSL 3.2, and without alternative names.
+    // This request leads to a certificate without alternative names, which has version 1 before
+    // OpenSSL 3.2.
     let without_extensions = format!("req {request} -out server.csr");
+
+    // `other.crt` has the same name as the certificate of the server, but another key.
     openssl(directory, &self_signed);
     fs::rename(directory.join("server.crt"), directory.join("other.crt")).unwrap();
+
+    // Both kinds of self-signed certificate are tried, each with both versions of TLS.
     for commands in [
         vec![&*self_signed],
         vec![
@@ -335,6 +349,7 @@ async fn a_server_certificate_in_ca_file_is_accepted() {
             };
             post(&options).await.unwrap();
 
+            // The certificate is accepted only for its own name.
             let other_name = HttpOptions {
                 url: Some(format!("https://127.0.0.1:{port}/")),
                 ..options.clone()
@@ -345,6 +360,7 @@ async fn a_server_certificate_in_ca_file_is_accepted() {
                 "{error}"
             );
 
+            // The server is rejected if `ca_file` has another certificate.
             let other_file = HttpOptions {
                 ca_file: Some(directory.join("other.crt")),
                 ..options
@@ -390,6 +406,8 @@ async fn a_renewed_client_certificate_is_used() {
         fs::write(path(key), pair.signing_key.serialize_pem()).unwrap();
         pair.cert.der().clone()
     };
+
+    // The server accepts only the renewed client certificate.
     create("server.crt", "server.key");
     let mut accepted = RootCertStore::empty();
     accepted.add(create("renewed.crt", "renewed.key")).unwrap();
@@ -399,6 +417,7 @@ async fn a_renewed_client_certificate_is_used() {
         .unwrap();
     let (port, _requests) = serve_tls(directory.path(), &TLS13, clients, &[OK, OK]);
 
+    // The client starts with another certificate, and is rejected.
     create("client.crt", "client.key");
     let client = HttpOptions {
         ca_file: Some(path("server.crt")),
@@ -416,6 +435,7 @@ async fn a_renewed_client_certificate_is_used() {
     );
     assert_eq!((error.retryable, error.may_have_arrived), (true, false));
 
+    // After the files are replaced, the same client is accepted.
     fs::rename(path("renewed.crt"), path("client.crt")).unwrap();
     fs::rename(path("renewed.key"), path("client.key")).unwrap();
     client.send(client.post().body("alert")).await.unwrap();

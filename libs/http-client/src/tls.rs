@@ -173,6 +173,7 @@ impl ServerCertVerifier for Trust {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, TlsError> {
+        // A certificate that is itself among the trusted ones needs no chain to a CA.
         if let Some(certificate) = self.listed(end_entity) {
             verify_listed(end_entity, &certificate, server_name, now)?;
             return Ok(ServerCertVerified::assertion());
@@ -186,8 +187,8 @@ impl ServerCertVerifier for Trust {
             now,
         );
         verified.map_err(|error| {
-            // How webpki rejects self-signed certificates and those of version 1 says nothing to an
-            // operator.
+            // The errors of webpki for self-signed certificates and for version 1 do not help an
+            // operator, so they are replaced.
             let is_unclear = matches!(HandshakeError::of_tls(&error), HandshakeError::Other(_));
             if is_unclear {
                 HandshakeError::Other(NOT_LISTED.to_owned()).into_tls_error()
@@ -203,6 +204,7 @@ impl ServerCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
+        // A certificate that is itself trusted is verified here, and any other by rustls.
         let Some(listed) = self.listed(certificate) else {
             return self
                 .authorities
@@ -307,6 +309,9 @@ mod tests {
                 .verify_server_cert(&der, &[], &name.try_into().unwrap(), &[], now)
                 .map(drop)
         };
+
+        // The number is the day since 1970. Day 20,000 is in 2024, within the validity that rcgen
+        // gives by default. Day 0 is before that validity, and day 1,000,000 is after it.
         assert_eq!(verify("receiver.example", 20_000), Ok(()));
         assert_eq!(
             verify("receiver.example", 0),

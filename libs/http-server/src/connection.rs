@@ -173,6 +173,8 @@ impl Shared {
         pending
     }
 
+    /// Serves a connection until it ends or is evicted, and reports the limit that it has exceeded,
+    /// if any.
     async fn serve_requests(self: Arc<Self>, established: Established) {
         let Established {
             stream,
@@ -207,6 +209,8 @@ impl Shared {
     }
 }
 
+/// Completes the TLS handshake and identifies the client by its certificate, if it has one. Returns
+/// `None` if the handshake fails.
 async fn establish_tls(
     handshakes: &Handshakes,
     stream: TcpStream,

@@ -169,6 +169,8 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
     let files = issued.save(folder.path(), Role::Aggregator, "a").unwrap();
     let tls = https_config(&files.certificate, &files.key, None).unwrap();
 
+    // The first three cases send the start of a TLS handshake, whose first byte is 22, to a
+    // listener without TLS. The last case sends plain HTTP to a listener with TLS.
     let client_hello: &[u8] = &[22, 3, 1, 0, 200, 1, 0, 0, 196, 3, 3];
     let uses_tls = "client uses TLS, but this listener has no certificate";
     for (tls, wrong, expected) in [
@@ -186,6 +188,8 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
             line.contains(expected) && line.contains("listen.test"),
             "{line}"
         );
+
+        // The listener still serves a client with the right protocol.
         if is_plaintext {
             let (_, response) = spawn_blocking(move || send(address, GET)).await.unwrap();
             assert!(response.ends_with(b"served"), "{response:?}");

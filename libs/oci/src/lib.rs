@@ -117,7 +117,8 @@ impl Reference {
             name: name.to_owned(),
             version: version.to_owned(),
         };
-        reference.repository(false).map(|_| reference)
+        let plain_http = false;
+        reference.repository(plain_http).map(|_| reference)
     }
 
     /// Returns `https://HOST/v2/NAME/`. As with Docker, a registry on this host needs no TLS.
@@ -359,6 +360,8 @@ mod tests {
 
     #[test]
     fn references_have_a_repository_and_a_tag_or_digest() {
+        // The expected text is the URL of the repository and the version. It is empty if the
+        // reference is invalid.
         for (text, expected) in [
             (
                 "falco-rules:5",

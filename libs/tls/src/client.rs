@@ -187,6 +187,7 @@ impl Target {
             .unwrap_or(Err(timeout))
     }
 
+    /// Resolves the address, connects and completes the TLS handshake. Each step has its own error.
     async fn connect_and_shake_hands(self) -> Result<Encrypted, ConnectError> {
         let Self {
             address,

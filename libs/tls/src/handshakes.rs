@@ -60,6 +60,7 @@ impl Handshakes {
         None
     }
 
+    /// Performs the TLS handshake with a new connection, which counts as a pending peer meanwhile.
     async fn shake_hands(
         &self,
         mut socket: TcpStream,
@@ -83,7 +84,8 @@ impl Handshakes {
         let hello = LazyConfigAcceptor::new(Acceptor::default(), socket);
         let handshake = first_step(&mut peer, hello).await?;
 
-        // The peer has now spent some effort, and the server is about to spend more.
+        // The peer has sent a whole ClientHello, and the server is about to do the costly part of
+        // the handshake. So the peer is now protected against eviction by new connections.
         peer.protect();
         let rest = handshake.into_stream(Arc::clone(&self.config));
         let stream = step(&mut peer, rest, HANDSHAKE_TIMEOUT, HandshakeError::Timeout).await?;

@@ -249,6 +249,8 @@ async fn ca_for_agents_cannot_issue_other_certificates() {
             .unwrap(),
     )
     .unwrap();
+
+    // The CA that is limited to agents signs a certificate for any role. Peers must notice that.
     let credentials = |role: Role| {
         let request = Request {
             role,
@@ -272,11 +274,15 @@ async fn ca_for_agents_cannot_issue_other_certificates() {
             .unwrap();
         Credentials::load(files, role).unwrap()
     };
+
+    // A certificate for an agent is valid, and a real aggregator admits the agent.
     let agent = credentials(Role::Agent);
     assert!(agent.are_renewable() && agent.verify(None).is_ok());
     {
         let mut listener = TestListener::open(&pki.credentials(Role::Aggregator, "a0")).await;
         listener.admit(&ClientTls::new(&agent)).await;
+
+        // The agent rejects an aggregator whose certificate is from that CA.
         let impostor = TestListener::open(&credentials(Role::Aggregator)).await;
         ClientTls::new(&agent)
             .connect(&impostor.address, None)
@@ -285,6 +291,8 @@ async fn ca_for_agents_cannot_issue_other_certificates() {
         let line = impostor.rejection().await;
         assert!(line.contains("peer rejected our certificate"), "{line}");
     }
+
+    // A real aggregator rejects a client whose certificate is from that CA.
     let reason = "certificate of spiffe://tiercel/client/viewer/x was issued by a CA that is limited to role agent";
     check_rejected(
         &pki,
@@ -502,6 +510,7 @@ fn invalid_files_are_named_with_reason() {
         ..good.clone()
     };
 
+    // Each case gives an agent one wrong certificate, key or CA, and names a part of the error.
     check_files(
         with_certificate(Path::new("/nonexistent.pem")),
         "failed to read certificate /nonexistent.pem: No such",
@@ -635,6 +644,9 @@ fn certificates_of_openssl_are_accepted() {
 
 #[test]
 fn certificates_that_peers_reject_are_explained() {
+    // Each case is a shell script that makes bad files for an aggregator, and a part of the error.
+    // `authority` creates a new CA, and `issue` signs `cert.pem` for `key.pem`, with the
+    // alternative names in `names` and the extensions in `more`.
     for (script, expected) in [
         (
             "openssl ecparam -name secp521r1 -genkey -out key.pem; issue",
@@ -709,10 +721,11 @@ fn certificates_that_peers_reject_are_explained() {
     }
 }
 
-/// Names of certificates with their key, and whether the server accepts them. Both CAs have the
-/// same name.
 #[tokio::test]
 async fn clients_of_falco_need_a_certificate_of_the_ca() {
+    // The script makes a certificate and a key for each case. `named` and `version-1` are from the
+    // trusted CA, and `authority` is that CA itself. `foreign` is from a second CA with the same
+    // name, and `stolen` is a valid certificate with a wrong key. The pause lets `expired` expire.
     const CLIENTS: &str = "
         client() {
             name=$1; shift
@@ -743,6 +756,7 @@ async fn clients_of_falco_need_a_certificate_of_the_ca() {
         certificate: path("named.pem"),
         key: path("named.key"),
     };
+
     for (name, is_accepted) in [
         ("named", true),
         ("version-1", true),
@@ -809,6 +823,9 @@ fn certificate_that_peers_reject_does_not_replace_a_valid_one() {
     let early = pki.issue(Role::Agent, "new", later);
     let other = Pki::new("tiercel");
     let foreign = other.issue(Role::Agent, "web-1", Validity::days(now, 1));
+
+    // Each bad certificate overwrites the files. A running program reports the reason, and keeps
+    // its valid certificate.
     for (bad, reason) in [
         (expired, "expired 2 days ago; renew it"),
         (early, "not valid yet"),
@@ -819,7 +836,8 @@ fn certificate_that_peers_reject_does_not_replace_a_valid_one() {
         let error = credentials.refresh().unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
         credentials.verify(None).unwrap();
-        // A program that starts now has no other certificate.
+
+        // A program that starts now has only the bad certificate, so its verification fails.
         let error = Credentials::load(files.clone(), Role::Agent)
             .unwrap()
             .verify(None)
@@ -829,8 +847,8 @@ fn certificate_that_peers_reject_does_not_replace_a_valid_one() {
     }
 }
 
-/// Opens more unauthenticated connections than the listener permits, which send a part of a
-/// ClientHello at most. One byte in 100 ms is not progress.
+/// Agents must be admitted while more connections than the listener permits are stuck in their
+/// handshake.
 #[tokio::test]
 async fn silent_connections_do_not_keep_out_agents() {
     let (_, open_files_max) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
@@ -843,6 +861,9 @@ async fn silent_connections_do_not_keep_out_agents() {
     let mut connection =
         rustls::ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap();
     connection.write_tls(&mut client_hello).unwrap();
+
+    // A third of the connections send nothing, a third send half of a `ClientHello`, and a third
+    // send one byte every 100 ms.
     let mut silent = Vec::new();
     for index in 0..PENDING_MAX + 500 {
         let mut socket = TcpStream::connect(&listener.address).await.unwrap();
@@ -867,6 +888,8 @@ async fn silent_connections_do_not_keep_out_agents() {
         }
         silent.push(socket);
     }
+
+    // Each agent is admitted within a second, and the stuck connections do not flood the log.
     for name in ["web-1", "web-2", "web-3"] {
         let agent = ClientTls::new(&pki.credentials(Role::Agent, name));
         tokio::time::timeout(Duration::from_secs(1), listener.admit(&agent))

@@ -75,6 +75,8 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
         .enable_all()
         .build()?;
 
+    // The producers post batches to all three nodes, until the time or their share of alerts is
+    // used up.
     let started_at = Instant::now();
     let producers = (0..PRODUCERS).map(async |producer| {
         let mut taken = 0;

@@ -30,6 +30,8 @@ const CONNECTIONS: u64 = 4;
 /// Time limit of each step on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
+/// Checks that the archives get each alert exactly once after they were down for the time `outage`,
+/// and then measures their throughput. `rate` is in alerts per second.
 pub(super) fn measure(
     directory: &Path,
     outage: Duration,
@@ -57,6 +59,7 @@ pub(super) fn measure(
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
     let mut cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
 
+    // The load begins before the outage and ends after it.
     let duration = outage + MARGIN * 2;
     let sent = (rate * duration.as_secs()).next_multiple_of(load::AGENTS);
     let amount = Amount {

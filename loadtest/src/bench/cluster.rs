@@ -210,7 +210,7 @@ impl Stage<'_> {
 
         let amount = Amount {
             alerts,
-            rate: 0,
+            rate: load::UNLIMITED_RATE,
             duration,
         };
         let taken = load::start(name, &self.cluster, &self.pki, amount)?.finish()?;

@@ -58,6 +58,7 @@ struct Notifications {
 /// Runs one system with one fault.
 type System = fn(&Path, Fault) -> anyhow::Result<Notifications>;
 
+/// Runs each system with each fault in parallel, and reports lost and duplicate notifications.
 pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<()> {
     if let Some(why) = Network::missing_requirement() {
         report.skip("faults", &why);
@@ -183,6 +184,7 @@ fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notificati
         anyhow::ensure!(taken >= 2, "only {taken} Alertmanagers accepted an alert");
     }
 
+    // The network is restored when the cut has lasted its time. Late notifications still count.
     sleep((FAULT_AFTER + CUT).saturating_sub(started_at.elapsed()));
     network.restore()?;
     sleep(OVER_AFTER.saturating_sub(started_at.elapsed()));

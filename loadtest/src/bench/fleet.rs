@@ -64,6 +64,7 @@ impl Fleet {
     }
 }
 
+/// Issues a certificate for the agent with this number, and returns its TLS client.
 fn issue(
     ca: &Ca,
     directory: &Path,

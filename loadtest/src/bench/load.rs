@@ -37,6 +37,9 @@ const BATCHES_PER_SECOND: u64 = 50;
 /// Limit for alerts in flight per agent.
 const WINDOW: u64 = 2_000;
 
+/// The [`Amount::rate`] of a load that is sent as fast as the cluster accepts it.
+pub(super) const UNLIMITED_RATE: u64 = 0;
+
 /// The size of a load. It ends when its alerts are acked or its time is over.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Amount {

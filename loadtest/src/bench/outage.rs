@@ -14,6 +14,7 @@ const PENDING: u64 = 3_000;
 /// Time limit of each step.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
+/// Measures how soon and how fast pending notifications are delivered when their receiver is back.
 pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<()> {
     let pki = Pki::create(&directory.join("pki"))?;
     let address = free_address()?;
@@ -28,7 +29,7 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     // The receiver is not listening yet, so all notifications stay pending.
     let amount = Amount {
         alerts: PENDING,
-        rate: 0,
+        rate: load::UNLIMITED_RATE,
         duration: TIME_LIMIT,
     };
     load::start("pending", &cluster, &pki, amount)?.finish()?;

@@ -29,6 +29,8 @@ const RECEIVERS: [&str; 2] = ["hook", "other"];
 /// Time limit of each step on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
+/// Switches a route between two receivers during a load, and counts the alerts that both or neither
+/// of them were notified about.
 pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyhow::Result<()> {
     let webhooks = [WebhookReceiver::start()?, WebhookReceiver::start()?];
     let pki = Pki::create(&directory.join("pki"))?;

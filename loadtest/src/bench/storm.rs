@@ -24,6 +24,8 @@ const CRITICAL: &str = "Critical alert in the storm";
 /// Time limit of each step on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
+/// Measures whether a storm of `alerts` alerts is grouped into few notifications that count every
+/// alert, and how long a critical alert takes in the middle of the storm.
 pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> anyhow::Result<()> {
     let pager = WebhookReceiver::start()?;
     // A receiver that hangs: the kernel accepts its connections, but nothing reads the requests.
@@ -36,6 +38,8 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
         webhook: pager.url(),
         rate_per_minute: 60,
     };
+
+    // Each alert is routed to the hanging receiver and also to the pager, whose name is `hook`.
     let settings = json!({
         "agents": { "offline_after": "1h" },
         "route": {
@@ -51,21 +55,24 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
     let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
 
+    // Each agent sends the same number of alerts.
     let alerts = alerts.next_multiple_of(SENDERS.agents as u64);
     let amount = Amount {
         alerts,
-        rate: 0,
+        rate: load::UNLIMITED_RATE,
         duration: TIME_LIMIT,
     };
     let load = load::start_from(SENDERS, "storm", &cluster, &pki, amount)?;
-    let half = || {
+
+    // The critical alert is sent when the cluster has accepted half of the storm.
+    let is_half_accepted = || {
         let accepted = metric_sum(
             &cluster.metrics(0).ok()?,
             "tiercel_aggregator_alerts_accepted_total",
         );
         (accepted >= alerts / 2).then_some(())
     };
-    wait_for("half of the storm", TIME_LIMIT, half)?;
+    wait_for("half of the storm", TIME_LIMIT, is_half_accepted)?;
     let latency = time_critical_alert(&cluster, &pager)?;
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == alerts, "{acked} of {alerts} alerts were acked");

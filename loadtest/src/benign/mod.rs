@@ -117,6 +117,8 @@ pub fn run_workloads(arguments: &BenignArguments) -> anyhow::Result<Report> {
     }
     report.add_metrics(&agent.metrics()?);
 
+    // The control step starts a program that looks like a miner. Its alert proves that the agent
+    // was watching, and is not counted.
     start_miner(scratch.path())?;
     // The agent evaluates all captured events before it exits. It also raises an alert about the
     // signal from this process, which is filtered out below.

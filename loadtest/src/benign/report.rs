@@ -175,6 +175,9 @@ mod tests {
             "2026-01-01T10:01:00Z".parse().unwrap(),
             Outcome::Skipped("no tar".to_owned()),
         );
+
+        // An alert belongs to the workload that started last before it: one to `build`, two to
+        // `backup`.
         let alert = |time: &str| json!({ "time": time, "rule": "A", "output": "text", "output_fields": { "proc.name": "cc" } });
         report.add_alerts(
             &[

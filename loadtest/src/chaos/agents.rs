@@ -99,6 +99,7 @@ impl Fleet<'_> {
         })
     }
 
+    /// Starts a thread that sends the alerts of one agent, and returns its counters at the end.
     fn send(&self, sender: Sender) -> anyhow::Result<JoinHandle<Counters>> {
         let Sender {
             tls,
@@ -124,6 +125,9 @@ impl Fleet<'_> {
             .iter()
             .map(|byte| char::from(b'a' + byte % 26))
             .collect();
+
+        // The first byte of the random spool ID chooses the member that the agent connects to
+        // first.
         let storm = Storm::against(self.cluster, usize::from(spool.0[0]), tls, spool, traffic)?
             .below(&directory);
 

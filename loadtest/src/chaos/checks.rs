@@ -435,7 +435,8 @@ mod tests {
 
     use super::*;
 
-    /// Two members with three alerts: one notified, one rate limited, one silenced.
+    /// Returns the evidence of a run without failures. Two members have the same three alerts: one
+    /// notified, one rate limited and reported in a summary, and one silenced.
     fn evidence() -> Evidence {
         let spool = SpoolId([0xab; 16]);
         let alert = |sequence: u64, outcome: &str| {
@@ -543,6 +544,8 @@ mod tests {
 
     #[test]
     fn lost_or_changed_alerts_are_detected() {
+        // Each case damages consistent evidence in one way, and names a part of the expected
+        // finding.
         check("never acked", |evidence| evidence.agents[0].acked = 1);
         check("two exited", |evidence| {
             evidence.members[1].is_running = false
@@ -556,6 +559,8 @@ mod tests {
         check("never sent", |evidence| {
             evidence.members[0].alerts[0]["id"] = json!("cd-1-1-2")
         });
+
+        // An internal alert that no injected fault explains also counts as never sent.
         check("never sent", |evidence| {
             let fields = json!({"component.name": "dispatcher"});
             evidence.members[0]

@@ -130,8 +130,8 @@ impl Nemesis<'_> {
 
         for position in 0..self.cluster.len() {
             let node = self.cluster.node_mut(position);
-            // Restarts only members killed by this test; a member that exited by itself is reported
-            // by the checks.
+            // The PID is 0 only if this test has killed the member. A member that exited by itself
+            // is not restarted, so that the checks report it.
             if node.daemon().pid() == 0 {
                 node.restart()?;
                 had_effect = true;

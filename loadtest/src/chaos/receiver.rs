@@ -163,6 +163,7 @@ impl Drop for Receiver {
     }
 }
 
+/// Accepts notifications. While the mode is `Down`, the port is closed.
 async fn serve(address: SocketAddr, mut mode: watch::Receiver<ResponseMode>, arrivals: Arrivals) {
     // Both conditions fail once the sender of the mode is dropped, which ends the server.
     while mode

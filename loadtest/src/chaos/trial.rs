@@ -116,6 +116,7 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         (accepted >= RATE).then_some(())
     })?;
 
+    // The planned faults are injected one after the other, while the agents keep sending.
     let mut faults = Vec::new();
     let mut findings = Vec::new();
     let mut recovery = Duration::ZERO;
@@ -143,6 +144,8 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         }
     }
 
+    // After the last fault, everything that was sent, stored and received is collected and
+    // compared.
     let (agents, copy) = running.finish()?;
     let observations = observer.finish()?;
     let acked: u64 = agents.iter().map(|agent| agent.acked).sum();
@@ -245,6 +248,7 @@ fn read_archive(path: &Path) -> BTreeSet<String> {
         .collect()
 }
 
+/// Starts the members with a webhook and an archive. One member keeps its data on `disk`, if given.
 fn start_cluster(
     setting: &Setting<'_>,
     disk: Option<&SmallDisk>,

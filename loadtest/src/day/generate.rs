@@ -198,6 +198,8 @@ impl Activity {
             steps.truncate(random.random_range(1..=count));
         }
 
+        // Each step is one alert, a few seconds after the previous one. The offsets to `pid` only
+        // give each worker and each step a process ID of its own.
         let mut at_ms = start_ms;
         let mut alerts = Vec::new();
         for (number, step) in (0..).zip(steps) {
@@ -235,6 +237,9 @@ impl Activity {
             (None, Some(service)) => (&**service, service.clone()),
             (None, None) => ("/usr/bin/containerd-shim", "/usr/bin/tini".to_owned()),
         };
+
+        // The list is built from systemd downwards and reversed at the end. The PID of the service
+        // and both start times are arbitrary.
         let mut processes = vec![
             process(1, 1, "/usr/lib/systemd/systemd", "root"),
             process(812, 2, service, "root"),

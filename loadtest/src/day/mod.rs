@@ -225,6 +225,7 @@ impl Agent {
             items,
         };
 
+        // The batch is sent at the start, and again each time the aggregator asks for a retry.
         let mut is_due = true;
         while self.acked < last {
             if std::mem::take(&mut is_due) {

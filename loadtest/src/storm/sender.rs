@@ -215,6 +215,7 @@ impl Storm {
         Ok(IngestClient::new(channel))
     }
 
+    /// Opens a stream and sends alerts on it, until all are acked or the connection is lost.
     async fn use_connection(
         &mut self,
         mut client: IngestClient<tonic::transport::Channel>,

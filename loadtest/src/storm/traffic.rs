@@ -51,10 +51,11 @@ pub(super) fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Al
     let rule = sequence % traffic.rules.max(1);
     let file = (sequence / traffic.rules.max(1)) % traffic.files.max(1);
     let path = format!("/{directory}/{}", letters(file));
+    let warning = 4;
     let mut alert = v1::Alert {
         time_unix_nanos: 1_700_000_000_000_000_000 + sequence,
         rule: format!("Storm rule {rule}"),
-        priority: 4,
+        priority: warning,
         source: "syscall".to_owned(),
         hostname: "storm".to_owned(),
         output: format!("Warning Storm | file={path} number={sequence}"),

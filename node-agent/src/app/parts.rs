@@ -138,6 +138,7 @@ fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
 
     let mut pulled = match config.rules.pull.clone() {
         Some(pull) => Artifacts::open(pull, config.state_directory()).start()?,
+        // Without pulled rules, the loader gets the receiver of a channel that never changes.
         None => watch::channel(Pulled::Unused).1,
     };
 

@@ -143,6 +143,9 @@ impl Running {
         }
 
         info!(reason = ?stop, "stopping");
+
+        // All remaining steps share one grace period. Each `AFTER_` constant is the time that a
+        // step must leave for the later steps.
         let deadline = Instant::now() + GRACE_PERIOD;
         shutdown::step(
             "capture",

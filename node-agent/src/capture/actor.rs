@@ -357,6 +357,8 @@ impl Handler<VerifyHooks> for CaptureActor {
 impl Handler<StopCapture> for CaptureActor {
     type Result = ResponseActFuture<Self, ()>;
 
+    /// Reads the remaining events up to a limit, forwards them with the drop counts, and stops the
+    /// actor.
     fn handle(&mut self, _: StopCapture, _: &mut Self::Context) -> Self::Result {
         let mut last: Vec<KernelEventBatch> = self.pending.take().into_iter().collect();
         while !self.finished && last.len() < LAST_BATCHES_MAX {

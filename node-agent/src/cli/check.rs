@@ -13,8 +13,8 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let config = arguments.load()?;
     check_certificates(&config)?;
-    let (loaded, pulled) = load_rules(&config)?;
-    pulled?;
+    let (loaded, pull_result) = load_rules(&config)?;
+    pull_result?;
 
     let mut diagnostics = loaded.report.errors().chain(loaded.report.warnings());
     if diagnostics.next().is_some() {

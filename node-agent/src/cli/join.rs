@@ -79,7 +79,8 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let message = if needs_certificate == Some(true) {
         request_certificate(arguments, name, &tls, uplink, file).await?
     } else {
-        keep_certificate(arguments, name, &tls, needs_certificate.is_some())?
+        let is_confirmed = needs_certificate.is_some();
+        keep_certificate(arguments, name, &tls, is_confirmed)?
     };
     writeln!(stdout(), "{message}")?;
 

@@ -101,6 +101,7 @@ pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
     }
 }
 
+/// Prints the errors, warnings and lints of rule files. Returns false if a rule is invalid.
 fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let files = rules::read_with_sigma(files)?;

@@ -58,7 +58,8 @@ pub(super) fn fallback(
         http,
     } = raw;
 
-    // The `enabled: true` keys are kept with their positions, for the errors below.
+    // Collects the `enabled: true` keys with their positions in the file, so that an error can
+    // point to them.
     let http_enabled = http.as_ref().and_then(|http| http.value.enabled.as_ref());
     let others = [
         &stdout.enabled,

@@ -235,6 +235,8 @@ outputs:
         outputs.grpc,
         ["/run/falco/falco.sock", "/run/second.sock"].map(|path| GrpcOutput::Unix(path.into()))
     );
+
+    // Each invalid configuration causes an error with the text next to it.
     check_errors(&[
         (
             "outputs: {http: {enabled: true, url: 'ftp://x/'}}",
@@ -294,6 +296,8 @@ fn fallback_is_one_output() {
         format!("uplink: {{aggregators: [\"one:5050\"], {tls}, fallback: {{{fallback}}}}}")
     };
     let fallback = |text: &str| parse(&with(text)).unwrap().uplink.unwrap().fallback;
+
+    // The enabled output becomes the fallback, with a default delay of one minute.
     let syslog = SyslogOutput {
         socket: "/dev/log".into(),
         format: Format::Text,
@@ -308,6 +312,8 @@ fn fallback_is_one_output() {
     };
     assert_eq!(fallback("syslog: {enabled: true}"), Some(config));
     assert_eq!(fallback("after: 5m"), None, "no output is enabled");
+
+    // A program as the fallback counts as a program that the agent starts.
     assert!(
         !parse(&with("syslog: {enabled: true}"))
             .unwrap()
@@ -318,6 +324,8 @@ fn fallback_is_one_output() {
             .unwrap()
             .starts_programs()
     );
+
+    // Each invalid configuration causes an error with the text next to it.
     check_errors(&[
         (&with("after: 60"), "expected a duration such as"),
         (&with("after: 0s"), "expected 1s to 1day, found 0s"),
@@ -348,6 +356,8 @@ containers:
   sockets: {docker: [], cri: /x.sock, podman_rootless: false}
   kubernetes_api: {enabled: true}
 ";
+
+    // The keys that the text does not set have their defaults, such as 100 for `label_max_len`.
     let containers = parse(text).unwrap().containers;
     assert_eq!(
         (containers.metadata_timeout, containers.label_max_len),
@@ -361,6 +371,8 @@ containers:
         (0, false)
     );
     assert_eq!(containers.sockets.cri, [PathBuf::from("/x.sock")]);
+
+    // The Kubernetes API is by default that of the pod's service account, and the node is the host.
     let server = containers.kubernetes_api.unwrap();
     assert_eq!(
         (server.url.as_str(), &*server.node),
@@ -370,6 +382,8 @@ containers:
         server.token,
         PathBuf::from("/var/run/secrets/kubernetes.io/serviceaccount/token")
     );
+
+    // Each invalid configuration causes an error with the text next to it.
     check_errors(&[
         (
             "containers: {metadata_timeout: 1h}",

@@ -332,8 +332,9 @@ mod tests {
     use super::*;
     use crate::capture::ClassDrops;
 
-    /// Cumulative counters: dropped critical events, dropped bulk events, events above the rate
-    /// limit.
+    /// Returns a report with these cumulative numbers of dropped critical events, dropped bulk
+    /// events and events above the rate limit. The critical events belong to a cgroup with a known
+    /// path, and the others to a cgroup without one.
     fn report(critical: u64, bulk: u64, rate_limited: u64) -> DropReport {
         let row = |class, lost, rate_limited| ClassDrops {
             class,

@@ -267,6 +267,8 @@ impl Containers {
         host: &mut dyn Host,
     ) -> Option<Arc<Container>> {
         let path = process.cgroup;
+
+        // The cached result is used, unless it has expired and the caller wants a confirmation.
         if let Some(cgroup) = self.cgroups.get_mut(path)
             && (!process.confirm
                 || cgroup
@@ -387,6 +389,7 @@ impl Containers {
             .filter_map(|update| self.update(update, host))
             .collect();
 
+        // `checked` has the runtimes that were already chosen for a check in this call.
         let mut checked = FxHashSet::default();
         let running = self
             .containers

@@ -129,6 +129,8 @@ impl FileIdentities {
             _ => visible,
         };
 
+        // The map of files is rebuilt if this may be a new hard link to a file in the rules, or if
+        // the inode number has been reused.
         let may_be_link = file.links > 1 && !self.files.contains_key(&key);
         if (may_be_link && self.is_older_than(REFRESH_ON_DEMAND_NS, now_ns))
             || self.is_outdated(key, file, now_ns, host)
@@ -148,9 +150,9 @@ impl FileIdentities {
         known.map_or(&[], |known| known.names.as_slice())
     }
 
-    /// Returns whether the inode number belonged to another file at the time of the event. A file
-    /// with several hard links is assumed to be the known one, because an attacker could use a link
-    /// to hide the access.
+    /// Returns whether the entry for the device and inode number in `key` is outdated, because that
+    /// number belonged to another file at the time of the event. A file with several hard links is
+    /// assumed to be the known one, because an attacker could use a link to hide the access.
     fn is_outdated(
         &mut self,
         key: (u64, u64),
@@ -166,6 +168,7 @@ impl FileIdentities {
             return false;
         }
 
+        // The file has an unexpected path, so the paths in the rules are looked up again.
         let timeouts = host.timeouts();
         let is_same = host
             .named_files(&known.names, Some(now_ns))

@@ -67,7 +67,8 @@ impl Role {
 /// # Errors
 /// If the privileges cannot be dropped, or the agent has exited.
 pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
-    set_name(role.names().1)?;
+    let (_, process_name) = role.names();
+    set_name(process_name)?;
 
     // Service managers and `pkill` send these signals to the helper processes too, while the agent
     // still needs the helpers.

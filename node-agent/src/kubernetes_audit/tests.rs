@@ -21,6 +21,7 @@ fn ids(events: &[tiercel_detection::event::AuditEvent]) -> Vec<&str> {
 
 #[test]
 fn events_lists_and_arrays_are_read() {
+    // Each case has a JSON text and the IDs of the events in it. No case has an invalid event.
     for (text, expected) in [
         (event("a"), vec!["a"]),
         (
@@ -41,6 +42,8 @@ fn events_lists_and_arrays_are_read() {
             "{text}"
         );
     }
+
+    // The timestamp of an event is converted to nanoseconds since 1970.
     assert_eq!(
         parse(event("a").as_bytes()).unwrap().events[0].time.0,
         1_772_359_200_500_000_000
@@ -90,6 +93,8 @@ fn invalid_events_are_detected() {
 fn log_files_may_hold_compact_and_formatted_events() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.log");
+
+    // The third event has several lines. The braces and the quote in its ID must not end it early.
     let pretty = serde_json::to_string_pretty(
         &serde_json::from_str::<serde_json::Value>(&event("c}\\\"{")).unwrap(),
     );
@@ -101,6 +106,8 @@ fn log_files_may_hold_compact_and_formatted_events() {
     );
     std::fs::write(&path, text).unwrap();
     assert!(is_audit_log(&path).unwrap());
+
+    // All three events are read and numbered, and the line `not json` counts as invalid.
     let mut file = AuditFile::open(&path).unwrap();
     let mut events = Vec::new();
     while let Some(event) = file.next_event().unwrap() {
@@ -119,19 +126,22 @@ fn tail_continues_after_rotation() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.log");
     std::fs::write(&path, format!("{}\n", event("old"))).unwrap();
-    let mut tail = Tail::new(path.clone(), true);
+    let at_end = true;
+    let mut tail = Tail::new(path.clone(), at_end);
     let mut log = std::fs::OpenOptions::new()
         .append(true)
         .open(&path)
         .unwrap();
     assert!(tail.read().unwrap().is_empty());
 
+    // An event that is written in two parts is returned when its line is complete.
     let (first, second) = (event("a"), event("b"));
     write!(log, "{first}\n{}", &second[..20]).unwrap();
     assert_eq!(ids(&tail.read().unwrap()), ["a"]);
     writeln!(log, "{}", &second[20..]).unwrap();
     assert_eq!(ids(&tail.read().unwrap()), ["b"]);
 
+    // The renamed file is still read until a new file has the path.
     std::fs::rename(&path, folder.path().join("audit-1.log")).unwrap();
     writeln!(log, "{}", event("c")).unwrap();
     assert_eq!(ids(&tail.read().unwrap()), ["c"]);
@@ -144,9 +154,11 @@ fn tail_continues_after_rotation() {
     assert_eq!(ids(&tail.read().unwrap()), ["d"]);
 }
 
-/// Statuses of the Falco plugin, with 429 in addition.
+/// The webhook responds with the same statuses as Falco's plugin, and with 429 if the agent is
+/// overloaded.
 #[actix::test]
 async fn webhook_replies_like_the_falco_plugin() {
+    // The sink records the IDs of all events, and is overloaded by the event `too much`.
     let received: std::sync::Arc<Mutex<Vec<String>>> = std::sync::Arc::default();
     let sink_events = std::sync::Arc::clone(&received);
     let sink: AuditSink = std::sync::Arc::new(move |events| {
@@ -175,6 +187,7 @@ async fn webhook_replies_like_the_falco_plugin() {
             .send()
     };
 
+    // A list of events and a single event are accepted.
     let list = format!(
         r#"{{"kind":"EventList","items":[{},{}]}}"#,
         event("a"),
@@ -188,6 +201,8 @@ async fn webhook_replies_like_the_falco_plugin() {
             .status(),
         200
     );
+
+    // Another content type, invalid JSON, too large a body and another method are rejected.
     assert_eq!(send("text/plain", event("x")).await.unwrap().status(), 415);
     assert_eq!(
         send("application/json", "{".to_owned())
@@ -204,6 +219,8 @@ async fn webhook_replies_like_the_falco_plugin() {
         400
     );
     assert_eq!(client.get(&url).send().await.unwrap().status(), 405);
+
+    // An overloaded agent asks the client to try again in one second.
     let rejected = send("application/json", event("too much")).await.unwrap();
     assert_eq!(
         (

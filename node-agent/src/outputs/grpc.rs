@@ -249,6 +249,7 @@ impl AlertService {
     }
 }
 
+/// Sends the alerts of the queue to a subscribed client, until the client or the queue ends.
 async fn send_all(
     unread: &mut broadcast::Receiver<Arc<outputs::Response>>,
     mut requests: Option<Streaming<outputs::Request>>,

@@ -335,10 +335,16 @@ mod tests {
             &mut threads,
         )
         .unwrap();
+
+        // The writer never accepts this alert, and reports each attempt. The alert is tried twice.
         worker.try_send(&Arc::new(alert("invalid")));
         (0..2).for_each(|_| attempted.recv().unwrap());
+
+        // Valid alerts fill the queue, so the invalid alert is dropped after its third attempt.
         (0..LANE_ALERTS_MAX).for_each(|_| worker.try_send(&Arc::new(alert("valid"))));
         attempted.recv().unwrap();
+
+        // All valid alerts are written. The dropped alert counts as completed too.
         drop(worker);
         threads.remove(0).join().unwrap();
         assert_eq!(accepted.load(Ordering::Relaxed), LANE_ALERTS_MAX);
@@ -413,12 +419,14 @@ mod tests {
                 &mut threads,
             )
             .unwrap();
-            // The writer holds one line, or has not taken it yet.
+            // The writer is stalled until `resume` is dropped, and gets 11 alerts more than the
+            // queue holds. It may have taken one alert out of the queue, so 10 or 11 are dropped.
             (0..LANE_ALERTS_MAX + 11).for_each(|_| worker.try_send(&Arc::new(alert("line"))));
             drop(resume);
             drop(worker);
             threads.remove(0).join().unwrap();
         });
+
         let metrics = recorder.handle().render();
         let line =
             "tiercel_agent_output_alerts_failed_total{reason=\"queue_full\",output=\"test\"} ";

@@ -22,6 +22,8 @@ fn snapshot() -> Snapshot {
     }
 }
 
+/// Returns an arbitrary event: an exit for an even sequence number, and a failed open for an odd
+/// one.
 fn kernel_event(sequence: u64) -> KernelEvent {
     let data = if sequence.is_multiple_of(2) {
         KernelEventData::Exit(Exit {
@@ -107,6 +109,8 @@ fn answers_are_replayed_in_order() {
         name: "web".into(),
         namespace: None,
     };
+
+    // Records two answers to the same query, for process 7. Their `pid` fields tell them apart.
     for pid in [7, 8] {
         let found = ScannedProcess {
             pid,
@@ -120,6 +124,8 @@ fn answers_are_replayed_in_order() {
             .answer(&Answer::Container(candidate.clone(), None))
             .unwrap();
     }
+
+    // Each answer is replayed once, in its order. A query without a remaining answer finds nothing.
     let mut recording = open(&writer.finish().unwrap()).unwrap();
     let host = &mut recording.answers;
     assert_eq!(host.container(&candidate), None);

@@ -521,10 +521,15 @@ mod tests {
         assert!(!check(false));
     }
 
-    /// Together the lists have more items than the YAML parser accepts by default.
+    /// Rules with four lists of 65,536 items each load and match. Together the lists have more
+    /// items than the YAML parser accepts by default.
     #[test]
     fn threat_feeds_are_loaded_and_described() {
         let mut text = String::new();
+
+        // Each list has a field, a pattern in which `#` stands for `0.0` to `255.255`, further
+        // items, a value for which its rule must fire, and a value for which the rule must stay
+        // quiet.
         for (field, pattern, more, fires, quiet) in [
             ("fd.sip", "10.#.7", "'::1'", "10.200.3.7", "10.200.3.8"),
             (
@@ -549,6 +554,7 @@ mod tests {
                 example(quiet)
             );
         }
+
         let config = crate::config::Config::parse("", "", [], "host")
             .unwrap()
             .rules;
@@ -566,6 +572,8 @@ mod tests {
             loaded.rules.literal_paths().is_empty(),
             "they would displace the paths of other rules"
         );
+
+        // All eight examples, two for each rule, run without a failure.
         let context = OutputContext::new("".into(), TimeZone::UTC);
         assert_eq!(
             Engine::new(loaded.rules, context).check_examples(),
@@ -586,6 +594,8 @@ mod tests {
             recorded: Some(recorded_kinds()),
             ..LoadOptions::default()
         };
+
+        // A rule that needs an event which the agent does not record causes a `LINT` warning.
         let check = |files: &[RuleFile]| {
             let (_, report) = RuleSet::load(files, &options);
             assert!(
@@ -596,6 +606,8 @@ mod tests {
             );
         };
         check(&builtin::files());
+
+        // Falco's official rules are checked too, including those that are disabled by default.
         let folder =
             std::env::var_os("TIERCEL_COMPAT_DIR").map(|folder| Path::new(&folder).join("rules"));
         let Some(folder) = folder.filter(|folder| folder.is_dir()) else {

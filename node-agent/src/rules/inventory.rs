@@ -88,6 +88,8 @@ impl Inventory {
             .into_iter()
             .zip(kept_before)
             .filter(|(name, old_name)| name != old_name || before[name] != after[name]);
+
+        // Finds the rules that have become inactive for another reason than being disabled.
         let inactive = self.inactive.iter().filter(|(name, reason)| {
             **reason != InactiveReason::Disabled && old.inactive.get(*name) != Some(reason)
         });

@@ -101,6 +101,10 @@ fn changes(loader: &mut RuleLoader) -> String {
 #[test]
 fn last_valid_version_of_a_file_survives_reloads_and_restarts() {
     const ALL: &str = "rules=previous_version a.yaml=previous_version b.yaml=previous_version";
+
+    // `a.yaml` has the rules A1 and A2, and `b.yaml` has the rule B, which uses a macro of
+    // `a.yaml`. Each case has a shell command that damages the files, and the states of the files
+    // that can no longer be loaded.
     for (damage, expected) in [
         (
             "echo '   x: [' >>a.yaml",
@@ -120,6 +124,8 @@ fn last_valid_version_of_a_file_survives_reloads_and_restarts() {
         let mut running = node.start();
         node.run(damage);
         assert!(matches!(running.reload(), Outcome::Failed), "{damage}");
+
+        // All three rules stay active and unchanged: in the running agent, and after two restarts.
         for mut loader in [running, node.start(), node.start()] {
             assert_eq!(state(&loader), format!("A1 A2 B {expected}"), "{damage}");
             assert_eq!(changes(&mut loader), "", "{damage}");
@@ -192,6 +198,9 @@ fn inactive_rules_have_a_reason() {
 
 #[test]
 fn each_change_is_reported_after_a_reload_and_after_a_restart() {
+    // `a.yaml` has the list `shells`, the macro `exec` and the rules A1 and A2; `b.yaml` has the
+    // rule B. Each case has a shell command that changes the files, and the priority and content of
+    // the report. The shell function `rule NAME CONDITION` prints a rule.
     for (change, expected) in [
         (
             "rule Harmless exec >b.yaml",
@@ -229,6 +238,9 @@ fn each_change_is_reported_after_a_reload_and_after_a_restart() {
         node.run(change);
         assert!(matches!(running.reload(), Outcome::Loaded(_)), "{change}");
         assert_eq!(changes(&mut running), expected, "{change}");
+
+        // The reload was not saved, so the first restart reports the change too, and the second
+        // does not.
         assert_eq!(changes(&mut node.start()), expected, "{change}");
         assert_eq!(changes(&mut node.start()), "", "{change}");
     }

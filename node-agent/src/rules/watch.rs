@@ -138,6 +138,9 @@ mod tests {
 
     #[test]
     fn each_way_to_change_a_file_is_reported_once() {
+        // `v1/a.yaml` and `v2/a.yaml` exist. Each case has shell commands that create the watched
+        // path `rules`, and commands that change what it contains. `:` is the command that does
+        // nothing.
         for (setup, change) in [
             (
                 "mkdir rules; ln -s ../v1/a.yaml rules",
@@ -161,6 +164,8 @@ mod tests {
             ("mv v1 rules", "rm rules/a.yaml"),
             (":", "mv v1 rules"),
         ] {
+            // The watch checks after each of the four commands. It reports the change once, at the
+            // check after the one that first saw it.
             assert_eq!(
                 reports(setup, &[":", change, ":", ":"]),
                 [false, false, true, false],

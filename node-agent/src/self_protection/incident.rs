@@ -101,7 +101,8 @@ impl BpfCommand {
 }
 
 impl TamperAction {
-    /// Converts an event of the BPF programs. Returns `None` for an unknown kind.
+    /// Converts an event of the BPF programs. Returns `None` for an unknown kind. The meaning of
+    /// the event's `detail` and `object` depends on its action.
     pub(super) fn from_kernel(event: &TamperEvent, from_manager: bool) -> Option<Self> {
         let writes = event.detail != 0;
         Some(match event.action {

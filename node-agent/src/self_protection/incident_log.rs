@@ -114,7 +114,8 @@ mod tests {
     use super::super::offending_process::OffendingProcess;
     use super::*;
 
-    /// Each step: second, process ID, action.
+    /// Adds an incident to a new log for each step (second, process ID, action), and compares the
+    /// resulting alerts without their fields.
     #[track_caller]
     fn check(steps: impl IntoIterator<Item = (u64, u32, TamperAction)>, expected: Expect) {
         let context = OutputContext::new("web-1".into(), TimeZone::UTC);

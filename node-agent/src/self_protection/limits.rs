@@ -95,6 +95,7 @@ mod tests {
 
     #[test]
     fn only_a_limit_that_was_reached_is_named() {
+        // `last` is what the killed run has recorded. The argument of `exceeded` is the state now.
         let last = Limits {
             cpu_seconds: 5,
             cpu_seconds_max: Some(60),
@@ -106,6 +107,8 @@ mod tests {
             ..Limits::default()
         };
         assert_eq!(last.exceeded(&last), None);
+
+        // A new OOM kill is explained by the memory limit, or without a limit by the host's memory.
         assert!(
             last.exceeded(&after_oom)
                 .unwrap()
@@ -120,6 +123,8 @@ mod tests {
             .unwrap()
             .contains("memory of the host")
         );
+
+        // A run that has used almost all of its CPU time has probably reached that limit.
         assert!(
             Limits {
                 cpu_seconds: 59,

@@ -66,21 +66,25 @@ impl RunMarker {
             TryLockError::Error(error) => error,
         })?;
 
-        // The file is empty unless an earlier run has left it behind.
+        // The file is empty unless an earlier run has left it behind. Its first line is the boot
+        // ID, and its second line has the resource limits and usage at the last heartbeat.
         let mut previous = String::new();
         file.read_to_string(&mut previous)?;
         let (previous_boot_id, limits) = previous.split_once('\n').unwrap_or_default();
         let is_same_boot = previous_boot_id == boot_id;
-        let limits = serde_json::from_str::<Limits>(limits)
+
+        // The recorded usage can be compared with the current one only within the same boot.
+        let previous_limits = serde_json::from_str::<Limits>(limits)
             .ok()
             .filter(|_| is_same_boot);
         let last_heartbeat = modified_at(&file)?;
         let unclean = (!previous.is_empty()).then(|| UncleanShutdown {
             last_heartbeat,
             is_same_boot,
-            limit: limits.and_then(|limits| limits.exceeded(&Limits::read()?)),
+            limit: previous_limits.and_then(|limits| limits.exceeded(&Limits::read()?)),
         });
 
+        // Writes the first line, unless the file already begins with the current boot ID.
         if !is_same_boot {
             file.set_len(0)?;
             io::Seek::rewind(&mut file)?;
@@ -88,6 +92,8 @@ impl RunMarker {
             file.sync_all()?;
         }
 
+        // Each heartbeat overwrites the second line, which begins after the boot ID and its
+        // newline.
         let marker = Self {
             file,
             path,

@@ -382,6 +382,9 @@ impl StateMachine {
         now: Instant,
     ) -> Vec<Command> {
         let window = &mut self.lanes[lane.index()];
+
+        // The expected sequence may be out of date if the rejected batch was sent before the last
+        // ack.
         let expected = expected.filter(|_| window.older_than_ack == 0);
         window.older_than_ack = window.older_than_ack.saturating_sub(1);
         window.unanswered = window.unanswered.saturating_sub(1);

@@ -9,6 +9,7 @@ const FLOOR_PPM: u64 = 1_000_000;
 
 #[test]
 fn alerts_are_identical_to_falco() {
+    // The test is skipped without the captures, Falco's alerts for them, or Falco's rules.
     let Some(folder) = folder() else { return };
     let captures = captures(&folder);
     let Some(results) = part(&folder, "golden-falco-0.44.1") else {
@@ -17,6 +18,8 @@ fn alerts_are_identical_to_falco() {
     if part(&folder, "../rules").is_none() {
         return;
     }
+
+    // The number of alerts of each capture, and each single alert, counts as one comparison.
     let rules = falco_rules(&folder);
     let mut score = Score::default();
     for (name, path) in files(&results, ".ndjson") {
@@ -47,6 +50,8 @@ fn alerts_are_identical_to_falco() {
             );
         }
     }
+
+    // Fails if the share of equal results is below `FLOOR_PPM`.
     score.report("alerts", FLOOR_PPM);
 }
 

@@ -25,6 +25,8 @@ fn damaged_captures_never_panic() {
     let Some(folder) = folder() else { return };
     for (name, path) in captures(&folder) {
         let whole = unpacked(&path);
+
+        // The damage changes fewer than 24 random bytes, and may cut the file at a random position.
         let flips = prop::collection::vec((any::<prop::sample::Index>(), 1_u8..), 0..24);
         let damage = (flips, any::<prop::sample::Index>(), any::<bool>());
         let mut runner = TestRunner::new(Config {
@@ -40,6 +42,8 @@ fn damaged_captures_never_panic() {
             if cut {
                 bytes.truncate(end.index(bytes.len()));
             }
+
+            // Reading may succeed or fail, but an error must say where the damage is.
             if let Err(error) = count_events(bytes) {
                 prop_assert!(error.to_string().contains("offset"), "{error}");
             }

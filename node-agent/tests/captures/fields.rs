@@ -41,6 +41,9 @@ fn fields_have_the_same_values_as_in_falco() {
     score.report("fields", FLOOR_PPM);
 }
 
+/// Compares the fields in `names` with Falco's values for each event of one capture, and counts the
+/// results in `score`. `name` is the name of the capture, and `expected` has Falco's values by
+/// event number.
 fn compare(
     score: &mut Score,
     capture: &Path,
@@ -48,6 +51,7 @@ fn compare(
     expected: &FieldValues,
     names: &BTreeSet<&String>,
 ) {
+    // The values are read from the alerts of a rule that matches every event and prints all fields.
     let mut engine = engine(&[rule(names)]);
     let mut compared = 0;
     each_event(capture, |event| {

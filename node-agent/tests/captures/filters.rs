@@ -38,6 +38,9 @@ fn filters_match_the_same_events_as_falco() {
     let text = std::fs::read_to_string(results).unwrap();
     let results: FalcoResults = serde_json::from_str(&text).unwrap();
     let mut score = Score::default();
+
+    // A filter that Falco accepts but Tiercel rejects counts as a difference for each of its
+    // captures.
     let (filters, rejected): (Vec<&String>, Vec<&String>) =
         results.filters.keys().partition(|filter| loads(filter));
     for (filter, capture) in rejected
@@ -51,6 +54,8 @@ fn filters_match_the_same_events_as_falco() {
             || "failed to load the filter".to_owned(),
         );
     }
+
+    // A filter that Falco rejects must be rejected here too.
     for filter in results.invalid.keys() {
         score.count(
             "no capture",
@@ -59,6 +64,8 @@ fn filters_match_the_same_events_as_falco() {
             || "Falco rejects the filter".to_owned(),
         );
     }
+
+    // Each remaining filter becomes a rule whose name is its index, and must match the same events.
     let rules = rules(&filters);
     for (name, path) in captures(&folder) {
         let mut engine = engine(std::slice::from_ref(&rules));
@@ -97,6 +104,8 @@ fn filters_match_the_same_events_as_falco() {
             );
         }
     }
+
+    // Fails if the share of equal results is below `FLOOR_PPM`.
     score.report("filters", FLOOR_PPM);
 }
 

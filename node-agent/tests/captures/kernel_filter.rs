@@ -15,8 +15,10 @@ struct Counts {
     filtered: u64,
 }
 
-/// Evaluates all captures, and the filters for each event.
-fn count(rules: &[RuleFile]) -> BTreeMap<&'static str, Counts> {
+/// Asserts for all captures that the kernel filters of the rules let every event with an alert
+/// pass. Returns, by event type, how many events the rules use and how many of these are filtered
+/// out.
+fn assert_no_alert_is_filtered(rules: &[RuleFile]) -> BTreeMap<&'static str, Counts> {
     let mut kinds: BTreeMap<&'static str, Counts> = BTreeMap::new();
     let Some(folder) = folder() else { return kinds };
     for (name, path) in captures(&folder) {
@@ -50,9 +52,13 @@ fn filters_keep_every_event_with_an_alert() {
     if part(&folder, "../rules").is_none() {
         return;
     }
+
+    // The first file of Falco's rules is tested alone, and then all files together.
     let all = falco_rules(&folder);
     for rules in [&all[..1], &all[..]] {
-        let kinds = count(rules);
+        let kinds = assert_no_alert_is_filtered(rules);
+
+        // Prints how effective the filters are, for information only.
         println!(
             "{} official rule files: event type, events with rules, filtered events",
             rules.len()
@@ -70,6 +76,8 @@ fn filters_keep_every_event_with_an_alert() {
             "all",
             filtered as f64 * 100.0 / total as f64
         );
+
+        // Filters that let everything pass would make this test meaningless.
         assert!(filtered > 0, "no event is filtered");
     }
 }

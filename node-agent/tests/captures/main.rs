@@ -185,7 +185,9 @@ impl Score {
             .0 += 1;
     }
 
-    /// Prints the score. Fails if the default captures agree less than the limit, in millionths.
+    /// Prints the score and the most frequent differences. Fails if the share of equal results is
+    /// below `floor_ppm` (parts per million); that limit applies only to the default set of
+    /// captures.
     #[track_caller]
     fn report(&self, what: &str, floor_ppm: u64) {
         println!("{what}: agreed {} of {}", self.agreed, self.total);
@@ -196,6 +198,7 @@ impl Score {
         {
             println!("  {capture}: agreed {agreed} of {total}");
         }
+
         let mut kinds: Vec<_> = self.kinds.iter().collect();
         kinds.sort_by_key(|(_, (count, _))| std::cmp::Reverse(*count));
         let listed = if std::env::var_os("TIERCEL_COMPAT_ALL").is_some() {
@@ -212,6 +215,7 @@ impl Score {
                 kinds.len() - listed
             );
         }
+
         assert!(self.total > 0, "{what}: nothing was compared");
         let reached = self.agreed * 1_000_000 / self.total;
         let is_default = folder().is_some_and(|folder| captures(&folder).len() == DEFAULT_CAPTURES);

@@ -112,7 +112,8 @@ fn check(capture: Capture, fields: &[&str], expected: &[&str]) {
     check_matching(capture, "evt.num > 0", fields, expected);
 }
 
-/// The same for the events that match a condition.
+/// Compares the field values of each event that matches `condition`. An expected line has the
+/// values of one event, with `-` for empty or missing values.
 #[track_caller]
 fn check_matching(capture: Capture, condition: &str, fields: &[&str], expected: &[&str]) {
     let output: String = fields.iter().map(|field| format!(" %{field}")).collect();
@@ -154,6 +155,8 @@ fn check_matching(capture: Capture, condition: &str, fields: &[&str], expected: 
 
 #[test]
 fn all_versions_of_the_process_list_are_read() {
+    // Each version of the list has its own block type. `process` writes an entry with a distinct
+    // number in each field; a field that the version lacks must be read as its default.
     let versions = (1..).zip(PROCESSES).chain((1..).zip(PROCESSES_EARLY));
     for (version, kind) in versions {
         let list = [process(version, 7, 7, 1), process(version, 8, 8, 7)].concat();
@@ -162,6 +165,8 @@ fn all_versions_of_the_process_list_are_read() {
         let [first, second] = &metadata.processes[..] else {
             panic!("{version}: {}", metadata.processes.len())
         };
+
+        // Returns `value` if this version has the field, which was added in version `first`.
         let since =
             |first: u8, value: i64, default: i64| if version >= first { value } else { default };
         assert_eq!(
@@ -236,6 +241,8 @@ fn all_versions_of_the_process_list_are_read() {
 
 #[test]
 fn both_descriptor_lists_are_read() {
+    // An entry has the descriptor, the inode, the type (16 is a file, 7 a pipe) and data of that
+    // type.
     let entry = [
         wide(3),
         wide(42),
@@ -255,6 +262,9 @@ fn both_descriptor_lists_are_read() {
     // Entries of unknown type are skipped by their length.
     let later = [wide(5), wide(44), vec![99], b"anything".to_vec()].concat();
     let with_device = [entry.clone(), word(0x0803)].concat();
+
+    // The first two block types have the old format. In the new format, 0x218, each entry begins
+    // with its length, and a file also has its device.
     for (kind, entries) in [
         (0x203, [entry.clone(), pipe.clone()].concat()),
         (0x8001_abcd, [entry.clone(), pipe.clone()].concat()),
@@ -263,6 +273,7 @@ fn both_descriptor_lists_are_read() {
             [sized(&with_device), sized(&pipe), sized(&later)].concat(),
         ),
     ] {
+        // The list belongs to thread 7, which then reads descriptors 3 and 4.
         let capture = host(&[(7, 7, 0)]).block(kind, &[wide(7), entries].concat());
         let capture = read(read(capture, 7, 3), 7, 4);
         let device = if kind == 0x218 { "803" } else { "0" };
@@ -371,7 +382,9 @@ fn unknown_parents_are_omitted() {
 
 #[test]
 fn threads_keep_the_descriptors_after_the_main_thread_exited() {
-    let thread = clone(0, 8, 1, 1 << 13);
+    // Process 7 opens descriptor 3 and starts thread 8. Parameter 4 of the clone is the process ID.
+    let clone_thread = 1 << 13;
+    let thread = clone(0, 8, 1, clone_thread);
     let thread = [&thread[..4], &[wide(7)][..], &thread[5..]].concat();
     let capture = open(host(&[(7, 7, 0)]), 7, 3, "/etc/hosts");
     let capture = then(capture, 1, 8, CLONE, &thread);
@@ -384,6 +397,9 @@ fn threads_keep_the_descriptors_after_the_main_thread_exited() {
             &[wide(0), wide(0), vec![0], vec![0], wide(0)],
         )
     };
+
+    // After the main thread has exited, thread 8 still reads the file. After thread 8 has exited
+    // too, a read finds neither the descriptor nor the process.
     let capture = read(exit(capture, 7), 8, 3);
     let capture = read(exit(capture, 8), 7, 3);
     let expected = [
@@ -400,6 +416,9 @@ fn threads_keep_the_descriptors_after_the_main_thread_exited() {
 #[test]
 fn orphans_are_reparented_to_the_nearest_subreaper() {
     const SET_CHILD_SUBREAPER: u32 = 36;
+
+    // The chain of parents is 1, 7, 8, 9. Process 8 exits, and its event names the new parent of
+    // its children as `reaper`, or 0 if that is unknown. Process 7 can make itself a subreaper.
     let family = || host(&[(1, 1, 0), (7, 7, 1), (8, 8, 7), (9, 9, 8)]);
     let exit = |capture, reaper| {
         then(
@@ -419,6 +438,9 @@ fn orphans_are_reparented_to_the_nearest_subreaper() {
             &[wide(0), word(SET_CHILD_SUBREAPER), Vec::new(), wide(1)],
         )
     };
+
+    // The `read` line has the new parent of process 9: init without a subreaper, else the
+    // subreaper, unless the exit event names another process.
     for (capture, expected) in [
         (exit(family(), 0), vec!["procexit 7", "read 1"]),
         (
@@ -453,7 +475,11 @@ fn bound_datagram_sockets_are_named_by_their_latest_peer() {
 
 #[test]
 fn connections_between_mapped_addresses_are_ipv4() {
+    // Returns the IPv6 address `::ffff:10.0.0.LAST`.
     let mapped = |last: u8| [[0; 10].as_slice(), &[0xff, 0xff, 10, 0, 0, last]].concat();
+
+    // Process 7 creates an IPv6 socket (family 10), and connects it from port 513 (the bytes 1, 2)
+    // of `source` to port 80 of the mapped address 10.0.0.9.
     let connect = |source: Vec<u8>| {
         let capture = then(
             host(&[(7, 7, 0)]),
@@ -480,6 +506,8 @@ fn connections_between_mapped_addresses_are_ipv4() {
             "connect ipv4 10.0.0.1:513->10.0.0.9:80 tcp",
         ],
     );
+
+    // The connection stays IPv6 if only its destination is a mapped address.
     let expected = [
         "socket ipv6 - <NA>",
         "connect ipv6 :::513->::ffff:10.0.0.9:80 tcp",
@@ -578,6 +606,8 @@ fn pidfd_getfd_copies_the_descriptor() {
 #[test]
 fn large_container_events_are_read() {
     let id = "cdde3b8b16ab96f1228c45ce23e9229ee50118a16d1cf2154562c5959680c012";
+
+    // The label makes the container event larger than 64 KiB, which needs the large layout.
     let label = "x".repeat(100_000);
     let document = serde_json::json!({"container": {
         "type": 0, "id": &id[..12], "name": "web", "image": "nginx:1", "labels": {"long": label},
@@ -590,6 +620,9 @@ fn large_container_events_are_read() {
         CONTAINER,
         &[text(&document.to_string())],
     );
+
+    // Process 9 starts in the container: it is in a PID namespace (the flag), and parameters 14 and
+    // 18 of its clone are its cgroups and its thread ID in that namespace.
     let mut inside = clone(0, 9, 7, 1 << 29);
     inside[14] = text(&format!("cpuset=/docker/{id}"));
     inside[18] = wide(1);
@@ -631,6 +664,9 @@ fn loopback_addresses_are_local_in_a_container() {
     let id = "cdde3b8b16ab".repeat(6);
     let document =
         serde_json::json!({"container": {"type": 0, "id": &id[..12], "ip": "172.17.0.2"}});
+
+    // Process 9 starts in the container: it is in a PID namespace (the flag), and parameters 14 and
+    // 18 of its clone are its cgroups and its thread ID in that namespace. It creates a TCP socket.
     let mut inside = clone(0, 9, 7, 1 << 29);
     inside[14] = text(&format!("cpuset=/docker/{}", &id[..64]));
     inside[18] = wide(1);
@@ -648,6 +684,9 @@ fn loopback_addresses_are_local_in_a_container() {
         SOCKET,
         &[wide(3), word(2), word(1), word(0)],
     );
+
+    // The last value, `fd.is_server`, says whether the server's address counts as local. That is
+    // true for every loopback address, but not for a neighbour of the container.
     for (client, server, expected) in [
         ([127, 0, 0, 1], [127, 0, 0, 1], "40000 80 true"),
         ([127, 0, 0, 1], [127, 0, 0, 11], "40000 80 true"),
@@ -689,6 +728,8 @@ fn descriptions_of_containers_and_accounts_create_no_process() {
 
 #[test]
 fn calls_relative_to_a_directory_have_its_descriptor() {
+    // Process 7 opens `/srv` as descriptor 3. It then makes four calls relative to that descriptor,
+    // or relative to the working directory (-100, `AT_FDCWD`), which has no `fd.name`.
     for (fd, expected) in [(3, "3 /srv"), (-100, "-100 -")] {
         let mut capture = open(host(&[(7, 7, 0)]), 7, 3, "/srv");
         for code in [MKDIRAT, UNLINKAT, FCHMODAT] {
@@ -719,6 +760,9 @@ fn calls_relative_to_a_directory_have_its_descriptor() {
 #[test]
 fn udp_socket_from_before_the_capture_gets_its_role_from_its_first_use() {
     let (own, peer) = (([10, 0, 0, 1], 5_000), ([10, 0, 0, 2], 53));
+
+    // The descriptor list of thread 7: descriptor 3 with inode 42 is a bound IPv4 socket (type 5)
+    // that uses UDP (protocol 3).
     let bound = [
         wide(7),
         wide(3),
@@ -728,6 +772,9 @@ fn udp_socket_from_before_the_capture_gets_its_role_from_its_first_use() {
         vec![3],
     ]
     .concat();
+
+    // If the socket first sends or connects, the peer is the server. If it first receives, the
+    // socket itself is the server.
     for (code, values, server_port) in [
         (
             SENDTO,

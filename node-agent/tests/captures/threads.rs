@@ -161,6 +161,8 @@ fn stream(folder: &Path) -> Vec<Event> {
     events
 }
 
+/// Asserts that random batch lengths and 1, 2 or 4 threads produce the same alerts as one batch on
+/// one thread.
 fn check(folder: &Path, rules: &RuleSet) {
     let events = stream(folder);
     let expected = evaluate(&events, rules, &[events.len()], 1);

@@ -148,8 +148,10 @@ pub(crate) fn word(number: u32) -> Vec<u8> {
     number.to_le_bytes().to_vec()
 }
 
-/// Returns an entry of the process list. Its numbers identify the fields.
+/// Returns an entry of the process list in this version of the format. Most fields have an
+/// arbitrary but distinct number, so that a test notices if the reader confuses two fields.
 pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
+    // Returns the bytes only if this version has the field, which was added in version `first`.
     let since = |first: u8, bytes: Vec<u8>| if version >= first { bytes } else { Vec::new() };
     let words = |numbers: &[u32]| {
         numbers
@@ -203,6 +205,8 @@ pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
         ),
     ]
     .concat();
+
+    // From version 9 on, an entry begins with its length.
     match version {
         9.. => [word(u32::try_from(body.len() + 4).unwrap()), body].concat(),
         _ => body,

@@ -42,12 +42,17 @@ fn replay_has_the_alerts_of_the_live_run() {
     }
     let mut shell = Shell::start();
     let agent = start(tempfile::tempdir().unwrap(), &mut shell);
+
+    // A recorder watches the same shell as the agent.
     let (recording, tree) = (agent.path("live.tcap"), shell.process.id().to_string());
     let mut recorder = agent_command(&["record", "--scope-process-tree", &tree])
         .arg(&recording)
         .spawn()
         .unwrap();
     agent.wait("the recorder has started", || recording.exists());
+
+    // Each round writes and executes a file, which causes five alerts of the correlation `Pair`.
+    // The `many` files cause one alert of `Many`, so there are six alerts.
     shell.run("for i in 1 2 3 4 5; do cp /bin/true new; mv new $i; ./$i; touch many$i; done");
     agent.nth_alert("Pair", 5);
     nix::sys::signal::kill(pid_of(&recorder), nix::sys::signal::Signal::SIGINT).unwrap();

@@ -77,6 +77,9 @@ fn all_threads_have_the_same_privileges_as_with_run() {
         "",
         "",
     );
+
+    // `privileges` returns the distinct status lines of all threads. If the threads of
+    // `tiercel-agent run` agree, each key has only one line.
     let expected = privileges(&run);
     let keys: BTreeSet<_> = expected
         .iter()
@@ -91,6 +94,8 @@ fn all_threads_have_the_same_privileges_as_with_run() {
         expected.contains("NoNewPrivs:\t1") && expected.contains("Seccomp:\t2"),
         "{expected:#?}"
     );
+
+    // `tiercel-agent falco` has the same lines, with and without capturing events.
     for engine in ["engine: {kind: modern_ebpf}", NO_DRIVER] {
         let falco = start_falco(
             tempfile::tempdir().unwrap(),
@@ -137,6 +142,8 @@ fn alerts_reach_the_outputs_and_the_statistics() {
         &["-P", "pid"],
     );
     assert_eq!(agent.read("pid"), format!("{}\n", agent.pid()));
+
+    // The alert reaches the file, with an ISO 8601 time, and also the program and the metrics.
     shell.run("cat /etc/shadow >/dev/null");
     let alert = agent.nth_alert("Shadow read", 1);
     assert!(
@@ -154,6 +161,8 @@ fn alerts_reach_the_outputs_and_the_statistics() {
             .get("/metrics")
             .contains("falcosecurity_falco_rules_matches_total{rule_name=\"Shadow read\"")
     );
+
+    // At its exit, the agent prints Falco's statistics.
     let (status, folder) = agent.stop();
     assert_eq!(status.code(), Some(0));
     let statistics = fs::read_to_string(folder.path().join("stdout")).unwrap();
@@ -198,6 +207,8 @@ fn sighup_applies_the_settings_of_rules_and_names_the_other_changes() {
         fs::write(agent.path("falco.yaml"), format!("{config}{more}")).unwrap();
         agent.signal(Signal::SIGHUP);
     };
+
+    // An invalid setting is reported, and the only rule stays enabled.
     reload("priority: loud");
     let alert = agent.nth_alert("Tiercel internal: rules reload failed", 1);
     assert!(
@@ -208,6 +219,8 @@ fn sighup_applies_the_settings_of_rules_and_names_the_other_changes() {
         "{alert}"
     );
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 1);
+
+    // A setting for rules takes effect. The changed output is only named in the log.
     reload("rules: [{disable: {tag: host}}]\nstdout_output: {enabled: true}");
     agent.nth_alert("Tiercel internal: rules changed", 1);
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 0);
@@ -230,8 +243,12 @@ fn audit_events_are_read_from_the_webhook_and_from_the_start_of_a_file() {
             format!("{NO_DRIVER}\nplugins: [{{name: k8saudit, open_params: '{parameters}'}}]");
         start_falco(folder, std::process::id(), &more, &[])
     };
+
+    // An event that is in the file before the agent starts causes an alert.
     let agent = start("audit.log");
     agent.nth_alert("Audit", 1);
+
+    // With the file as its only source, the agent exits by itself and prints its statistics.
     let only_audit = ["falco", "-c", "falco.yaml", "--enable-source", "k8s_audit"];
     let output = agent_command(&only_audit)
         .current_dir(&agent.folder)
@@ -241,6 +258,8 @@ fn audit_events_are_read_from_the_webhook_and_from_the_start_of_a_file() {
         output.status.success() && output.stdout.ends_with(b"   Audit: 1\n"),
         "{output:?}"
     );
+
+    // An event that is posted to the webhook causes an alert.
     let address = free_address().unwrap();
     let agent = start(&format!("http://{address}/audit"));
     let mut stream = TcpStream::connect(address).unwrap();
@@ -310,10 +329,15 @@ fn unsupported_plugin_disables_only_its_rules_and_further_keys_are_in_force() {
     let rules = "- required_plugin_versions: [{name: cloudtrail, version: 0.8.0}]\n\
         - {rule: Trail, desc: d, condition: ct.name = x, output: x, priority: NOTICE, source: aws_cloudtrail}\n";
     fs::write(folder.path().join("more.yaml"), rules).unwrap();
+
+    // Besides the unsupported plugin, the configuration has a misspelt key, a static field that is
+    // appended to each alert, and snapshots of the metrics.
     let more = "plugins: [{name: cloudtrail, library_path: libcloudtrail.so}]\nload_plugins: [cloudtrail]\njsn_output: true\n\
         static_fields: {cluster: shop}\nappend_output: [{extra_output: in %static.cluster}]\n\
         metrics: {enabled: true, interval: 200ms, output_rule: true, output_file: metrics.jsonl}";
     let agent = start_falco(folder, shell.process.id(), more, &[]);
+
+    // The rule for system calls still works, and only the plugin's one rule is reported as missing.
     shell.run("cat /etc/shadow >/dev/null");
     let alert = agent.nth_alert("Shadow read", 1);
     assert!(
@@ -324,10 +348,13 @@ fn unsupported_plugin_disables_only_its_rules_and_further_keys_are_in_force() {
         agent.nth_alert("Tiercel internal: plugin not supported", 1)["output_fields"]["rules"],
         1
     );
+
+    // Snapshots arrive repeatedly as alerts, and in their file.
     agent.nth_alert("Falco internal: metrics snapshot", 2);
     agent.wait("the file has a snapshot", || {
         agent.read("metrics.jsonl").contains("output_fields")
     });
+
     let log = agent.read("agent.log");
     assert!(
         log.contains("plugin cloudtrail is not supported")

@@ -26,6 +26,8 @@ fn with_rules() -> tempfile::TempDir {
     folder
 }
 
+/// Waits for the alert of `rule` with this number (the first is 1), and asserts that its output
+/// contains `expected`.
 #[track_caller]
 fn check_names(agent: &Agent, rule: &str, number: usize, expected: &str) {
     let alert = agent.nth_alert(rule, number);
@@ -64,15 +66,21 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
                 "setpriv --reuid {uid} --regid {gid} --clear-groups /bin/true names"
             ))
         };
+
+        // The rule `Names` prints `<USER GROUP HOME>`, and `Argument` the user that a setuid sets.
+        // `check_names` checks the output of the rule's alert with the given number.
         run_as(61_234, 61_235);
         check_names(&agent, "Names", 1, "<alice.ldap domain users /home/alice>");
         check_names(&agent, "Argument", 1, " alice.ldap >");
         run_as(3_000_000_001, 0);
         check_names(&agent, "Names", 2, "<bob_example_org root /b>");
+
+        // The directory service does not know this user.
         run_as(61_236, 0);
         check_names(&agent, "Names", 3, "<<NA> root");
         if place == Place::Host {
-            // A directory service that hangs.
+            // A named pipe without a writer makes the directory service hang. The event of a new
+            // user waits in vain for its name, so the later event of the cached user overtakes it.
             fs::remove_file(agent.path("users/passwd")).unwrap();
             nix::unistd::mkfifo(&agent.path("users/passwd"), nix::sys::stat::Mode::S_IRWXU)
                 .unwrap();
@@ -98,6 +106,7 @@ fn ids_in_failed_calls_are_not_looked_up() {
     // The chart reaches `getent` only through the root directory of init, which the kernel hides if
     // init has more capabilities.
     let has_getent = agent.place != Place::Chart || Path::new("/proc/1/root/bin/getent").exists();
+    // The lookup of an unknown user has the first of these results, and never the second.
     let (result, other) = if has_getent {
         ("unknown", "failed")
     } else {
@@ -108,7 +117,9 @@ fn ids_in_failed_calls_are_not_looked_up() {
             "tiercel_agent_name_lookups_total{{result=\"{result}\"}}"
         ))
     };
-    // Lookups are answered in their order, so all earlier ones are counted when this alert arrives.
+    // Runs the commands and then a program as a new unknown user, and returns the number of
+    // lookups. Lookups are answered in their order, so all earlier ones are counted when the alert
+    // for that program arrives.
     let mut lookups_after = |commands: &str, number| {
         shell.run(&format!(
             "{commands}; setpriv --reuid 6123{number} /bin/true names"
@@ -117,6 +128,9 @@ fn ids_in_failed_calls_are_not_looked_up() {
         assert_eq!(count(other), 0, "lookups with the result `{other}`");
         count(result)
     };
+
+    // An unprivileged process fails to switch to 100 different users. These calls cause 100 alerts,
+    // but not 100 lookups.
     let before = lookups_after(":", 1);
     let after = lookups_after(
         "setpriv --reuid 1 perl -MPOSIX -e 'setuid($_) for 70001..70100'",
@@ -160,8 +174,12 @@ fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
     let mut shell = Shell::start();
     let shadow = "touch shadow; ln shadow link; mount --bind shadow /etc/shadow";
     let agent = Agent::launch(Place::Pod, with_rules(), shell.process.id(), "", shadow);
+
+    // User 1 has its name, group and home directory from the host.
     shell.run("setpriv --reuid 1 --regid 1 --clear-groups /bin/true names");
     check_names(&agent, "Names", 1, "<daemon daemon /usr/sbin>");
+
+    // A hard link to the host's `/etc/shadow` is recognised, and the reader's ancestors are known.
     shell.run(&format!("cat {}", agent.path("link").display()));
     check_names(&agent, "Shadow read", 1, "file=/etc/shadow user=root");
     check_names(&agent, "Shadow read", 1, "parent=sh gparent=daemon-");
@@ -171,6 +189,8 @@ fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
             .iter()
             .all(|alert| alert["output_fields"]["proc.pid"] != agent.pid().as_raw())
     );
+
+    // An access to the agent's memory is reported with the user of the host.
     shell.run(&format!("true </proc/{}/mem", agent.pid()));
     check_names(
         &agent,
@@ -201,6 +221,10 @@ fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
     if !can_capture() {
         return;
     }
+
+    // The rule names `secret` in the lower layer of an overlay. The script finds a file in the
+    // upper layer with the same inode number, and reads it as `link`. It then reads the real secret
+    // in three ways.
     let folder = with_rules();
     let shown = folder.path().display().to_string();
     let condition = format!("evt.type = openat and fd.name = {shown}/merged/secret");
@@ -215,6 +239,8 @@ fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
         "nsenter --mount --target {} sh -ec 'cd {shown}{WRITES_AND_READS}'",
         agent.pid()
     ));
+
+    // The first three alerts are for the real secret, so `link` has caused none.
     for (number, name) in (1..).zip(["<bound/secret", "<renamed", "<merged/secret"]) {
         check_names(&agent, "Secret", number, name);
     }
@@ -255,6 +281,10 @@ fn accounts_that_a_container_adds_or_renames_are_named() {
             "",
         );
         shell.run(&format!("cd {}{START_CONTAINER}", agent.path("").display()));
+
+        // Each step has a command that changes the container's accounts, the user who then runs a
+        // program, and the `<USER GROUP HOME>` in the alert. Descriptor 3 leads to the container's
+        // shell.
         let steps = [
             (":", "root", "<root root />"),
             (
@@ -284,12 +314,16 @@ fn accounts_that_a_container_adds_or_renames_are_named() {
             ));
             check_names(&agent, "Names", number, expected);
         }
+
+        // The argument of a setuid has the name from the container too.
         assert!(
             agent
                 .alerts_of("Argument")
                 .iter()
                 .any(|alert| alert["output_fields"]["evt.arg.uid"] == "app")
         );
+
+        // Closing its input ends the container.
         shell.run("exec 3>&-; wait");
     }
 }
@@ -334,6 +368,9 @@ fn script_is_known_behind_links() {
     );
     fs::write(folder.path().join("rules.d/script.yaml"), rule).unwrap();
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
+
+    // The script is `real/s`, and `link` points to `real`. However the script is started, the alert
+    // has its real path.
     let directory = agent.path("real").display().to_string();
     shell.run(&format!(
         "mkdir {directory}; cd {directory}; ln -s real ../link; echo '#!/bin/sh' >s; chmod +x s"

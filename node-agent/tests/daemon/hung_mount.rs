@@ -29,7 +29,9 @@ const CALLS: &str = r"
     echo 'su root -c /bin/true; echo >/ran' >&3
     until [ -e rootfs/ran ]; do sleep 0.05; done";
 
-/// Returns a shell on a FUSE mount, the directory of an agent, and that of the mounts.
+/// Prepares a test with a FUSE mount that hangs when the process `$inner` is stopped. Returns a
+/// shell on that mount, a directory with rules for an agent, and the directory of the mounts;
+/// `None` if the test must be skipped.
 fn prepare() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
     if ["runc", "busybox", "jq", "bindfs"]
         .iter()
@@ -71,6 +73,8 @@ fn hung_file_system_does_not_stop_detection_without_the_helper() {
             return;
         };
         let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
+
+        // The helper is killed or stopped and its workers are killed. The next lookup notices that.
         let find = format!(
             "helper=$(pgrep -P {} tiercel-helper); workers=$(pgrep -P $helper)",
             agent.pid()
@@ -83,6 +87,9 @@ fn hung_file_system_does_not_stop_detection_without_the_helper() {
                 .get("/readyz")
                 .contains("tiercel-helper does not answer")
         });
+
+        // The agent is paused, so that it reads the rename only after stopping `$inner` has made
+        // the file system hang. The alert behind the rename must still arrive.
         agent.signal(Signal::SIGSTOP);
         shell.run("mv link/a link/b; kill -STOP $inner; true </etc/shadow");
         agent.signal(Signal::SIGCONT);
@@ -92,8 +99,11 @@ fn hung_file_system_does_not_stop_detection_without_the_helper() {
                 .get("/readyz")
                 .contains("a file system does not answer")
         });
+
         shell.run("kill -CONT $inner");
         assert!(agent.stop().0.success());
+
+        // The helper ends with the agent. If it does not, the output `alive` makes `run` fail.
         shell.run(
             "timeout 20 sh -c \"while grep -qs 'State:.[^Z]' /proc/$helper/status; do sleep 0.1; done\" || echo alive",
         );
@@ -108,7 +118,8 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
     let scope = shell.process.id();
     let agent = Agent::launch(Place::Host, folder, scope, "", "");
 
-    // The agent reads the events only when the file system hangs.
+    // The agent is paused, so that it reads the calls only after stopping `$inner` has made the
+    // file system hang. The alert behind the calls must still arrive.
     agent.signal(Signal::SIGSTOP);
     shell.run(&format!(
         "{START_CONTAINER}{CALLS}\nkill -STOP $inner; true </etc/shadow"
@@ -117,6 +128,8 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
     agent.signal(Signal::SIGCONT);
     agent.nth_alert("Shadow read", 1);
     println!("alert behind all calls after {:?}", started.elapsed());
+
+    // The lookups that have timed out are visible in the alerts, the metrics and the state.
     let calls = agent.alerts_of("Call");
     assert!(
         calls
@@ -138,6 +151,7 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
             .contains("a file system does not answer")
     });
 
+    // While the file system still hangs, the agent writes a last alert and exits cleanly.
     shell.run("true </etc/shadow");
     let (status, folder) = agent.stop();
     assert!(status.success(), "{status}");
@@ -178,6 +192,8 @@ fn alert_is_marked_if_a_field_that_is_read_on_demand_times_out() {
     let mut shell = Shell::start();
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
     let fields = |number| agent.nth_alert("Count", number)["output_fields"].clone();
+
+    // With running workers, the field has a value and the alert is not marked.
     shell.run("true </etc/hosts");
     assert!(
         fields(1)["proc.fdopencount"].is_number() && fields(1)["evt.is_incomplete"].is_null(),
@@ -185,8 +201,10 @@ fn alert_is_marked_if_a_field_that_is_read_on_demand_times_out() {
         fields(1)
     );
 
-    // The accounts are read again after a second. If that lookup takes the stopped worker, a new
-    // one answers ours in time.
+    // Each round causes one alert with running workers and one with stopped workers. The second
+    // alert must be marked exactly if it lacks the field. Up to ten rounds are needed, because the
+    // periodic lookup of accounts can take the stopped worker, and a new worker then reads the
+    // field in time.
     let find = format!(
         "workers=$(pgrep -P $(pgrep -P {} tiercel-helper) tiercel-files)",
         agent.pid()

@@ -89,8 +89,9 @@ impl Agent {
         agent
     }
 
-    /// Starts an agent after shell commands, which run in its directory and in a new mount
-    /// namespace. Returns when it captures events.
+    /// Starts an agent that monitors `process_tree`, and returns when it captures events. `more`
+    /// has further lines for `agent.yaml`. The shell `commands` run before the agent, in its
+    /// directory and in its new mount namespace.
     fn launch(
         place: Place,
         folder: tempfile::TempDir,
@@ -111,6 +112,9 @@ impl Agent {
         );
         fs::write(folder.path().join("agent.yaml"), config).unwrap();
         let log = fs::File::create(folder.path().join("agent.log")).unwrap();
+
+        // `container` has the shell commands that put the agent into its place. The agent's command
+        // line is in `$@`.
         let (namespaces, container) = match place {
             Place::Host => ("--mount", ""),
             Place::Pod => ("--mount --pid --kill-child", include_str!("pod.sh")),
@@ -409,6 +413,9 @@ fn memory_is_locked_on_machines_with_swap_space() {
         return;
     }
     let shell = Shell::start();
+
+    // Starts an agent that sees this much swap space in a fake `/proc/meminfo`, after further shell
+    // commands. Returns whether it has locked its memory, did not need to, or was limited.
     let state = |swap_kb: u32, commands: &str| {
         let swap = format!("sed 's/^SwapTotal:.*/SwapTotal: {swap_kb} kB/' /proc/meminfo >meminfo");
         let commands = format!("{swap}; mount --bind meminfo /proc/meminfo; {commands}");
@@ -436,6 +443,9 @@ fn memory_is_locked_on_machines_with_swap_space() {
             _ => "locked",
         }
     };
+
+    // Memory is locked only if there is swap space that the cgroup may use (`ALLOWED`, not
+    // `FORBIDDEN`), and if the agent can raise its limit for locked memory (not `LIMITED`).
     let can_raise_limit = Command::new("sh")
         .args(["-c", "ulimit -l unlimited"])
         .status()
@@ -477,6 +487,8 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     }
     let mut shell = Shell::start();
     let agent = Agent::start(shell.process.id());
+
+    // A valid change of the file takes effect by itself.
     fs::write(
         agent.path("rules.d/shadow.yaml"),
         SHADOW_RULE.replace("Shadow read", "Shadow read, renamed"),
@@ -497,6 +509,7 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
         "the process table is kept: {alert}"
     );
 
+    // An invalid change is reported, and the previous rules stay active.
     fs::write(
         agent.path("rules.d/shadow.yaml"),
         "- rule: broken\n  condition: evt.type = \n",
@@ -514,6 +527,9 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     agent.wait("the previous rules are active", || {
         agent.alerts_of("Shadow read, renamed").len() == 2
     });
+
+    // SIGHUP tries the invalid file again, and logs the keys of the configuration that have
+    // changed.
     let config = fs::read_to_string(agent.path("agent.yaml")).unwrap();
     fs::write(agent.path("agent.yaml"), config.replace("1MiB", "2MiB")).unwrap();
     agent.signal(nix::sys::signal::Signal::SIGHUP);
@@ -545,7 +561,9 @@ fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
         "",
         STATE,
     );
-    // The limit is lowered again after it was recorded, so that the test need not use it up.
+
+    // The agent gets a limit of 8 s more than it has used. It reports the change, and records the
+    // limit in its run marker, the file `running`.
     let stat = procfs::process::Process::new_with_root(format!("/proc/{}", agent.pid()).into())
         .unwrap()
         .stat()
@@ -564,11 +582,15 @@ fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
             .read("running")
             .contains(&format!("\"cpu_seconds_max\":{limit}"))
     });
+
+    // A limit of 0 makes the kernel kill the agent now, so that the test need not use up the limit.
     shell.run(&format!("prlimit --pid {} --cpu=0", agent.pid()));
     agent.wait("the kernel kills the agent", || {
         agent.get("/metrics").is_empty()
     });
     agent.process.wait().unwrap();
+
+    // A new agent in the same directory names the limit as the cause of the gap.
     let folder = std::mem::replace(&mut agent.folder, tempfile::tempdir().unwrap());
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", STATE);
     let alert = agent.nth_alert("Tiercel internal: monitoring gap", 1);
@@ -642,6 +664,7 @@ fn replay_always_produces_the_same_alerts() {
     nix::sys::signal::kill(pid_of(&recorder), nix::sys::signal::Signal::SIGINT).unwrap();
     assert!(recorder.wait().unwrap().success());
 
+    // A replay finds both reads, and a second replay has the same output.
     let replay = || {
         let output = agent_command(&["replay", "--output", "json"])
             .arg(&recording)
@@ -667,6 +690,7 @@ fn replay_always_produces_the_same_alerts() {
     );
     assert_eq!(replay(), first);
 
+    // A recording with one flipped bit is rejected.
     let damaged = folder.path().join("damaged.tcap");
     let mut bytes = fs::read(&recording).unwrap();
     let middle = bytes.len() / 2;

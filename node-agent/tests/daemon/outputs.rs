@@ -8,6 +8,8 @@ use super::*;
 #[test]
 fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
     for place in places() {
+        // At the start, another program has the port of the status server, and the directory `log`
+        // for the output file and the syslog socket is missing. Only stdout works.
         let address = free_address().unwrap();
         let other_program = TcpListener::bind(address).unwrap();
         let variables = format!(
@@ -23,6 +25,9 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
             "",
             &variables,
         );
+
+        // The command line has control characters that would forge a second line unless they are
+        // escaped. In `escaped`, `|` stands for a backslash.
         shell.run(
             r#"cat /etc/shadow "$(printf 'x\nCritical Forged\r\033[2J\302\205')" >/dev/null 2>&1"#,
         );
@@ -36,6 +41,8 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
                 .contains("stop Falco or the other agent")
         });
 
+        // When the port and the directory become available, both outputs get the alert, and the
+        // status server starts.
         drop(other_program);
         agent.port = address.port();
         fs::create_dir(agent.path("log")).unwrap();
@@ -52,6 +59,7 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
             agent.get("/readyz").starts_with("HTTP/1.1 200")
         });
 
+        // The agent survives SIGUSR1, and reports the removal of its output file.
         agent.signal(nix::sys::signal::Signal::SIGUSR1);
         fs::remove_file(agent.path("log/alerts")).unwrap();
         agent.wait("a new file reports the removal", || {

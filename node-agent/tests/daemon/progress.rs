@@ -44,6 +44,8 @@ fn agent_is_not_ready_while_an_actor_hangs() {
         format!("uplink: {{aggregators: ['{nobody}'], {tls}, spool: {{directory: spool}}}}");
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), &uplink, "");
     let process = procfs::process::Process::new(agent.pid().as_raw()).unwrap();
+
+    // Each of these threads is stopped with ptrace in turn. Only its own readiness check must fail.
     for (name, check) in [
         ("capture", "capture_loop"),
         ("detect", "detect"),
@@ -64,7 +66,8 @@ fn agent_is_not_ready_while_an_actor_hangs() {
             Some(WaitPidFlag::__WALL),
         )
         .unwrap();
-        // A killed agent cannot be waited for while one of its threads is traced.
+        // A panic is delayed until the thread is released, because the cleanup could not wait for a
+        // killed agent while one of its threads is traced.
         let noticed = std::panic::catch_unwind(|| {
             agent.wait(&format!("only the check `{check}` fails"), || {
                 failed_checks(&agent) == [check]

@@ -16,6 +16,9 @@ pub(crate) fn rule(name: &str, condition: &str, output: &str) -> String {
 fn swapped_rules_are_reported_with_the_difference_and_the_process() {
     for place in places() {
         let mut shell = Shell::start();
+
+        // Before the agent starts, `rules.d` becomes a symbolic link to `v1`, and its rule file
+        // gets the hard link `outside`. The rule file in `v2` is a symbolic link to `target`.
         let links = "mv rules.d v1; ln -s v1 rules.d; ln v1/shadow.yaml outside; mkdir v2; ln -s ../target v2/a.yaml";
         let agent = Agent::launch(
             place,
@@ -24,6 +27,9 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
             "",
             links,
         );
+
+        // Each way replaces the only rule with the rule in the file `new`. The new rule is named
+        // after the program that makes the change.
         let mut previous = "Shadow read";
         let ways = [
             ("cp", "cp new outside"),
@@ -39,6 +45,7 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
             )
             .unwrap();
             shell.run(&format!("cd {}; {commands}", agent.path("").display()));
+
             let alert = agent.nth_alert(CHANGED, number);
             let field = |name: &str| alert["output_fields"][name].as_str().unwrap_or("-");
             assert_eq!(alert["priority"], "Critical");
@@ -47,6 +54,7 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
                 before.contains(field("old_sha256"))
                     && agent.get("/rules").contains(field("new_sha256"))
             );
+            // The alert names the process only if the agent runs on the host.
             assert_eq!(
                 field("proc.name"),
                 if place == Place::Host { program } else { "-" },
@@ -54,6 +62,8 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
             );
             previous = program;
         }
+
+        // Each of the four ways has removed one rule.
         assert_eq!(
             agent.metric("tiercel_agent_rule_changes_total{kind=\"removed\"}"),
             4
@@ -63,9 +73,13 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
 
 #[test]
 fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_version() {
+    // These commands give the agent a state directory, and make `shadow.yaml` invalid.
     const TYPO: &str = "export STATE_DIRECTORY=$PWD/state; echo '   x: [' >>rules.d/shadow.yaml";
     for place in places() {
         let mut shell = Shell::start();
+
+        // At the first start, no valid version of the file is known, so the agent rejects the file
+        // and is not ready.
         let other = format!(
             "echo \"{}\" >rules.d/other.yaml; {TYPO}",
             rule("Other", "evt.type = mkdir", "o")
@@ -84,11 +98,15 @@ fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_versio
             1
         );
 
+        // Once the file is repaired, the agent saves it in the state directory.
         fs::write(agent.path("rules.d/shadow.yaml"), SHADOW_RULE).unwrap();
         agent.wait("the file is saved", || {
             agent.read("state/rules-1.json").contains("Shadow read")
         });
-        let agent = Agent::launch(place, agent.stop().1, shell.process.id(), "", TYPO);
+
+        // At the second start, the file is invalid again, and the agent uses the saved version.
+        let (_, folder) = agent.stop();
+        let agent = Agent::launch(place, folder, shell.process.id(), "", TYPO);
         agent.nth_alert(LOAD_FAILED, 2);
         agent.wait("the agent is ready", || {
             agent.get("/readyz").starts_with("HTTP/1.1 200")
@@ -114,6 +132,9 @@ fn new_rules_get_the_environment_without_a_restart() {
             "",
             "",
         );
+
+        // Each rule reads environment variables in another way, and has a command that triggers it.
+        // The last rule needs the variables of the shell, which is older than the agent.
         let rules = [
             (
                 "Argument",
@@ -133,6 +154,7 @@ fn new_rules_get_the_environment_without_a_restart() {
         ];
         for (name, condition, command) in rules {
             fs::write(agent.path("rules.d/new.yaml"), rule(name, condition, "o")).unwrap();
+            // The command is repeated until the agent has loaded the rule.
             agent.wait(name, || {
                 shell.borrow_mut().run(command);
                 !agent.alerts_of(name).is_empty()
@@ -146,6 +168,9 @@ fn rule_about_owners_of_pods_is_reported_without_the_kubernetes_api() {
     if !can_capture() {
         return;
     }
+
+    // The agent always logs that a field needs the API. Only inside Kubernetes, which the variable
+    // simulates, does `/readyz` also ask to enable the API.
     for (environment, is_degraded) in [
         ("", false),
         ("export KUBERNETES_SERVICE_HOST=127.0.0.1", true),
@@ -159,6 +184,7 @@ fn rule_about_owners_of_pods_is_reported_without_the_kubernetes_api() {
             rule("Owner", condition, "o"),
         )
         .unwrap();
+
         let shell = Shell::start();
         let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", environment);
         let log = agent.read("agent.log");
@@ -170,6 +196,7 @@ fn rule_about_owners_of_pods_is_reported_without_the_kubernetes_api() {
             !log.contains("k8smeta.pod.name' needs"),
             "the runtime knows the pod: {log}"
         );
+
         agent.wait("the state is served", || {
             agent.get("/readyz").contains("rules enabled")
         });

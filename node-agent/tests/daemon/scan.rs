@@ -49,6 +49,8 @@ for child in children.values():
 
 #[test]
 fn processes_are_known_in_every_state() {
+    // The script `STATES` starts one process for each name. For example, the main thread of
+    // `headless` has exited, and `lower` has a lower PID than its parent.
     let states = [
         "sleeping",
         "stopped",
@@ -71,6 +73,8 @@ fn processes_are_known_in_every_state() {
             output,
         );
         fs::write(folder.path().join("rules.d/states.yaml"), rule).unwrap();
+
+        // The agent starts after the processes, so it never sees their forks and execs.
         let (shown, arguments) = (
             folder.path().display().to_string(),
             format!("states.py {}", states.join(" ")),
@@ -79,6 +83,9 @@ fn processes_are_known_in_every_state() {
             "cd {shown}; /usr/bin/python3 {arguments} & until [ -e ready ]; do sleep 0.1; done"
         ));
         let agent = Agent::launch(place, folder, shell.process.id(), "", "");
+
+        // After the signal, the processes open `state-NAME` one after the other. Each alert must
+        // have the executable, arguments, directory, user and grandparent of the process.
         shell.run("kill -USR1 $!; wait");
         let python = Path::new("/usr/bin/python3").canonicalize().unwrap();
         for (number, state) in (1..).zip(states) {

@@ -44,6 +44,8 @@ fn created_and_removed_cgroups_are_reported() {
             _ => None,
         })
         .collect();
+
+    // The workload creates two nested cgroups (`true`), and then removes them (`false`).
     let outer = format!("/tiercel-test-{}", captured.pid);
     let inner = format!("{outer}/inner");
     let reported: Vec<(&str, bool)> = changes
@@ -59,6 +61,8 @@ fn created_and_removed_cgroups_are_reported() {
             (&*outer, false)
         ]
     );
+
+    // The removal of a cgroup has the same ID as its creation, and the two cgroups differ.
     assert_eq!(
         (changes[0].id, changes[1].id),
         (changes[3].id, changes[2].id)

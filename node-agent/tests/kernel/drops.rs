@@ -38,6 +38,9 @@ fn drops_of_a_small_ring_buffer_are_counted_exactly() {
     let Some(mut workload) = Workload::start("flood") else {
         return;
     };
+
+    // The size of one byte is rounded up to the smallest ring buffer. Nothing reads the buffer
+    // while the workload runs.
     let mut source = KernelSource::open(&KernelOptions {
         ring_buffer_size: 1,
         ..workload.options()
@@ -45,12 +48,14 @@ fn drops_of_a_small_ring_buffer_are_counted_exactly() {
     .unwrap();
     workload.run();
     let events = drain_rest(&mut source);
+
     let drops = source.drops();
     assert!(
         drops.dropped() + drops.rate_limited() > 1000,
         "20000 events exceed the buffer: {drops:?}"
     );
     assert_sums(&drops, &events);
+
     let critical = drops
         .classes
         .iter()
@@ -79,13 +84,16 @@ fn drain_rest(source: &mut KernelSource) -> Vec<KernelEvent> {
     events
 }
 
-/// Each captured event was delivered, dropped or rate-limited, for every CPU and class.
+/// Checks that each captured event was delivered, dropped or rate-limited: in total, for every CPU
+/// and class, and by cgroup.
 #[track_caller]
 fn assert_sums(drops: &DropReport, events: &[KernelEvent]) {
     assert_eq!(
         drops.captured(),
         drops.dropped() + drops.rate_limited() + events.len() as u64
     );
+
+    // The sequence numbers of the delivered events increase within each CPU and class.
     let streams = sequences(events);
     for row in &drops.classes {
         let numbers = streams
@@ -98,6 +106,7 @@ fn assert_sums(drops: &DropReport, events: &[KernelEvent]) {
             "{row:?}"
         );
     }
+
     let of_cgroups: u64 = drops
         .cgroups
         .iter()
@@ -115,6 +124,9 @@ fn full_ring_buffers_are_rate_limited_by_cgroup() {
     let Some(mut workload) = Workload::start("flood") else {
         return;
     };
+
+    // Two sensors with the smallest ring buffers capture the same flood. `limited` allows a cgroup
+    // one event per second while its buffer is nearly full, and `free` has no limit.
     let mut limited = KernelSource::open(&KernelOptions {
         ring_buffer_size: 1,
         cgroup_rate_limit: 1,
@@ -128,6 +140,7 @@ fn full_ring_buffers_are_rate_limited_by_cgroup() {
     })
     .unwrap();
     workload.run();
+
     let (limited_seen, free_seen) = (drain_rest(&mut limited), drain_rest(&mut free));
     let (limited, free) = (limited.drops(), free.drops());
     assert_sums(&limited, &limited_seen);
@@ -139,11 +152,15 @@ fn full_ring_buffers_are_rate_limited_by_cgroup() {
     );
 }
 
+/// The workload starts 3,000 threads, and then executes `true marked` 20 times.
 #[test]
 fn floods_of_forks_displace_no_execs() {
     let Some(mut workload) = Workload::start("forks and execs") else {
         return;
     };
+
+    // The size of one byte is rounded up to the smallest ring buffer. Nothing reads the buffer
+    // while the workload runs, so the forks overflow it.
     let mut source = KernelSource::open(&KernelOptions {
         ring_buffer_size: 1,
         ..workload.options()
@@ -157,14 +174,20 @@ fn floods_of_forks_displace_no_execs() {
         drops.dropped() > 0,
         "thousands of forks exceed the buffer: {drops:?}"
     );
-    let marked = |event: &&KernelEvent| match &event.data {
+
+    // All execs must arrive nevertheless.
+    let is_marked_exec = |event: &&KernelEvent| match &event.data {
         KernelEventData::Exec(exec) => exec
             .arguments
             .iter()
             .any(|argument| &**argument == "marked"),
         _ => false,
     };
-    assert_eq!(events.iter().filter(marked).count(), 20);
+    let execs_of_workload = 20;
+    assert_eq!(
+        events.iter().filter(is_marked_exec).count(),
+        execs_of_workload
+    );
 }
 
 #[test]

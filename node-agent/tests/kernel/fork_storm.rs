@@ -68,18 +68,27 @@ fn alerts_of_a_fork_storm_are_ordered_and_have_all_ancestors() {
         return;
     };
     let snapshot = LinuxHost::new().snapshot().unwrap();
-    let alerts = evaluate(&captured.events, &snapshot, (1, usize::MAX));
+    let one_thread_one_batch = (1, usize::MAX);
+    let alerts = evaluate(&captured.events, &snapshot, one_thread_one_batch);
     assert_eq!(alerts.len(), OPENS);
-    let (mut number, mut latest, mut parents) = (0, HashMap::new(), HashMap::new());
+
+    // Each alert ends with event number, time, PID, parent PID, and the names of parent and
+    // grandparent. Numbers and times must increase, and a process must keep its parent.
+    let mut previous_event = 0;
+    let mut latest_times = HashMap::new();
+    let mut parents = HashMap::new();
     for alert in &alerts {
         let text = alert.output.rsplit("Informational ").next().unwrap();
         let words: Vec<&str> = text.split(' ').collect();
         let [event, time, pid, parent] =
             [0, 1, 2, 3].map(|word: usize| words[word].parse::<u64>().unwrap());
-        assert!(event > number, "event {event} after event {number}");
-        number = event;
         assert!(
-            latest.insert(pid, time) <= Some(time),
+            event > previous_event,
+            "event {event} after event {previous_event}"
+        );
+        previous_event = event;
+        assert!(
+            latest_times.insert(pid, time) <= Some(time),
             "the opens of process {pid} are out of order"
         );
         assert_eq!(*parents.entry(pid).or_insert(parent), parent);
@@ -90,6 +99,8 @@ fn alerts_of_a_fork_storm_are_ordered_and_have_all_ancestors() {
         OPENS / 2,
         "each process opens the marker twice"
     );
+
+    // The alerts must not depend on the number of threads and the size of the batches.
     for spread in [(2, 1500), (4, 1500), (4, 100), (4, usize::MAX)] {
         let found = evaluate(&captured.events, &snapshot, spread);
         assert!(

@@ -135,9 +135,10 @@ pub(crate) fn outputs_of_script(
         skip(format!("rule `{condition}`: {missing_requirement}"));
         return None;
     }
+
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new("/bin/bash");
-    // Without the descriptors that the test has inherited.
+    // The shell closes the descriptors that the test has inherited, and waits for the start signal.
     command
         .args([
             "-ec",
@@ -151,6 +152,8 @@ pub(crate) fn outputs_of_script(
         .spawn()
         .unwrap();
     let workload = Workload { directory, child };
+
+    // The `|` separates the output from the time and the priority, which precede it in an alert.
     let rule = format!(
         "- {{rule: r, desc: x, priority: INFO, condition: '{condition}', output: '| {output}'}}"
     );
@@ -159,6 +162,7 @@ pub(crate) fn outputs_of_script(
         syscalls: detector.required_syscalls(),
         ..workload.options()
     };
+
     let alerts =
         detector.handle(&capture_with(workload, KernelSource::open(&options).unwrap()).events);
     Some(

@@ -29,6 +29,8 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
     let Some(workload) = Workload::start("paths") else {
         return;
     };
+
+    // If the rules need only exits, only the hooks for processes and cgroups are attached.
     let nothing = RequiredSyscalls::for_kinds(&[kinds::PROCEXIT].into_iter().collect());
     let mut source = KernelSource::open(&KernelOptions {
         syscalls: nothing.clone(),
@@ -44,6 +46,8 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
         );
         assert!(expected || state == HookState::NotNeeded, "{hook}: {state}");
     }
+
+    // If the rules need all system calls, all hooks are attached.
     source.set_syscalls(&RequiredSyscalls::all()).unwrap();
     assert!(
         states(&source)
@@ -52,6 +56,8 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
         "{:?}",
         states(&source)
     );
+
+    // The hooks still work after they were detached and attached again.
     source.set_syscalls(&nothing).unwrap();
     source.set_syscalls(&RequiredSyscalls::all()).unwrap();
     let captured = capture_with(workload, source);
@@ -97,14 +103,18 @@ fn rule_changes_drop_no_events() {
         ..workload.options()
     };
     let mut source = KernelSource::open(&options).unwrap();
-    // Both sets need all hooks. Detaching one waits for every CPU, which would allow only a few
-    // changes.
+
+    // Both sets of system calls need all hooks. Detaching a hook waits for every CPU, which would
+    // allow only a few changes.
     let all = RequiredSyscalls::all();
     let fewer = RequiredSyscalls::for_kinds(
         &[kinds::OPENAT, kinds::CONNECT, kinds::ASYNCEVENT]
             .into_iter()
             .collect(),
     );
+
+    // While the workload opens a missing file in a loop, switch between the two sets. The file
+    // `STOP` ends the workload.
     let (pid, directory) = (workload.pid(), workload.directory.path().to_owned());
     let mut events = Vec::new();
     std::thread::scope(|scope| {
@@ -123,9 +133,13 @@ fn rule_changes_drop_no_events() {
             "the workload exited after {changes} changes"
         );
     });
+
+    // Read the remaining events, up to the exit of the workload.
     let ended = |some: &[KernelEvent]| some.iter().any(|event| is_exit_of(event, pid));
     let was_seen = ended(&events);
     events.extend(drain_until(&mut source, |rest| was_seen || ended(rest)));
+
+    // The workload has written the number of its opens to `count`. Each open must be an event.
     let is_flood = |event: &&KernelEvent| match &event.data {
         KernelEventData::Open(open) => event.pid == pid && &*open.given == MISSING_FILE,
         _ => false,
@@ -209,6 +223,8 @@ fn direct_reads_are_used_if_the_kernel_supports_them() {
     workload.run();
 }
 
+/// The few events of the workload stay far below the fill level at which a ring buffer wakes its
+/// reader. The first event must wake the reader anyway.
 #[test]
 fn first_event_wakes_the_reader() {
     let Some(mut workload) = Workload::start("exec") else {
@@ -219,12 +235,16 @@ fn first_event_wakes_the_reader() {
         ..workload.options()
     };
     let mut source = KernelSource::open(&options).unwrap();
+
+    // Empty the ring buffers, so that the next event is the first one.
     source.next_batch(&mut Vec::new()).unwrap();
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     runtime.block_on(async {
+        // Forks and execs go to the ring buffer for critical events, which is the last one.
         let critical = source
             .wake_descriptors()
             .pop()

@@ -47,7 +47,8 @@ const DISCARD: u16 = 9;
 /// A missing directory. The failed chdir ends a round, and is always captured.
 const END: &str = "/no/such/end";
 
-/// Makes system calls with many different arguments, once per line of the input.
+/// Runs the workload of most tests, which makes system calls with many different arguments. The
+/// test starts a round by sending a line, and sees its end by the failed `chdir` to [`END`].
 pub(crate) fn run(directory: &Path) {
     let names = prepare(directory);
     for _ in std::io::stdin().lock().lines() {
@@ -58,8 +59,8 @@ pub(crate) fn run(directory: &Path) {
     }
 }
 
-/// Creates a file with several names. Returns these names and other paths, some of which do not
-/// exist.
+/// Creates files and links in the directory, and returns the paths that the workload opens. Several
+/// paths lead to the same file, and some lead to no file.
 fn prepare(directory: &Path) -> Vec<PathBuf> {
     let inner = directory.join("inner");
     fs::create_dir_all(inner.join(".ssh")).unwrap();
@@ -69,6 +70,7 @@ fn prepare(directory: &Path) -> Vec<PathBuf> {
     symlink("/etc/passwd", directory.join("soft")).unwrap();
     symlink(&inner, directory.join("directory_link")).unwrap();
     std::env::set_current_dir(directory).unwrap();
+
     let below = [
         "inner/shadow",
         "inner//shadow",
@@ -132,6 +134,7 @@ fn close(fd: i64) {
     }
 }
 
+/// Makes calls on many kinds of sockets, so that rules about sockets have events to match.
 fn use_sockets(directory: &Path) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -147,24 +150,29 @@ fn use_sockets(directory: &Path) {
             0,
         ],
     );
+
+    // Duplicate a connected socket: to two arbitrary descriptors, and to the next free one.
     for fd in [50, 51] {
         call(numbers::SYS_dup2, &[client.as_raw_fd() as usize, fd]);
         close(fd as i64);
     }
     close(call(libc::SYS_dup, &[client.as_raw_fd() as usize]));
+
+    // Both calls fail, because the Unix socket does not exist.
     UnixStream::connect(directory.join("absent")).unwrap_err();
     drop(
         UnixDatagram::unbound()
             .unwrap()
             .send_to(b"x", directory.join("absent")),
     );
+
     use_datagrams();
     for domain in [
         libc::AF_UNIX,
         libc::AF_INET6,
         libc::AF_NETLINK,
         libc::AF_ALG,
-        44,
+        44, // AF_XDP
     ] {
         close(call(
             libc::SYS_socket,
@@ -198,26 +206,33 @@ fn use_datagrams() {
     }
 }
 
+/// Makes calls with various modes, requests and commands, so that rules about numeric arguments
+/// have events to match. Most of the calls fail, but they are events too.
 fn use_numbers(directory: &Path) {
     for mode in [0o600, 0o644, 0o755, 0o4755, 0o2700] {
         fs::set_permissions(directory.join("hard"), fs::Permissions::from_mode(mode)).unwrap();
         let path = text(directory.join("hard"));
         call(libc::SYS_fchmodat, &[AT_FDCWD, at(&path), mode as usize]);
     }
+
+    let missing_pid = 0x7fff_fff0;
+    let unknown_request = 777;
     for request in [
         libc::PTRACE_PEEKDATA,
         libc::PTRACE_ATTACH,
         libc::PTRACE_SEIZE,
         libc::PTRACE_CONT,
-        777,
+        unknown_request,
     ] {
-        // The target process does not exist.
-        call(libc::SYS_ptrace, &[request as usize, 0x7fff_fff0, 0, 0]);
+        call(libc::SYS_ptrace, &[request as usize, missing_pid, 0, 0]);
     }
+
+    // The commands are BPF_MAP_CREATE, BPF_PROG_LOAD, BPF_PROG_DETACH and an unknown one.
     for command in [0, 5, 9, 70] {
         call(libc::SYS_bpf, &[command, 0, 0]);
     }
-    call(libc::SYS_kill, &[0x7fff_fff0, 0]);
+
+    call(libc::SYS_kill, &[missing_pid, 0]);
     call(libc::SYS_unshare, &[0]);
     call(
         numbers::SYS_rename,
@@ -251,16 +266,21 @@ pub(crate) fn random_tree(directory: &Path) {
         None::<&str>,
     )
     .unwrap();
+
+    // This generates a relative path of up to `most` parts.
     let path = |parts: Vec<&'static str>, most| {
         prop::collection::vec(prop::sample::select(parts), 1..=most)
             .prop_map(|parts| parts.join("/"))
     };
-    // Only opens for reading can leave the tree.
+    // `spelled` may contain `..` and leave the tree, so it is only opened for reading.
     let spelled = path([&NAMES[..], &[".", "./", ".."]].concat(), 3);
+    // A round has 150 steps. A step is one of the ten kinds of `change_tree` with its source and
+    // target, and a path to open.
     let steps = prop::collection::vec(
         (0..10, path(NAMES.into(), 2), path(NAMES.into(), 2), spelled),
         150,
     );
+
     let mut runner = TestRunner::default();
     for (round, _) in std::io::stdin().lock().lines().enumerate() {
         let root = directory.join(round.to_string());
@@ -269,6 +289,8 @@ pub(crate) fn random_tree(directory: &Path) {
         for (kind, from, to, spelled) in steps.new_tree(&mut runner).unwrap().current() {
             // Most random changes are impossible.
             drop(change_tree(kind, &root.join(from), &root.join(&to)));
+
+            // Open both paths in their absolute and in their relative form.
             for path in [
                 root.join(&spelled),
                 root.join(&to),
@@ -282,6 +304,8 @@ pub(crate) fn random_tree(directory: &Path) {
     }
 }
 
+/// Makes one change to a tree of files. `kind` is a random number from 0 to 9; creating a directory
+/// or a file has two numbers, so that it is twice as likely as the other changes.
 fn change_tree(kind: i32, from: &Path, to: &Path) -> std::io::Result<()> {
     match kind {
         0 | 1 => fs::create_dir_all(to),
@@ -429,8 +453,9 @@ fn load(files: &[RuleFile]) -> RuleSet {
     rules
 }
 
-/// Runs the workload with each rule set. Returns the number of alerts and the filtered system
-/// calls.
+/// Checks that a sensor with kernel filtering has the same alerts as a sensor without it, in one
+/// round of the workload for each rule set. Returns the number of alerts and the counts of filtered
+/// system calls.
 fn compare(
     name: &str,
     mut workload: Workload,
@@ -440,18 +465,23 @@ fn compare(
         Sensor::open(&workload, true),
         Sensor::open(&workload, false),
     );
+
     workload.send("go\n");
     let mut count = 0;
     for files in sets {
         let rules = load(&files);
         whole.set_rules(rules.clone());
         filtered.set_rules(rules);
+
+        // A line starts the next round of the workload.
         workload.send("\n");
         let (expected, found) = (whole.alerts(), filtered.alerts());
         let missing: Vec<&String> = expected
             .iter()
             .filter(|alert| !found.contains(alert))
             .collect();
+
+        // A failure prints the rule files, except for long ones.
         let texts: Vec<&str> = files
             .iter()
             .filter(|file| file.text.len() < 4_000)
@@ -470,6 +500,7 @@ fn compare(
         );
         count += expected.len();
     }
+
     assert_eq!(
         whole.filtered(),
         FilteredSyscalls::default(),
@@ -504,11 +535,15 @@ fn official_rules_have_the_same_alerts_with_kernel_filtering() {
     let Some(workload) = Workload::start(SCENARIO) else {
         return;
     };
+
+    // `compare` asserts that the alerts are equal: for the stable rules alone, and for all files.
     let (count, filtered) = compare(
         NAME,
         workload,
         [files[..1].to_vec(), files.to_vec()].into_iter(),
     );
+
+    // The comparison proves something only if there were alerts and both filters were used.
     assert!(count > 0, "no rule matches the workload");
     assert!(filtered.values > 0 && filtered.path > 0, "{filtered:?}");
 }
@@ -533,6 +568,9 @@ fn default_rules_allow_filtering_by_path() {
     let Some(workload) = Workload::start(SCENARIO) else {
         return;
     };
+
+    // `compare` asserts that filtering changes no alert. `filtered.path` counts the system calls
+    // that the kernel has discarded because of their path.
     let (count, filtered) = compare(
         "default rules",
         workload,
@@ -546,6 +584,7 @@ fn default_rules_allow_filtering_by_path() {
 
 #[test]
 fn correlations_have_the_same_alerts_with_kernel_filtering() {
+    // The correlations are a sequence, a count of distinct values, and steps in any order.
     let steps = [
         "steps: [{condition: evt.type = openat and fd.name = /etc/passwd}, {condition: evt.type = connect and fd.sport = 53}]",
         "steps: [{condition: evt.type = openat and fd.filename = shadow, count: 3, distinct: [fd.nameraw]}]",
@@ -558,6 +597,8 @@ fn correlations_have_the_same_alerts_with_kernel_filtering() {
         let Some(workload) = Workload::start(SCENARIO) else {
             return;
         };
+
+        // `compare` asserts that the alerts with and without filtering are equal.
         let (count, filtered) = compare(
             steps,
             workload,
@@ -612,6 +653,8 @@ fn random_trees_have_the_same_alerts_with_kernel_filtering() {
         "fd.nameraw contains ../",
         "fd.nameraw contains ./key",
     ];
+
+    // Each round has a new random tree, and one rule with the next of these conditions.
     let rounds =
         std::env::var("TIERCEL_RANDOM_RULES").map_or(2 * TESTS.len(), |text| text.parse().unwrap());
     let files = TESTS.iter().cycle().take(rounds).map(|test| {
@@ -624,8 +667,12 @@ fn random_trees_have_the_same_alerts_with_kernel_filtering() {
     let Some(workload) = Workload::start("random tree") else {
         return;
     };
+
+    // `compare` asserts that the alerts with and without filtering are equal.
     let (count, filtered) = compare("random trees", workload, files);
-    // Half of the 600 opens of a round are relative; those must be filtered too.
+
+    // A round has 600 opens, of which 300 are relative. More than 330 filtered opens per round show
+    // that relative paths are filtered too.
     assert!(
         count > rounds && filtered.path > 330 * rounds as u64,
         "{count} alerts, {filtered:?}"
@@ -726,7 +773,8 @@ fn pick(items: &'static [&'static str]) -> prop::sample::Select<&'static str> {
     prop::sample::select(items)
 }
 
-/// A test that the filters support, with values that occur in the workload.
+/// Generates a random comparison for a rule condition. The kernel filters support it, and its
+/// values occur in the workload.
 fn check() -> impl Strategy<Value = String> {
     let path = pick(&["fd.name", "fd.nameraw", "fd.directory", "fd.filename"]);
     let operator = pick(&["=", "!=", "startswith", "endswith", "contains"]);
@@ -770,6 +818,8 @@ fn check() -> impl Strategy<Value = String> {
         "container.id != host",
         "container.id = host",
     ]);
+
+    // The numbers are the weights of the three forms.
     prop_oneof![
         3 => (path, operator, part).prop_map(|(field, operator, text)| format!("{field} {operator} \"{text}\"")),
         1 => (number, relation, limit).prop_map(|(field, relation, limit)| format!("{field} {relation} {limit}")),

@@ -70,7 +70,9 @@ mod older {
     // arm64 has this call, but libc lacks its number.
     pub(crate) const SYS_fchmodat2: i64 = 452;
 
-    /// Returns the call to make, with its arguments.
+    /// Translates an old system call that this architecture lacks, such as `open`, to its
+    /// successor, such as `openat`. Returns the number and the arguments; other calls stay as they
+    /// are.
     pub(crate) fn replaced(number: i64, arguments: [usize; 6]) -> (i64, [usize; 6]) {
         const CREATING: usize = (libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC) as usize;
         let [a, b, c, ..] = arguments;

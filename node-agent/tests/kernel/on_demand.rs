@@ -92,6 +92,9 @@ fn on_demand_fields_match_proc() {
     if let Some(missing_requirement) = missing_requirement() {
         return skip(format!("on-demand fields: {missing_requirement}"));
     }
+
+    // The script opens `marker` twice, 50 ms apart, with `/dev/null` on descriptor 7. Each open is
+    // an alert with all fields that the agent reads on demand.
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("marker"), "").unwrap();
     let mut command = Command::new("/bin/bash");
@@ -113,12 +116,15 @@ fn on_demand_fields_match_proc() {
     };
     let mut source = KernelSource::open(&options).unwrap();
     let mut detector = detector(RULE);
+
+    // Start the script, and wait for its line `ready`. The script then stays alive, so that the
+    // test can compare the alerts with `/proc`.
     child.stdin.as_mut().unwrap().write_all(b"go\n").unwrap();
     child
         .stdout
         .as_mut()
         .unwrap()
-        .read_exact(&mut [0; 6])
+        .read_exact(&mut [0; "ready\n".len()])
         .unwrap();
     let marked = |event: &KernelEvent| matches!(&event.data, KernelEventData::Open(open) if open.given.ends_with("marker"));
     let events = drain_until(&mut source, |all| {
@@ -129,6 +135,7 @@ fn on_demand_fields_match_proc() {
         panic!("{} alerts", alerts.len())
     };
 
+    // Compare the descriptors. `proc.fdusage` is a percentage, rounded to one decimal place.
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
     let limit: f64 = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE)
         .map(|(soft, _)| u32::try_from(soft).unwrap().into())
@@ -139,6 +146,8 @@ fn on_demand_fields_match_proc() {
         (f64::from(u32::try_from(descriptors).unwrap()), limit)
     );
     assert!((number(first, "proc.fdusage") - open * 100.0 / limit).abs() < 0.06);
+
+    // Compare threads, memory and CPU.
     assert_eq!(
         (
             number(first, "proc.nthreads"),
@@ -157,6 +166,8 @@ fn on_demand_fields_match_proc() {
     }
     assert!(number(first, "thread.pfminor") > 50.0 && number(first, "thread.pfmajor") >= 0.0);
     assert!((0.0..=100.0).contains(&number(first, "thread.cpu")));
+
+    // Compare the standard streams and the types of the descriptors.
     let text = |field: &str| value(first, field).to_string();
     assert_eq!(
         [
@@ -179,6 +190,7 @@ fn on_demand_fields_match_proc() {
         ["(pipe,file)", "(file)"]
     );
 
+    // The times are in nanoseconds, and include the pause of the script.
     assert!(number(second, "evt.reltime") > number(first, "evt.reltime"));
     let between = number(second, "evt.deltatime");
     let since_first = number(second, "evt.reltime") - number(first, "evt.reltime");

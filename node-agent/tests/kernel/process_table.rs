@@ -89,6 +89,8 @@ fn tracked_processes_match_proc() {
         wait_until("start of all processes", || {
             actor.is_finished() || directory.join("complete").exists()
         });
+
+        // The workload has started its processes. Feed the events up to now to the enricher.
         let complete_ns = boot_ns();
         wait_until("delivery of their events", || {
             let mut batch = Vec::new();
@@ -98,24 +100,29 @@ fn tracked_processes_match_proc() {
                 .last()
                 .is_some_and(|event| event.boot_ns > complete_ns)
         });
-        let shown = Enricher::new(
+
+        // A second enricher knows only a new scan of `/proc`. Both must describe the same
+        // processes, of which the workload starts at least eight.
+        let scanner = Enricher::new(
             &LinuxHost::new().snapshot().unwrap(),
             Box::new(LinuxHost::new()),
             Options::default(),
         );
-        let (known, shown) = (
+        let (tracked, scanned) = (
             processes_in(&directory, &enricher),
-            processes_in(&directory, &shown),
+            processes_in(&directory, &scanner),
         );
         fs::write(directory.join(STOP), "").unwrap();
-        assert!(shown.len() >= 8, "{shown:#?}");
-        for (known, shown) in known.iter().zip(&shown) {
-            assert_eq!(known, shown);
+        assert!(scanned.len() >= 8, "{scanned:#?}");
+        for (tracked, scanned) in tracked.iter().zip(&scanned) {
+            assert_eq!(tracked, scanned);
         }
-        assert_eq!(known.len(), shown.len());
+        assert_eq!(tracked.len(), scanned.len());
     });
 }
 
+/// The workload starts a shell, which starts a second shell and exits. Only then does the second
+/// shell run `cat`, which triggers the alert.
 #[test]
 fn alert_contains_who_started_the_process() {
     let rule = "
@@ -135,6 +142,9 @@ fn alert_contains_who_started_the_process() {
     let [alert] = &alerts[..] else {
         panic!("{alerts:?}")
     };
+
+    // The alert lists `cat`, the second shell, the shell that has exited, the workload and this
+    // test, in that order. The escape sequence in an argument is kept.
     let processes = &alert.processes;
     let commands: Vec<_> = processes
         .iter()
@@ -152,7 +162,9 @@ fn alert_contains_who_started_the_process() {
         processes[..4].is_sorted_by(|child, parent| child.started_at >= parent.started_at),
         "{processes:?}"
     );
-    // Up to this test: some machines do not let root read the executable of PID 1.
+
+    // The ancestors of this test are left out: some machines do not let root read the executable of
+    // PID 1.
     assert!(
         processes[..5]
             .iter()

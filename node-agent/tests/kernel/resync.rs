@@ -74,6 +74,8 @@ fn process_table_matches_proc_after_drops() {
     let Some(mut workload) = Workload::start("long-lived processes") else {
         return;
     };
+
+    // The size of one byte is rounded up to the smallest ring buffer.
     let mut source = KernelSource::open(&KernelOptions {
         ring_buffer_size: 1,
         ..workload.options()
@@ -83,9 +85,10 @@ fn process_table_matches_proc_after_drops() {
     let snapshot = host.snapshot().unwrap();
     let mut enricher = Enricher::new(&snapshot, Box::new(host), Options::default());
     let directory = workload.directory.path().canonicalize().unwrap();
+
+    let mut latest_ns = 0;
     // Handles the available events. Returns the time of the last one and the number of dropped
     // events.
-    let mut latest_ns = 0;
     let mut take = |enricher: &mut Enricher| {
         let mut batch = Vec::new();
         source.next_batch(&mut batch).unwrap();
@@ -94,18 +97,19 @@ fn process_table_matches_proc_after_drops() {
         (latest_ns, source.drops().dropped())
     };
     std::thread::scope(|scope| {
+        // Nothing reads the ring buffer while the workload starts 100 processes, so events are
+        // dropped and the process table differs from `/proc`.
         let actor = scope.spawn(|| workload.run());
         wait_until("start of all processes", || {
             actor.is_finished() || directory.join("complete").exists()
         });
         let complete_ns = boot_ns();
         wait_until("delivery of their events", || {
-            take(&mut enricher).0 > complete_ns
+            let (handled_ns, _) = take(&mut enricher);
+            handled_ns > complete_ns
         });
-        assert!(
-            take(&mut enricher).1 > 0,
-            "the smallest buffer must overflow"
-        );
+        let (_, dropped) = take(&mut enricher);
+        assert!(dropped > 0, "the smallest buffer must overflow");
         let real = proc_rows(&directory);
         assert!(real.len() > 50, "{real:?}");
         assert_ne!(
@@ -113,6 +117,8 @@ fn process_table_matches_proc_after_drops() {
             real,
             "the drops did not affect the table"
         );
+
+        // Once the enricher knows about the drops, it repairs the table.
         enricher.report_drops(true);
         wait_until("resynchronisation", || {
             take(&mut enricher);

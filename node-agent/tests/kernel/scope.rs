@@ -56,6 +56,8 @@ fn only_processes_of_the_cgroup_are_captured() {
         outside.run();
         return;
     };
+
+    // Two equal workloads run, but only `inside` is in the cgroup that the sensor captures.
     cgroup.add(inside.pid());
     let scope = Scope::Cgroup(cgroup.0.clone());
     let mut source = KernelSource::open(&KernelOptions {
@@ -69,6 +71,8 @@ fn only_processes_of_the_cgroup_are_captured() {
     let events = drain_until(&mut source, |all| {
         all.iter().any(|event| is_exit_of(event, pid))
     });
+
+    // All events must come from `inside` or from what it has forked.
     let mut members = vec![pid];
     for event in &events {
         if let KernelEventData::Fork(fork) = &event.data {

@@ -84,12 +84,15 @@ fn only_ring_buffers_and_data_of_rules_are_writable() {
         return;
     };
     let _source = KernelSource::open(&workload.options()).unwrap();
-    let mut open: Vec<_> = objects("map_id")
+
+    // List type and maximum number of entries of each BPF map that is not frozen, which means that
+    // user space can still write to it. The list is sorted as text.
+    let mut writable: Vec<_> = objects("map_id")
         .into_iter()
         .filter(|(_, map)| map["frozen"] == "0")
         .map(|(_, map)| (map["map_type"].clone(), map["max_entries"].clone()))
         .collect();
-    open.sort();
+    writable.sort();
     let expected = [
         // Processes that entered a container, files named in rules, processes in scope.
         (HASH, "16384"),
@@ -105,12 +108,13 @@ fn only_ring_buffers_and_data_of_rules_are_writable() {
         (ARRAY, "256"),
         (ARRAY, "32"),
         (ARRAY, "576"),
+        // The ring buffers for critical, normal and bulk events.
         (RING, "4194304"),
         (RING, "4194304"),
         (RING, "8388608"),
     ];
     assert_eq!(
-        open,
+        writable,
         expected.map(|(kind, rows)| (kind.to_owned(), rows.to_owned()))
     );
 }

@@ -44,6 +44,8 @@ fn run() {
         return;
     };
     let directory = PathBuf::from(directory).canonicalize().unwrap();
+
+    // Wait until the test sends `go` and a line feed.
     io::stdin().read_exact(&mut [0; 3]).unwrap();
     match scenario.as_str() {
         "exec" => exec(&directory),
@@ -109,7 +111,10 @@ fn forks_and_execs() {
 fn long_lived_processes(directory: &Path) {
     let children: Vec<_> = (0..100)
         .map(|number| {
+            // The events of these threads fill the ring buffer.
             (0..30).for_each(|_| thread::spawn(|| ()).join().unwrap());
+
+            // The shell waits itself, or executes `cat`, or exits and leaves orphans behind.
             let script = [
                 "read line",
                 "exec cat",
@@ -182,6 +187,8 @@ fn process_kinds(directory: &Path) {
         prepare(&mut command);
         command.spawn().unwrap()
     };
+
+    // `on_terminal` starts a command in a new session with a controlling terminal.
     let (terminal, slave) = open_terminal();
     let on_terminal = |command: &mut Command| {
         command.stdin(slave.try_clone().unwrap());
@@ -195,6 +202,9 @@ fn process_kinds(directory: &Path) {
             });
         }
     };
+
+    // Each process waits for input. They differ in program, directory, children, login user,
+    // process group, user (65534 is `nobody`) and terminal.
     let mut children = vec![
         start("read line", &|_| ()),
         start("exec cat", &|_| ()),
@@ -208,6 +218,8 @@ fn process_kinds(directory: &Path) {
         start("read line", &|command| _ = command.uid(65534).gid(65534)),
         start("read line", &on_terminal),
     ];
+
+    // The last process is in a new PID namespace.
     unshare(CloneFlags::CLONE_NEWPID).unwrap();
     children.push(start("read line", &|_| ()));
     children
@@ -328,12 +340,15 @@ fn exec_from_memfd() {
         .unwrap();
 }
 
+/// Opens files in many ways, for the test of the given and the resolved path.
 fn open(directory: &Path) {
     let secret = directory.join("secret");
     fs::write(&secret, "s").unwrap();
     fs::create_dir(directory.join("sub")).unwrap();
     symlink(&secret, directory.join("symlink")).unwrap();
     fs::hard_link(&secret, directory.join("hardlink")).unwrap();
+
+    // Open the same file through three other names.
     fs::File::open(directory.join("symlink")).unwrap();
     fs::File::open(directory.join("hardlink")).unwrap();
     fs::File::open(format!(
@@ -341,6 +356,8 @@ fn open(directory: &Path) {
         directory.display()
     ))
     .unwrap();
+
+    // Create a file, and fail to open a missing one.
     fs::OpenOptions::new()
         .append(true)
         .create_new(true)
@@ -348,6 +365,8 @@ fn open(directory: &Path) {
         .open(directory.join("new"))
         .unwrap();
     fs::File::open(directory.join("absent")).unwrap_err();
+
+    // Open a path relative to a directory descriptor.
     let (sub, relative) = (
         fs::File::open(directory.join("sub")).unwrap(),
         text("../secret"),
@@ -356,6 +375,8 @@ fn open(directory: &Path) {
         libc::SYS_openat,
         &[sub.as_raw_fd() as usize, at(&relative), 0],
     );
+
+    // `openat2` fails, because its `struct open_how` (flags, mode, resolve) forbids symbolic links.
     let how = [
         u64::from(libc::O_CLOEXEC as u32),
         0,
@@ -367,9 +388,11 @@ fn open(directory: &Path) {
             AT_FDCWD,
             at(&text(directory.join("symlink"))),
             how.as_ptr() as usize,
-            24,
+            size_of_val(&how),
         ],
     );
+
+    // Use the remaining system calls that open a file.
     call(
         numbers::SYS_open,
         &[at(&text(&secret)), libc::O_RDWR as usize, 0],
@@ -379,6 +402,8 @@ fn open(directory: &Path) {
         &[at(&text(directory.join("created"))), 0o600],
     );
     open_by_handle(&directory.join("created"));
+
+    // Open a deleted file through its descriptor.
     let gone = directory.join("gone");
     let file = fs::File::create(&gone).unwrap();
     fs::remove_file(&gone).unwrap();
@@ -490,11 +515,14 @@ fn private_mounts() {
     .unwrap();
 }
 
+/// Opens a file through a bind mount and directly, and creates a file in a new tmpfs. Only this
+/// process sees the mounts.
 fn open_in_private_mounts(directory: &Path) {
     let (secret, bound) = (directory.join("secret"), directory.join("bound"));
     fs::write(&secret, "s").unwrap();
     fs::write(&bound, "").unwrap();
     fs::create_dir(directory.join("mounted")).unwrap();
+
     private_mounts();
     mount(
         Some(&secret),
@@ -506,6 +534,7 @@ fn open_in_private_mounts(directory: &Path) {
     .unwrap();
     fs::File::open(&bound).unwrap();
     fs::File::open(&secret).unwrap();
+
     mount(
         Some("tmpfs"),
         &directory.join("mounted"),
@@ -517,6 +546,7 @@ fn open_in_private_mounts(directory: &Path) {
     fs::write(directory.join("mounted/inside"), "").unwrap();
 }
 
+/// Calls `open` and `socketcall` through the 32-bit interface, `int 0x80`.
 #[cfg(target_arch = "x86_64")]
 fn open_through_compat(directory: &Path) {
     fs::write(directory.join("secret"), "s").unwrap();
@@ -538,7 +568,9 @@ fn open_through_compat(directory: &Path) {
             .copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
         low as u64
     };
-    let (mut number, socketcall): (u64, u64) = (5, 102);
+
+    // `rax` has the number of the call (5 is `open`), and afterwards its result.
+    let mut number: u64 = 5;
     // SAFETY: the 32-bit system call open(path, O_RDONLY). rbx is restored; the other registers
     // that the kernel changes are listed.
     unsafe {
@@ -552,6 +584,8 @@ fn open_through_compat(directory: &Path) {
         i32::try_from(number).is_ok_and(|fd| fd >= 0),
         "32-bit system calls are disabled"
     );
+
+    let socketcall: u64 = 102;
     let words: [u32; 6] = [libc::AF_UNIX as u32, libc::SOCK_DGRAM as u32, 0, 0, 0, 0];
     // SAFETY: as above, for socketcall(SYS_SOCKET = 1, words). The words are in the second page of
     // the mapping.
@@ -575,6 +609,8 @@ fn path_change(directory: &Path) {
     let mut path = text(directory.join("calm")).into_bytes_with_nul();
     let at = path.as_mut_ptr() as usize;
     let name_at = path.len() - b"calm\0".len();
+
+    // While this process holds a lease on the file, `truncate` blocks in the kernel.
     let leased = fs::File::open(directory.join("calm")).unwrap();
     // SAFETY: ignores SIGIO, which the kernel sends to the holder of the lease and which would end
     // the process.
@@ -585,6 +621,8 @@ fn path_change(directory: &Path) {
             0
         );
     }
+
+    // Overwrite the name in the buffer that the blocked call was given.
     let waiting = thread::spawn(move || call(libc::SYS_truncate, &[at, 1]));
     thread::sleep(START_TIME);
     path[name_at..name_at + 4].copy_from_slice(b"wild");
@@ -596,9 +634,12 @@ fn path_change(directory: &Path) {
         )
     };
     assert_eq!(waiting.join().unwrap(), 0);
+
+    // For comparison, the path of the second call does not change.
     call(libc::SYS_truncate, &[path.as_ptr() as usize, 1]);
 }
 
+/// Uses TCP, UDP and Unix sockets, and writes the ports to the file `ports` for the test.
 fn network(directory: &Path) {
     let listener = net::TcpListener::bind("127.0.0.1:0").unwrap();
     let mut client = net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -609,7 +650,7 @@ fn network(directory: &Path) {
         &[
             client.as_raw_fd() as usize,
             message.as_ptr() as usize,
-            5,
+            message.len(),
             0,
             0,
             0,
@@ -617,6 +658,8 @@ fn network(directory: &Path) {
     );
     server.read_exact(&mut [0; 5]).unwrap();
     client.write_all(b"not recorded").unwrap();
+
+    // Send a datagram that is longer than the data that an event keeps.
     let (one, two) = (
         net::UdpSocket::bind("127.0.0.1:0").unwrap(),
         net::UdpSocket::bind("127.0.0.1:0").unwrap(),
@@ -624,12 +667,16 @@ fn network(directory: &Path) {
     one.send_to(&[b'u'; 200], two.local_addr().unwrap())
         .unwrap();
     two.recv_from(&mut [0; 300]).unwrap();
+
     let socket = directory.join("socket");
     let unix = std::os::unix::net::UnixListener::bind(&socket).unwrap();
     let _peer = std::os::unix::net::UnixStream::connect(&socket).unwrap();
     unix.accept().unwrap();
     messages();
+
+    // Nothing listens on this port.
     net::TcpStream::connect("127.0.0.1:1").unwrap_err();
+
     let ports = [
         listener.local_addr(),
         client.local_addr(),
@@ -665,6 +712,8 @@ fn slow_connections(directory: &Path) {
         )
         .unwrap();
     }
+
+    // With a backlog of 0, one waiting connection makes further connects to `server` block.
     let [server, other] = [(); 2].map(|()| net::TcpListener::bind("127.0.0.1:0").unwrap());
     call(libc::SYS_listen, &[server.as_raw_fd() as usize, 0]);
     let ports = [&server, &other].map(|listener| listener.local_addr().unwrap().port());
@@ -673,11 +722,19 @@ fn slow_connections(directory: &Path) {
         ports.map(|port| port.to_string()).join(" "),
     )
     .unwrap();
+
+    // `address` is the `sockaddr_in` of `server` on 127.0.0.1.
     let [port, _] = ports.map(u16::to_be_bytes);
     let address = [
         2, 0, port[0], port[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0u8,
     ];
-    let socket = || usize::try_from(call(libc::SYS_socket, &[2, 1, 0])).unwrap();
+    let socket = || {
+        usize::try_from(call(
+            libc::SYS_socket,
+            &[libc::AF_INET as usize, libc::SOCK_STREAM as usize, 0],
+        ))
+        .unwrap()
+    };
     let connect = |socket| {
         call(
             libc::SYS_connect,
@@ -685,6 +742,8 @@ fn slow_connections(directory: &Path) {
         )
     };
 
+    // While the connect of `swapped` blocks, another thread puts a harmless connection on its
+    // descriptor. The `dup` keeps the socket open, and the `accept` lets the connect finish.
     let _queued = net::TcpStream::connect(server.local_addr().unwrap()).unwrap();
     let harmless = net::TcpStream::connect(other.local_addr().unwrap()).unwrap();
     let swapped = socket();
@@ -698,6 +757,7 @@ fn slow_connections(directory: &Path) {
         assert_eq!(connect(swapped), 0);
     });
 
+    // The backlog is full again, and a signal interrupts the next connect.
     let interrupted = socket();
     let connecting = usize::try_from(call(libc::SYS_gettid, &[])).unwrap();
     thread::scope(|scope| {
@@ -715,6 +775,7 @@ fn slow_connections(directory: &Path) {
         assert_eq!(connect(interrupted), -1);
     });
 
+    // Connect to `other` with TCP fast open.
     let sender = socket();
     let other = other.local_addr().unwrap().port().to_be_bytes();
     let address = [
@@ -736,6 +797,8 @@ fn slow_connections(directory: &Path) {
 /// Sends as many datagrams as one system call accepts. The last one has a different receiver.
 fn many_messages(directory: &Path) {
     use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrIn, sendmmsg};
+
+    let messages_max = 1024;
     let [from, to, last] = [(); 3].map(|()| net::UdpSocket::bind("127.0.0.1:0").unwrap());
     let port = last.local_addr().unwrap().port();
     let mut receivers = vec![
@@ -746,11 +809,12 @@ fn many_messages(directory: &Path) {
             1,
             to.local_addr().unwrap().port()
         ));
-        1024
+        messages_max
     ];
-    receivers[1023] = Some(SockaddrIn::new(127, 0, 0, 1, port));
-    let data = vec![[io::IoSlice::new(b"x")]; 1024];
-    let mut headers = MultiHeaders::preallocate(1024, None);
+    receivers[messages_max - 1] = Some(SockaddrIn::new(127, 0, 0, 1, port));
+
+    let data = vec![[io::IoSlice::new(b"x")]; messages_max];
+    let mut headers = MultiHeaders::preallocate(messages_max, None);
     let none = Vec::<nix::sys::socket::ControlMessage<'_>>::new();
     let sent = sendmmsg(
         from.as_raw_fd(),
@@ -761,7 +825,7 @@ fn many_messages(directory: &Path) {
         MsgFlags::empty(),
     )
     .unwrap();
-    assert_eq!(sent.count(), 1024);
+    assert_eq!(sent.count(), messages_max);
     fs::write(directory.join("port"), port.to_string()).unwrap();
 }
 
@@ -786,11 +850,16 @@ fn messages() {
     recvmsg::<SockaddrIn>(two.as_raw_fd(), &mut slices, None, MsgFlags::empty()).unwrap();
 }
 
+/// Makes each system call that changes a file by its path or descriptor, with relative paths. Modes
+/// and owners are arbitrary.
 fn paths(directory: &Path) {
     std::env::set_current_dir(directory).unwrap();
     let dir = fs::File::open(directory).unwrap();
     let fd = dir.as_raw_fd() as usize;
     let [a, b, c, d] = ["a", "b", "c", "d"].map(text);
+
+    // Create, remove and rename directories. The second `rmdir` fails, and the flag of `renameat2`
+    // is RENAME_NOREPLACE.
     call(numbers::SYS_mkdir, &[at(&a), 0o755]);
     call(libc::SYS_mkdirat, &[fd, at(&b), 0o700]);
     call(numbers::SYS_rmdir, &[at(&a)]);
@@ -798,6 +867,8 @@ fn paths(directory: &Path) {
     call(numbers::SYS_rename, &[at(&b), at(&a)]);
     call(libc::SYS_renameat, &[AT_FDCWD, at(&a), fd, at(&b)]);
     call(libc::SYS_renameat2, &[fd, at(&b), AT_FDCWD, at(&a), 1]);
+
+    // Create FIFOs and links.
     call(
         numbers::SYS_mknod,
         &[at(&c), (libc::S_IFIFO | 0o600) as usize, 0],
@@ -812,6 +883,8 @@ fn paths(directory: &Path) {
         libc::SYS_mknodat,
         &[fd, at(&text("fifo")), (libc::S_IFIFO | 0o600) as usize, 0],
     );
+
+    // Change modes and owners.
     call(numbers::SYS_chmod, &[at(&c), 0o4755]);
     call(libc::SYS_fchmod, &[fd, 0o755]);
     call(libc::SYS_fchmodat, &[fd, at(&c), 0o600]);
@@ -820,11 +893,15 @@ fn paths(directory: &Path) {
     call(libc::SYS_fchown, &[fd, 0, 0]);
     call(numbers::SYS_lchown, &[at(&d), 3, 4]);
     call(libc::SYS_fchownat, &[fd, at(&c), 0, 0, 0]);
+
+    // These calls fail: a FIFO and a directory cannot be truncated, and 1 is an invalid pointer.
     call(libc::SYS_truncate, &[at(&c), 0]);
     call(libc::SYS_ftruncate, &[fd, 0]);
     call(numbers::SYS_unlink, &[1]);
 }
 
+/// Mounts a tmpfs, clones and unmounts it, and attaches the clone in its place. The last two calls
+/// fail, because their path does not exist.
 fn mounts(directory: &Path) {
     let target = directory.join("mounted");
     fs::create_dir(&target).unwrap();
@@ -837,8 +914,14 @@ fn mounts(directory: &Path) {
         None::<&str>,
     )
     .unwrap();
+
+    let open_tree_clone = 1;
+    let move_mount_empty_path = 4;
     let (target, none) = (text(target), text(""));
-    let tree = call(libc::SYS_open_tree, &[AT_FDCWD, at(&target), 1]);
+    let tree = call(
+        libc::SYS_open_tree,
+        &[AT_FDCWD, at(&target), open_tree_clone],
+    );
     call(libc::SYS_umount2, &[at(&target), libc::MNT_DETACH as usize]);
     call(
         libc::SYS_move_mount,
@@ -847,9 +930,10 @@ fn mounts(directory: &Path) {
             at(&none),
             AT_FDCWD,
             at(&target),
-            4,
+            move_mount_empty_path,
         ],
     );
+
     let absent = text("/absent");
     call(libc::SYS_pivot_root, &[at(&absent), at(&target)]);
     call(libc::SYS_umount2, &[at(&absent), 0]);
@@ -867,8 +951,13 @@ fn directories(directory: &Path) {
     fs::write("/in-jail", "").unwrap();
 }
 
+/// Makes each system call that changes the identity of a process, and then runs a program as
+/// `nobody`.
 fn identity() {
+    // As an argument, -1 leaves an ID unchanged.
     const SAME: usize = u32::MAX as usize;
+
+    // Change the effective user to 7 and back, and the effective group to 8 and back.
     call(libc::SYS_setresuid, &[SAME, 7, SAME]);
     call(libc::SYS_setresuid, &[SAME, 0, SAME]);
     call(libc::SYS_setresgid, &[SAME, 8, SAME]);
@@ -876,9 +965,12 @@ fn identity() {
     call(libc::SYS_setreuid, &[SAME, SAME]);
     call(libc::SYS_setuid, &[0]);
     call(libc::SYS_setgid, &[0]);
+
+    // `setsid` fails for the leader of a process group, and `capset` fails for null pointers.
     call(libc::SYS_setpgid, &[0, 0]);
     call(libc::SYS_setsid, &[]);
     call(libc::SYS_capset, &[0, 0]);
+
     let name = text("renamed");
     call(libc::SYS_prctl, &[libc::PR_SET_NAME as usize, at(&name)]);
     call(libc::SYS_prctl, &[libc::PR_GET_DUMPABLE as usize]);
@@ -888,6 +980,7 @@ fn identity() {
         libc::SYS_setns,
         &[namespace.as_raw_fd() as usize, libc::CLONE_NEWNET as usize],
     );
+
     Command::new("/usr/bin/true")
         .uid(65534)
         .gid(65534)

@@ -180,6 +180,8 @@ impl Suite {
         Ok(())
     }
 
+    /// Translates an option of Falco's Go tests, such as `WithRules`, to command-line arguments.
+    /// Fails for an unknown option or value.
     fn apply(
         &self,
         invocation: &mut Invocation,

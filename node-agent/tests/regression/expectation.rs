@@ -27,14 +27,17 @@ pub(super) enum Expectation {
     FirstFileIsValid,
 }
 
+/// Returns what a run of the case must show. A case has structured data (exit code, detections and
+/// validation), and the text of its assertions in Go.
 pub(super) fn of(case: &Case) -> Vec<Expectation> {
     let mut expected: Vec<_> = case
         .exit_code
         .map(Expectation::ExitCode)
         .into_iter()
         .collect();
-    // In the structured data, a rule name that is a raw literal is missing. The assertion contains
-    // it.
+
+    // The structured data lacks a rule name that is a raw string in Go. Such a detection is skipped
+    // here, because `assertion` below parses it with the name.
     let raw_name = case.expect.iter().any(|text| text.contains(".OfRule(`"));
     let detections = case.detections.iter().filter(|detection| {
         !(raw_name
@@ -43,6 +46,8 @@ pub(super) fn of(case: &Case) -> Vec<Expectation> {
             && !detection.count.starts_with('>'))
     });
     expected.extend(detections.cloned().map(Expectation::Alerts));
+
+    // An entry that has only the key `kind` says nothing about the diagnostic.
     expected.extend(
         case.validation
             .iter()
@@ -54,11 +59,13 @@ pub(super) fn of(case: &Case) -> Vec<Expectation> {
     expected
 }
 
-/// Parses an assertion in Go. Returns `None` if the structured data contains it.
+/// Parses the text of an assertion in Go, such as `Contains(res.Stderr(), "text")`. Returns `None`
+/// for other forms, which the structured data of the case already covers.
 fn assertion(text: &str) -> Option<Expectation> {
     let (verb, rest) = text.split_once('(')?;
     match verb {
         "Regexp" | "NotRegexp" | "Contains" => {
+            // `Contains` has the stream as its first argument, and the other two have it last.
             let (argument, stream) = match verb {
                 "Contains" => {
                     let (stream, argument) = rest.strip_suffix(')')?.split_once(", ")?;
@@ -85,6 +92,7 @@ fn assertion(text: &str) -> Option<Expectation> {
             })
         }
         "True" if text.contains("At(0).Successful") => Some(Expectation::FirstFileIsValid),
+        // This is the number of alerts of a rule whose name is a raw string.
         "Equal" if text.contains(".OfRule(`") => {
             let (count, of) = rest.split_once(", ")?;
             let detection = Detection {
@@ -94,6 +102,7 @@ fn assertion(text: &str) -> Option<Expectation> {
             };
             Some(Expectation::Alerts(detection))
         }
+        // This is the number of errors or warnings.
         "Equal" => {
             let (count, of) = rest.split_once(", ")?;
             let kind = kind(of).filter(|_| of.ends_with(".Count())"))?;

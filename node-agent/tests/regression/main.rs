@@ -47,6 +47,8 @@ fn falco_regression_cases() {
         return;
     };
     let suite = Suite::read(&folder);
+
+    // Each thread takes the next case until none is left.
     let next = AtomicUsize::new(0);
     let outcomes = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {
@@ -63,6 +65,8 @@ fn falco_regression_cases() {
             });
         }
     });
+
+    // Some cases are known to fail, so the test only requires a minimum number to pass.
     let passed = report(&outcomes.into_inner().unwrap());
     assert!(
         passed >= PASSED_MIN,
@@ -97,6 +101,7 @@ fn run_case(suite: &Suite, case: &Case) -> Outcome {
     }
 }
 
+/// Prints the failed and skipped cases and the sums of each group. Returns how many cases passed.
 fn report(outcomes: &BTreeMap<&String, (&'static str, Outcome)>) -> usize {
     let mut groups: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     let mut skipped = 0;

@@ -48,6 +48,7 @@ fn skipped(reason: String) -> Outcome {
     Outcome::Skipped(reason)
 }
 
+/// Checks that `--version` prints all the versions that Falco prints, as text and as JSON.
 fn version(suite: &Suite) -> CaseResult {
     let mut run = suite.plain();
     run.argument("--version");
@@ -60,6 +61,8 @@ fn version(suite: &Suite) -> CaseResult {
         done.exit_code == Some(0) && Regex::new(&pattern).unwrap().is_match(&done.stdout),
         done.stdout,
     )?;
+
+    // `alerts` parses each line of the output as JSON; here, the line has the versions.
     run.set("json_output=true");
     let done = run.run();
     let keys = [
@@ -79,6 +82,8 @@ fn version(suite: &Suite) -> CaseResult {
     )
 }
 
+/// Checks that `-h` and `--help` mention Falco's flags. The case always ends as failed, for the
+/// reason given at its end.
 fn help(suite: &Suite) -> CaseResult {
     let flags = [
         "-h",
@@ -130,7 +135,9 @@ fn help(suite: &Suite) -> CaseResult {
             )?;
         }
     }
-    // Falco 0.44 does not support gVisor any more.
+
+    // Falco's test also expects `--gvisor-generate-config`. Falco 0.44 has removed that flag, and
+    // the agent lacks it too, so the case must not count as passed.
     must(false, "--gvisor-generate-config was removed in Falco 0.44")
 }
 
@@ -144,6 +151,7 @@ fn ignored_events(suite: &Suite) -> CaseResult {
     )
 }
 
+/// Checks that `-L` fails for an invalid rule file, and lists the rules of valid files.
 fn print_rules(suite: &Suite) -> CaseResult {
     let rules = |names: &[&str]| {
         let mut run = suite.plain();
@@ -154,8 +162,10 @@ fn print_rules(suite: &Suite) -> CaseResult {
         }
         Ok::<Done, Outcome>(run.run())
     };
+
     let done = rules(&["rules.InvalidRuleOutput"])?;
     must(done.exit_code == Some(1), "invalid rules are printed")?;
+
     let done = rules(&[
         "rules.DetectConnectUsingIn",
         "rules.ListAppend",
@@ -170,8 +180,9 @@ fn print_rules(suite: &Suite) -> CaseResult {
     ] {
         must(done.stdout.contains(rule), format!("{rule} is not printed"))?;
     }
-    // The third run needs the plugin json, which Falco 0.44.1 did not find in our reference run
-    // either.
+
+    // Falco's test has a third run, which needs the plugin `json`, so the case counts as skipped.
+    // Falco 0.44.1 did not find that plugin in our reference run either.
     Err(skipped(
         "the plugin json; the two runs without it pass".to_owned(),
     ))
@@ -256,6 +267,7 @@ fn hot_reload(suite: &Suite) -> CaseResult {
     )
 }
 
+/// Checks that the agent serves Falco's Prometheus metrics without a driver.
 fn metrics(suite: &Suite) -> CaseResult {
     let port = tiercel_ports::free_address()
         .map_err(|error| skipped(error.to_string()))?
@@ -276,6 +288,8 @@ fn metrics(suite: &Suite) -> CaseResult {
     ] {
         run.set(option);
     }
+
+    // `-M 3` ends the agent after three seconds. Request the metrics in the middle of that time.
     let (done, answer) = std::thread::scope(|scope| {
         let done = scope.spawn(|| run.run());
         std::thread::sleep(Duration::from_millis(1500));

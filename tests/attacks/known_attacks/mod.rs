@@ -72,6 +72,7 @@ fn every_attack_triggers_its_rule() {
         threads.spawn(|| attack_container(&test));
     });
 
+    // Each series of attacks ends with a marker alert. Once both have arrived, so have all others.
     let is_on_host = |alert: &Value| alert["output_fields"]["container.id"] == "host";
     let alerts = wait_for(
         "the last markers of host and container",
@@ -84,6 +85,8 @@ fn every_attack_triggers_its_rule() {
     );
     let (host, container) =
         alerts.unwrap_or_else(|error| panic!("{error}{}", test.agent.daemon().log_tail()));
+
+    // Each attack names the rule that must report it.
     let missed = [
         missed(host::ATTACKS, &host),
         missed(container::ATTACKS, &container),

@@ -15,6 +15,10 @@ const CALL_LIMIT: Duration = Duration::from_secs(60);
 
 /// NamespaceMode NODE.
 const NODE: i32 = 2;
+/// `NamespaceMode` CONTAINER.
+const CONTAINER: i32 = 1;
+/// `NamespaceMode` POD.
+const POD: i32 = 0;
 
 /// Connection to a runtime.
 pub(crate) struct Kubelet {
@@ -48,8 +52,8 @@ impl Kubelet {
     ) -> anyhow::Result<Pod> {
         let namespaces = NamespaceOption {
             network: NODE,
-            pid: 1,
-            ipc: 0,
+            pid: CONTAINER,
+            ipc: POD,
         };
         let security = SandboxSecurity {
             namespaces: Some(namespaces),
@@ -93,8 +97,8 @@ impl Kubelet {
     ) -> anyhow::Result<String> {
         let namespaces = NamespaceOption {
             network: NODE,
-            pid: 1,
-            ipc: 0,
+            pid: CONTAINER,
+            ipc: POD,
         };
         let config = ContainerConfig {
             metadata: Some(ContainerMetadata { name: name.into() }),

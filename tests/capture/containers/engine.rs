@@ -25,6 +25,7 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
+    /// Starts the API service of Podman, with its socket and storage in the scratch directory.
     pub(crate) fn podman(scratch: &Scratch) -> anyhow::Result<Self> {
         let socket = scratch.join("podman.sock");
         let text = |path: PathBuf| path.display().to_string();
@@ -36,9 +37,12 @@ impl Engine {
             "--runtime",
             "/usr/sbin/runc",
         ];
+
+        // The service and all later `podman` commands need the same options.
         let mut command = vec!["--root".to_owned(), text(scratch.join("root"))];
         command.extend(["--runroot".to_owned(), text(scratch.join("run"))]);
         command.extend(options.map(str::to_owned));
+
         let url = format!("unix://{}", socket.display());
         let mut arguments: Vec<&str> = command.iter().map(String::as_str).collect();
         arguments.extend(["system", "service", "--time=0", &url]);
@@ -57,6 +61,8 @@ impl Engine {
         })
     }
 
+    /// Starts a Docker daemon with its files in the scratch directory, which leaves the network of
+    /// the machine alone.
     pub(crate) fn docker(scratch: &Scratch) -> anyhow::Result<Self> {
         let socket = scratch.join("docker.sock");
         let url = format!("unix://{}", socket.display());

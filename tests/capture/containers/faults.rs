@@ -55,7 +55,8 @@ context.load_cert_chain(*sys.argv[2:])
 server.socket = context.wrap_socket(server.socket, server_side=True)
 server.serve_forever()"#;
 
-/// Waits until each agent lists its component in this state, and an alert has said so.
+/// Waits until the cluster shows each fault, both in its list of agents and as an alert. A fault is
+/// given as (name of the agent, component, state).
 fn expect(cluster: &Cluster, faults: &[(&str, &str, &str)]) {
     let (started, mut pending) = (Instant::now(), faults.to_vec());
     let all = wait_for_success("the states", LIMIT, || {
@@ -67,16 +68,20 @@ fn expect(cluster: &Cluster, faults: &[(&str, &str, &str)]) {
                 .unwrap()
                 .iter()
                 .find(|agent| agent["name"] == *name);
-            let listed = agent.unwrap()["components"]
+            let listed_component = agent.unwrap()["components"]
                 .as_array()
                 .unwrap()
                 .iter()
                 .find(|it| it["name"] == *component);
+
             let rule = format!("Tiercel internal: component {state}");
             let is_about = |it: &Value| {
                 it["hostname"] == *name && it["output_fields"]["component.name"] == *component
             };
-            let is_shown = listed.map_or(*state == "recovered", |it| it["state"] == *state)
+
+            // A component that has recovered may be missing from the list.
+            let is_shown = listed_component
+                .map_or(*state == "recovered", |it| it["state"] == *state)
                 && alerts
                     .iter()
                     .any(|alert| alert["rule"] == rule && is_about(alert));
@@ -102,6 +107,8 @@ fn script(scratch: &Scratch, name: &str, commands: &str) -> std::path::PathBuf {
     path
 }
 
+/// Five agents get faults. Four have one stopped thread each, as listed in `STAGES`. The agent
+/// `sources` loses Docker, the Kubernetes API, the name service and its rule file.
 #[test]
 fn faults_of_agents_are_shown_until_they_heal() {
     if let Some(why) = missing_kernel_support() {
@@ -119,6 +126,7 @@ fn faults_of_agents_are_shown_until_they_heal() {
     if let Err(why) = engine.prepare(&image::layer(&scratch)) {
         return skip(TEST, &format!("Docker cannot run a container here: {why}"));
     }
+
     let (pki, receiver) = (
         Pki::create(&scratch.join("pki")).unwrap(),
         WebhookReceiver::start().unwrap(),
@@ -129,6 +137,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
         rate_per_minute: 600,
     };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
+
+    // A Python script imitates the Kubernetes API, and a socket imitates the watchdog of systemd.
     let (api, tls) = (
         free_address().unwrap(),
         pki.issue(Role::Aggregator, "api").unwrap(),
@@ -149,6 +159,7 @@ fn faults_of_agents_are_shown_until_they_heal() {
     .unwrap();
     let watchdog = UnixDatagram::bind(scratch.join("notify")).unwrap();
 
+    // Starts an agent. `prefix` is a command that wraps it, and `change` edits its configuration.
     let start = |name: &str, prefix: &str, change: &dyn Fn(&mut Value)| {
         let program = script(
             &scratch,
@@ -172,6 +183,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
         });
         agent.unwrap()
     };
+
+    // Only the agent `detect` reports to the watchdog.
     let systemd = format!("env WATCHDOG_USEC=120000000 NOTIFY_SOCKET={here}/notify");
     let stages =
         STAGES.map(|(name, _)| start(name, if name == "detect" { &systemd } else { "" }, &|_| ()));
@@ -194,6 +207,9 @@ fn faults_of_agents_are_shown_until_they_heal() {
         ])
         .unwrap();
     engine.daemon.pause().unwrap();
+
+    // The agent `sources` gets a fake `getent`, which hangs while the file `hangs` exists, and
+    // otherwise knows the user `ann` with the ID 61234.
     let hangs = scratch.write("hangs", "").unwrap();
     script(
         &scratch,
@@ -213,14 +229,17 @@ fn faults_of_agents_are_shown_until_they_heal() {
         config["containers"]["kubernetes_api"] =
             json!({ "enabled": true, "url": url, "ca_file": tls.ca, "token_file": token });
     });
+
     wait_for("all agents", LIMIT, || {
         (cluster.get(0, "/api/v1/agents").ok()?["agents"]
             .as_array()?
             .len()
-            == 5)
+            == STAGES.len() + 1)
             .then_some(())
     })
     .unwrap();
+
+    // Cause the remaining faults. A process of `ann` makes the agent call `getent`.
     api_server.pause().unwrap();
     scratch.write("sources.yaml", "- rule: [").unwrap();
     let run_as_ann = || {
@@ -235,6 +254,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
         .zip(STAGES)
         .map(|(it, (name, _))| it.daemon().pause_thread(name).unwrap())
         .collect();
+
+    // `failed` is the expected state of the stopped threads, and `degraded` that of the sources.
     let faults = |failed, degraded| {
         let stages = STAGES.map(|(name, component)| (name, component, failed));
         [
@@ -245,6 +266,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
     };
     expect(&cluster, &faults("failed", "degraded"));
 
+    // A stopped thread triggers the watchdog and fails `/healthz`; degraded sources do not fail it.
+    let detect = &stages[1];
     let health = |agent: &Agent| get(agent.status(), "/healthz").unwrap().0;
     watchdog.set_read_timeout(Some(LIMIT)).unwrap();
     let mut message = [0; 32];
@@ -253,15 +276,18 @@ fn faults_of_agents_are_shown_until_they_heal() {
         (message[..length] == *b"WATCHDOG=trigger").then_some(())
     });
     triggered.unwrap();
-    assert_eq!((health(&stages[1]), health(&sources)), (503, 200));
+    assert_eq!((health(detect), health(&sources)), (503, 200));
 
+    // Repair all faults.
     drop(paused);
     engine.daemon.resume().unwrap();
     api_server.resume().unwrap();
     fs::remove_file(hangs).unwrap();
     scratch.write("sources.yaml", RULE).unwrap();
     expect(&cluster, &faults("recovered", "recovered"));
-    assert_eq!(health(&stages[1]), 200);
+    assert_eq!(health(detect), 200);
+
+    // Alerts have the names of containers and users again.
     run_as_ann();
     for (field, value) in [("container.name", "shop"), ("user.name", "ann")] {
         let find = || {

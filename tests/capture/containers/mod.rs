@@ -53,7 +53,8 @@ fn alert_of<'a>(alerts: &'a [Value], name: &str) -> &'a Value {
     &alert.unwrap_or_else(|| panic!("no alert of {name} in {alerts:#?}"))["output_fields"]
 }
 
-/// Monitors an engine and its containers.
+/// Checks that alerts have the metadata of the containers of one engine, such as Docker.
+/// `installed` is the program that the engine needs, and `start` starts the engine.
 fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engine>) {
     if let Some(why) = missing_kernel_support() {
         return skip(test, &why);
@@ -82,6 +83,7 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
     })
     .unwrap();
 
+    // Run short-lived containers with a label and a read-only volume. Each triggers one alert.
     let shared = scratch.join("shared");
     fs::create_dir(&shared).unwrap();
     let volume = format!("{}:/data:ro", shared.display());
@@ -100,6 +102,8 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
         engine.start(&options, PROGRAM).unwrap();
     }
     check_counts(&agent, engine.name, SHORT_LIVED);
+
+    // One more container shares the namespaces of the host, and is privileged if that is possible.
     let bare = name(SHORT_LIVED);
     let options = ["--network=host", "--pid=host", "--name", &bare];
     let privileged = match engine.start(&[options.as_slice(), &["--privileged"]].concat(), PROGRAM)
@@ -134,6 +138,8 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
         assert_eq!(fields["container.privileged"], false);
         assert_eq!(fields["container.host_pid"], false);
         assert_eq!(fields["container.host_network"], false);
+
+        // `false` says that the mount is not writable.
         let mounts = fields["container.mounts"].as_str().unwrap();
         assert!(
             mounts.starts_with(&format!("{}:/data:", shared.display()))
@@ -141,6 +147,7 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
             "{mounts}"
         );
     }
+
     let fields = alert_of(&alerts, &bare);
     for (field, expected) in [
         ("container.privileged", privileged),
@@ -190,8 +197,8 @@ fn first_event_of_a_docker_container_has_metadata() {
     check("docker-containers", "/usr/sbin/dockerd", Engine::docker);
 }
 
-/// The second step happens once, on the host, while Docker does not answer and the events of the
-/// container wait.
+/// The first step of a correlation happens in a container whose events wait for their metadata. The
+/// second step happens meanwhile on the host, only once. The correlation must still match.
 #[test]
 fn first_step_keeps_its_place_while_the_metadata_is_pending() {
     const TEST: &str = "pending-step";
@@ -211,6 +218,9 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
     if let Err(why) = engine.prepare(&image::layer(&scratch)) {
         return skip(TEST, &format!("Docker cannot run a container here: {why}"));
     }
+
+    // The container executes programs all the time. Docker is paused before the agent starts, so
+    // the agent cannot learn the name of the container.
     let work = "for i in $(/bin/seq 800); do /bin/sleep 0.1; done";
     let run = [
         "run",
@@ -237,6 +247,8 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
         config["containers"]["metadata_timeout"] = "10s".into();
     });
     let agent = agent.unwrap();
+
+    // As soon as events of the container are waiting, make the second step.
     let delayed = || {
         metric_sum(
             &agent.metrics().unwrap(),
@@ -250,7 +262,10 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
         .args(["-c", "/bin/true second; sleep 0.3"])
         .status()
         .unwrap();
-    let early = agent.alerts();
+
+    // The alert must come only after Docker answers again. Docker is resumed before any check, so
+    // that a failure does not leave it paused.
+    let alerts_while_paused = agent.alerts();
     engine.daemon.resume().unwrap();
     waited.unwrap();
     wait_for("the alert", ALERTS_LIMIT, || {
@@ -260,5 +275,8 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
             .find(|alert| alert["rule"] == "c")
     })
     .unwrap();
-    assert!(early.iter().all(|alert| alert["rule"] != "c"), "{early:?}");
+    assert!(
+        alerts_while_paused.iter().all(|alert| alert["rule"] != "c"),
+        "{alerts_while_paused:?}"
+    );
 }

@@ -68,6 +68,8 @@ fn first_event_has_the_metadata_of_its_runtime() {
     let root = scratch.join("image");
     let name = format!("tiercel-{}", id());
 
+    // Each installed runtime adds a subject: a function that runs one container, and the fields
+    // that its alert must have. `sockets` tells the agent where the runtimes listen.
     let mut sockets = json!({ "docker": [], "podman": [], "podman_rootless": false, "cri": [] });
     let mut subjects = Vec::new();
     for (runtime, program, start) in [
@@ -102,6 +104,8 @@ fn first_event_has_the_metadata_of_its_runtime() {
                 .map(drop)
         }));
     }
+
+    // containerd is tested twice: with its own client `ctr`, and with a pod as in Kubernetes.
     if installed("containerd", "/usr/bin/containerd").is_some() {
         match Containerd::start(&scratch, &image::archive(&scratch, &layer)) {
             Err(why) => skip("containerd", &why),
@@ -146,6 +150,9 @@ fn first_event_has_the_metadata_of_its_runtime() {
         config["containers"] = json!({ "metadata_timeout": "5s", "sockets": sockets });
     })
     .unwrap();
+
+    // Run each container and compare its alert. A container that could not be observed appears only
+    // in the printed table.
     let rows: Vec<_> = subjects
         .iter()
         .map(|subject| (subject, observe(subject, &agent)))
@@ -170,7 +177,8 @@ fn installed(runtime: &str, program: &str) -> Option<()> {
     is_there.then_some(())
 }
 
-/// Runtimes that are a program and no server; all they know is a name.
+/// Returns a test subject for each installed runtime that has no daemon. The agent can learn only
+/// the type and the name of such a container.
 fn without_daemon(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subject> {
     let mut subjects = Vec::new();
     if installed("runc", "/usr/sbin/runc").is_some() {

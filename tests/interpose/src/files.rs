@@ -106,8 +106,9 @@ impl Journal {
         self.steps.len()
     }
 
-    /// Fills an empty directory with the content after a power cut following this number of steps.
-    /// Names are durable only after the directory is synced.
+    /// Writes to the empty directory `into` the files that a power cut after this number of
+    /// recorded steps could leave behind. File names are durable only after their directory is
+    /// synced.
     pub fn replay(&self, steps: usize, into: &Path, random: &mut impl Rng) -> io::Result<()> {
         let mut files: Vec<Disk> = Vec::new();
         let mut names = BTreeMap::new();
@@ -183,6 +184,8 @@ impl Recording {
         Some(path.file_name()?.to_str()?.to_owned())
     }
 
+    /// Records that a descriptor was opened, if it refers to the watched directory or a file in it.
+    /// A name that is not known yet is recorded as a created file.
     fn opened(&mut self, descriptor: c_int, path: &Path, flags: c_int) {
         if path == self.directory {
             self.open.insert(descriptor, Opened::Directory);

@@ -41,6 +41,7 @@ const LABELS: [(&str, &[&str]); 9] = [
     ("user_uid", &["0", "1000", ""]),
 ];
 
+/// Returns a random route of Alertmanager, with up to `depth` levels of routes below it.
 fn route(random: &mut StdRng, depth: usize) -> Value {
     let mut route = json!({"matchers": [], "continue": random.random_bool(0.3)});
     for _ in 0..random.random_range(0..=2) {
@@ -53,6 +54,8 @@ fn route(random: &mut StdRng, depth: usize) -> Value {
             format!("(?i){value}"),
         ];
         let pattern = pattern.choose(random).unwrap().as_str();
+
+        // Use the old keys `match` and `match_re`, or one of the four operators of `matchers`.
         match random.random_range(0..6) {
             0 => route["match"][name] = value.into(),
             1 => route["match_re"][name] = pattern.into(),
@@ -70,6 +73,8 @@ fn route(random: &mut StdRng, depth: usize) -> Value {
             }
         }
     }
+
+    // Some routes inherit their receiver.
     if random.random_bool(0.8) {
         route["receiver"] = (*RECEIVERS.choose(random).unwrap()).into();
     }
@@ -113,7 +118,8 @@ fn alert(random: &mut StdRng, hostname: &str) -> (Value, Vec<String>) {
     (alert, labels)
 }
 
-/// Starts an aggregator with the import of a configuration, and returns the file of the original.
+/// Imports a configuration of Alertmanager, and starts an aggregator with the result. Returns the
+/// cluster and the file with Alertmanager's configuration.
 fn start(scratch: &Scratch, config: &Value) -> (Cluster, std::path::PathBuf) {
     let file = scratch
         .write("alertmanager.yml", &config.to_string())
@@ -130,8 +136,9 @@ fn start(scratch: &Scratch, config: &Value) -> (Cluster, std::path::PathBuf) {
         ])
         .arg(scratch.path())
         .arg(&file);
-    let settings =
-        serde_json::from_str(&texts(run_bounded(&mut import, LIMIT).unwrap())[0]).unwrap();
+    let [stdout, _] = texts(run_bounded(&mut import, LIMIT).unwrap());
+    let settings = serde_json::from_str(&stdout).unwrap();
+
     let setup = ClusterSetup {
         members: 1,
         webhook: String::new(),
@@ -152,6 +159,8 @@ fn random_routes_select_the_same_receivers() {
     let seed =
         std::env::var("TIERCEL_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
     let random = &mut StdRng::seed_from_u64(seed);
+
+    // One configuration holds many random trees of routes; the host name of an alert selects one.
     let trees = (0..TREES).map(|tree| {
         let routes: Vec<_> = (0..4).map(|_| route(random, 2)).collect();
         json!({"match": {"hostname": format!("tree-{tree}")}, "routes": routes})
@@ -164,6 +173,8 @@ fn random_routes_select_the_same_receivers() {
         &scratch,
         &json!({"route": {"receiver": "a", "routes": trees}, "receivers": receivers}),
     );
+
+    // For random alerts, the aggregator must select the same receivers as Alertmanager's `amtool`.
     let mut results = BTreeSet::new();
     for tree in (0..TREES).flat_map(|tree| [tree; ALERTS_PER_TREE]) {
         let (alert, labels) = alert(random, &format!("tree-{tree}"));
@@ -206,6 +217,8 @@ fn template_gives_the_same_text() {
   {{ if eq .Labels.severity "critical" "page" }}!{{ else if ne .Labels.proc_name "" }}?{{ else }}.{{ end }} {{ .Annotations.description }}
   {{- if and (index .Labels "user_uid") (not .Labels.fd_name) }} by {{ .Labels.user_uid }}{{ end }} ({{ .Labels.source }}, {{ toLower .Labels.priority }})
 {{ end }}{{ if gt (len .Alerts.Resolved) 0 }}resolved{{ end }}{{ .CommonAnnotations.summary }}"#;
+
+    // The aggregator renders the imported template for two alerts, and sends the text to Slack.
     let scratch = Scratch::new("templates").unwrap();
     let slack = WebhookReceiver::start().unwrap();
     scratch.write("chat-slack-api-url", &slack.url()).unwrap();
@@ -213,6 +226,8 @@ fn template_gives_the_same_text() {
     let receivers =
         json!([{"name": "chat", "slack_configs": [{"api_url": slack.url(), "text": template}]}]);
     let (cluster, _) = start(&scratch, &json!({"route": route, "receivers": receivers}));
+
+    // `alerts` collects the same alerts in Alertmanager's form.
     let mut alerts = Vec::new();
     for (host, priority, severity, program) in [
         ("a", "Critical", "critical", "sh"),
@@ -226,6 +241,8 @@ fn template_gives_the_same_text() {
             json!({"status": "firing", "labels": labels, "annotations": {"description": program}}),
         );
     }
+
+    // Alertmanager's `amtool` must render the same text.
     let data = json!({
         "status": "firing", "receiver": "chat", "alerts": alerts, "groupLabels": {"alertname": "Shell"},
         "commonLabels": {"k8s_ns_name": "shop"}, "commonAnnotations": {"summary": "Shell"},

@@ -17,7 +17,8 @@ const SECRET: &str = "xoxb0123456789abcdef0123";
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Imports a configuration as an operator does, and checks the result.
+/// Imports the configuration `text` of the program `source` as an operator does. Checks that no
+/// secret is printed, and that the aggregator accepts the result.
 #[track_caller]
 fn check(source: &str, text: &str) {
     let scratch = Scratch::new("import").unwrap();
@@ -27,6 +28,8 @@ fn check(source: &str, text: &str) {
         .unwrap();
     let [ca, certificate, key] =
         [&files.ca, &files.certificate, &files.key].map(|file| file.display().to_string());
+
+    // Fill in the placeholders of the text.
     let text = text.replace("SECRET", SECRET).replace("CA_FILE", &ca);
     let text = text
         .replace("CERT_FILE", &certificate)
@@ -49,6 +52,7 @@ fn check(source: &str, text: &str) {
         "a known setting needs a reason:\n{report}"
     );
 
+    // Create the files with secrets that the configuration names; the report must list each.
     fs::create_dir(&secrets).unwrap();
     for (option, path) in config.lines().filter_map(|line| line.split_once(": ")) {
         if path.starts_with(secrets.to_str().unwrap()) {
@@ -66,15 +70,20 @@ fn check(source: &str, text: &str) {
             fs::write(path, content).unwrap();
         }
     }
+
+    // Add the settings that an import cannot know.
     let own = format!(
         "node: {{id: 1}}\ntls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}\n"
     );
-    // The test does not run in a pod.
+
+    // The test does not run in a pod, so the URL of Kubernetes must be given.
     let config = config.replace(
         "policy_report:\n",
         "policy_report:\n      url: https://kubernetes\n",
     );
     let file = scratch.write("aggregator.yaml", &(own + &config)).unwrap();
+
+    // `texts` asserts that the command succeeds.
     let mut check = Command::new(binary("tiercel-aggregator").unwrap());
     texts(run_bounded(check.args(["check", "--config"]).arg(file), LIMIT).unwrap());
 }
@@ -102,6 +111,9 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
         "node": {"id": 1}, "tls": {"ca_file": tls.ca, "cert_file": tls.certificate, "key_file": tls.key},
         "route": {"receiver": "log"}, "receivers": [{"name": "log", "stdout": {}}],
     });
+
+    // The name of the user, the URL of Slack and the index of Elasticsearch are invalid. Loki and
+    // Teams are valid.
     let values = format!(
         "falcosidekick: {{enabled: true, webui: {{user: 'Ops Team:a'}}, config: {{slack: {{webhookurl: {SECRET}}}, \
          elasticsearch: {{hostport: 'http://a', index: Upper}}, loki: {{hostport: 'http://c'}}, \
@@ -124,6 +136,7 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
         .current_dir(scratch.path());
     texts(run_bounded(&mut import, LIMIT).unwrap());
 
+    // The result is a valid configuration: `texts` asserts that the command succeeds.
     let file = scratch.join("aggregator.yaml");
     texts(
         run_bounded(
@@ -134,6 +147,8 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
         )
         .unwrap(),
     );
+
+    // The invalid values have become notes, and the valid outputs have become receivers.
     let config = fs::read_to_string(file).unwrap();
     for text in [
         "slack: this output gets no alerts: expected http",

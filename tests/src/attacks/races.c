@@ -31,6 +31,7 @@ static void *interfere(void *unused)
 	}
 }
 
+/* Starts the interfering threads, lets them run for a while, and then opens FILE TIMES times. */
 int main(int count, char **arguments)
 {
 	pthread_t thread;
@@ -43,6 +44,7 @@ int main(int count, char **arguments)
 	/* `next` is the lowest free descriptor, which the next open will return. */
 	close(next = dup(decoy));
 
+	/* A flood has four threads; replacing or closing the descriptor needs only one. */
 	for (int i = 0; i < (other_count ? 4 : 1); i++)
 		pthread_create(&thread, NULL, interfere, NULL);
 	for (time_t start = time(NULL);

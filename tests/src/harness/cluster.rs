@@ -533,6 +533,8 @@ fn configure(directory: &Path, config: &Value) -> anyhow::Result<()> {
         .context("failed to write aggregator.yaml")
 }
 
+/// Starts an aggregator with the configuration in `directory`, on a host and optionally with a
+/// skewed clock.
 fn launch(
     program: &Path,
     directory: &Path,

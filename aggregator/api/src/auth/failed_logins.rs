@@ -64,6 +64,8 @@ impl FailedLogins {
             }
         }
 
+        // If the table is full, an expired entry makes room, or else the one with the fewest
+        // failures.
         if failures.len() >= ENTRIES_MAX && !failures.contains_key(&key) {
             let least_important = failures
                 .iter()
@@ -112,6 +114,8 @@ mod tests {
         let (logins, start) = (FailedLogins::default(), Instant::now());
         let address = |text: &str| text.parse::<IpAddr>().unwrap();
         let (attacker, ada) = (address("2001:db8::1"), address("2001:db8:1::1"));
+
+        // After the free attempts, the attacker's whole network must wait one second.
         for _ in 0..FREE {
             logins.attempt(attacker, "ada", start).unwrap();
         }
@@ -119,9 +123,12 @@ mod tests {
             logins.attempt(address("2001:db8::2"), "ada", start),
             Err(Duration::from_secs(1))
         );
+
+        // Neither another user name nor another network is delayed.
         logins.attempt(attacker, "bob", start).unwrap();
         logins.attempt(ada, "ada", start).unwrap();
 
+        // The next failure doubles the delay to two seconds, so one is left a second later.
         logins
             .attempt(attacker, "ada", start + Duration::from_secs(1))
             .unwrap();
@@ -129,6 +136,8 @@ mod tests {
             logins.attempt(attacker, "ada", start + Duration::from_secs(2)),
             Err(Duration::from_secs(1))
         );
+
+        // A successful login ends the delay.
         logins.succeeded(attacker, "ada");
         logins
             .attempt(attacker, "ada", start + Duration::from_secs(2))

@@ -309,6 +309,8 @@ pub(crate) async fn authorize(
     Ok(Request::from_parts(head, body))
 }
 
+/// Fails if the sender may not use a route that requires `permission`. `obeys_scope` says whether
+/// the route limits itself to the sender's scope.
 fn check_permission(
     principal: &Principal,
     permission: Permission,
@@ -317,6 +319,7 @@ fn check_permission(
     let name = permission.name();
     let role = permission.role();
 
+    // If the role is high enough, the permission is lacking because the sender uses a token.
     if !principal.permits(permission) && principal.access.role >= role {
         return Err(ApiError::Forbidden {
             message: format!("tokens do not have permission `{name}`"),
@@ -490,6 +493,7 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
         ..Principal::new(kind, name, found.access)
     };
 
+    // From time to time, the cluster records that the session or token is still in use.
     if found.is_use_due
         && let Ok(recording) = api.auth.uses.clone().try_acquire_owned()
     {

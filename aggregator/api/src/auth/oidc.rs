@@ -208,6 +208,8 @@ impl Oidc {
             .context("the provider sent no ID token")?
             .to_string()
             .parse()?;
+
+        // The token may name further audiences, but then this client must be its authorized party.
         let verifier = client
             .id_token_verifier()
             .set_other_audience_verifier_fn(|_| true);
@@ -232,6 +234,7 @@ impl Oidc {
             is_email_unverified |= info.email_verified() == Some(false);
             claims.extend(&info)?;
         }
+
         claims.extend(&token)?;
         if is_email_unverified {
             claims.0.remove("email");

@@ -92,6 +92,8 @@ impl Passwords {
         self.compute(address, verify).await
     }
 
+    /// Runs the computation of a hash on a blocking thread, with limits for how many run and wait.
+    /// Fails if the queue for the client's address is full.
     async fn compute<T: Send + 'static>(
         &self,
         address: IpAddr,
@@ -164,9 +166,14 @@ mod tests {
                 .await
                 .unwrap()
         };
+
         assert!(verify("correct horse battery", Some(&hash)).await);
         assert!(!verify("correct horse", Some(&hash)).await);
+
+        // An unknown user has no hash. The password is then compared with `OF_NOBODY`, but it never
+        // counts as right.
         assert!(!verify("nobody", None).await);
+
         assert!(matches!(
             passwords.hash(address, secret("short")).await,
             Err(ApiError::InvalidParameter { .. })

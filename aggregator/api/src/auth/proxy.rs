@@ -69,6 +69,8 @@ mod tests {
             addresses,
             user_header: Some("x-forwarded-user".to_owned()),
         });
+
+        // Proxies append their values, so the first values may be forged by the client.
         let mut headers = HeaderMap::new();
         for (name, value) in [
             (
@@ -84,16 +86,22 @@ mod tests {
             );
         }
         let peer = |text: &str| text.parse::<IpAddr>().unwrap();
+
+        // Behind a configured proxy, the client is the last address that is not such a proxy.
         assert_eq!(
             proxy.client_address(peer("10.0.0.7"), &headers).to_string(),
             "198.51.100.7"
         );
+
+        // Any other peer is itself the client, whatever its headers say.
         assert_eq!(
             proxy
                 .client_address(peer("198.51.100.8"), &headers)
                 .to_string(),
             "198.51.100.8"
         );
+
+        // Only a configured proxy can name the user, also with its address in the IPv6 form.
         assert_eq!(proxy.user(peer("::ffff:192.0.2.1"), &headers), Some("ada"));
         assert_eq!(proxy.user(peer("192.0.2.2"), &headers), None);
     }

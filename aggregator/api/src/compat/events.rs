@@ -158,6 +158,7 @@ pub(crate) async fn search(
         )
     })?;
 
+    // The history has no page numbers, so the earlier pages are read too, and then skipped.
     let all = facets(&api, query.clone(), None).await?.alerts;
     let query = Query {
         limit: end,

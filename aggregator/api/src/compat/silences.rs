@@ -326,6 +326,7 @@ impl PostableSilence {
             ));
         }
 
+        // The author and the time of the update are set when the action is applied.
         Ok(Silence {
             id: Uuid::new_v4(),
             matchers,

@@ -49,6 +49,7 @@ pub(crate) async fn silence(api: &Arc<Api>, author: &Author, silence: &Silence) 
     }
 }
 
+/// Applies a new silence to the existing findings that have a matching alert in the history.
 async fn try_silence(api: &Arc<Api>, author: &Author, silence: &Silence) -> Result<(), ApiError> {
     let filter = Filter {
         conditions: query::conditions(silence.matchers.iter())?,
@@ -247,9 +248,9 @@ pub(crate) fn new_status(
     }
 }
 
-/// Fails if a user resolves a finding as expected although the user's filter hides some of its
-/// alerts. The resolution would end the notifications about the hidden alerts too. This can happen
-/// because the finding of a workload can have alerts on any host.
+/// Keeps a user with a scope from ending the notifications about alerts outside of that scope.
+/// Fails if the user resolves a finding as expected although `filter` hides some of its alerts.
+/// This can happen because the finding of a workload can have alerts on any host.
 pub(crate) async fn check_reach(
     api: &Api,
     filter: Filter,

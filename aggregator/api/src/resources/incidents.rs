@@ -165,6 +165,8 @@ pub(crate) async fn fingerprints(
                     .findings
                     .iter()
                     .any(|listed| listed.fingerprint == fingerprint);
+
+                // More severe priorities are smaller, so this means notice or more severe.
                 if !is_listed && counts.priority <= Priority::Notice {
                     findings.push((counts.priority, fingerprint));
                 }

@@ -39,6 +39,7 @@ impl Position {
             ApiError::parameter("after", error, "`head` of an earlier response")
         };
 
+        // The full form is `ALERTS.FINDING_CHANGE.NOTE`, where the first part can be empty.
         let mut parts = text.split('.');
         let alerts = parts
             .next()

@@ -190,8 +190,9 @@ mod tests {
     use crate::resources::alerts::specific;
     use crate::testing;
 
-    /// Builds the tree of the first alert. Each line is an alert: its rule, with `@PID` if its tree
-    /// is known, and its processes as PID or `PID.START`.
+    /// Builds the process tree of the first alert in `script`, and compares it with `expected`.
+    /// Each line of the script is an alert: its rule, with `@PID` if its tree is known, and its
+    /// processes as PID or `PID.START`.
     #[track_caller]
     fn check(script: &str, expected: Expect) {
         let alerts: Vec<_> = (1..)
@@ -200,6 +201,9 @@ mod tests {
             .collect();
         let (processes, own) = build(&alerts[..1], alerts.iter());
         let alerted = own[0];
+
+        // Each process gets one line, indented by its depth. `RULExCOUNT` stands for its alerts,
+        // `<` marks the process of the first alert, and `…` marks an indirect child.
         let mut depths: Vec<usize> = Vec::new();
         let mut text = String::new();
         for (index, process) in processes.iter().enumerate() {
@@ -208,7 +212,7 @@ mod tests {
             let alerts: String = process
                 .alerts
                 .iter()
-                .map(|it| format!(" {}x{}", it.rule, it.count))
+                .map(|counted| format!(" {}x{}", counted.rule, counted.count))
                 .collect();
             let gap = if process.indirect { "… " } else { "" };
             text.push_str(&format!(
@@ -220,6 +224,8 @@ mod tests {
         expected.assert_eq(&text);
     }
 
+    /// Creates an alert from a line such as `rule@1 30 20.5`: the rule, optionally `@` and the PID
+    /// that identifies the tree, and then each process as PID or `PID.START`.
     fn alert(number: u64, line: &str) -> HistoryAlert {
         let mut words = line.split_whitespace();
         let (rule, tree) = words

@@ -127,6 +127,7 @@ fn simplify_input(schema: &mut Schema) {
     }
 }
 
+/// Returns the description of one route for the document: parameters, body and responses.
 fn operation(
     endpoint: &Endpoint,
     path: &str,

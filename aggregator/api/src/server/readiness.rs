@@ -305,6 +305,8 @@ mod tests {
                 reason,
                 since_ms: 0,
             };
+
+            // The error of a receiver can quote an alert, so only that reason is not shown.
             assert_eq!(
                 component(&failed).detail.contains("shadow"),
                 name != "receiver/a"
@@ -333,6 +335,9 @@ mod tests {
         ]
         .map(|name| (name, "ok"));
         assert_eq!(states(good.clone()), all_ok);
+
+        // Each case spoils one value, and looks at the check with that index in `all_ok`. The disk
+        // fails with one free byte, and warns with 4 of 250 GiB free.
         let disk = Some(DiskSpace {
             free_bytes: 1,
             total_bytes: 100,

@@ -72,6 +72,8 @@ impl Day {
         preview["rejection"].clone()
     }
 
+    /// Starts a server that has processed these alerts at their own times, and keeps the
+    /// notifications that they caused.
     fn of(seed: u64, alerts: Vec<DayAlert>) -> Self {
         let server = TestServer::open(0, None);
         let config = SharedConfig::from(Route {
@@ -84,6 +86,7 @@ impl Day {
             format: codec::FORMAT,
             link_key: LinkKey([0; 32]),
         });
+
         let mut notifications = Vec::new();
         for (
             index,
@@ -114,11 +117,15 @@ impl Day {
                 origin: Origin::Direct,
                 items: vec![Item::Alert(stored)],
             }];
+
+            // Timers that are due before this alert fire first.
             while state.next_due() < at {
                 let at = state.next_due();
                 state.apply(Command::Tick { at });
                 deliver(&mut state, &mut notifications);
             }
+
+            // The alert is admitted, and its record goes to the history.
             let effects = state
                 .apply(Command::Admit(Admission {
                     received_at: at,
@@ -126,18 +133,20 @@ impl Day {
                     batches,
                 }))
                 .effects;
-            let records = effects.into_iter().filter_map(|it| {
-                if let Effect::Record(record) = it {
+            let records = effects.into_iter().filter_map(|effect| {
+                if let Effect::Record(record) = effect {
                     Some(record)
                 } else {
                     None
                 }
             });
             server.history.record(index, records.collect());
-            // A search that stops early still reads one block.
+            // A block ends after every 400 alerts, because a search that stops early still reads
+            // one whole block.
             assert!(index % 400 > 0 || server.history.flush());
             deliver(&mut state, &mut notifications);
         }
+
         state.apply(Command::Tick { at: NOW });
         deliver(&mut state, &mut notifications);
         assert!(server.history.flush() && state.imbalance() == 0);
@@ -231,6 +240,8 @@ impl Day {
     }
 }
 
+/// Plays the part of the receiver `pager`: takes each due notification, adds it to `notifications`,
+/// and reports it as delivered.
 fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
     let (at, owner) = (
         state.now(),
@@ -279,6 +290,9 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
         for id in day.first_incidents().await {
             reports.push(day.get(&format!("/incidents/{id}"), &[]).await);
         }
+
+        // The day has three attacks among its normal alerts. The report of each is recognised by
+        // its origin.
         for (attack, origin) in [
             (0, "Began in php-fpm8.2 (pid"),
             (1, "as root, in a login of carol from 192.0.2.7."),
@@ -289,6 +303,8 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
                 .find(|it| text(&it["origin"]).contains(origin));
             let report = report
                 .unwrap_or_else(|| panic!("seed {seed}: attack {attack} is not in {reports:#?}"));
+
+            // The timeline has exactly the alerts of the attack, in their order.
             let shown = Vec::from_iter(
                 items(&report["timeline"])
                     .iter()
@@ -299,6 +315,8 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
                 Vec::from_iter(day.attack(attack).map(|it| &*it.output)),
                 "seed {seed}"
             );
+
+            // One to three notifications mention an alert of the attack.
             let is_of_attack = |it: &tiercel_state::Finding| shown.contains(&&*it.alert.output);
             let messages = day.notifications.iter().filter(|it| match &it.content {
                 Content::Finding(finding) => {
@@ -317,6 +335,8 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
                 "seed {seed}: attack {attack} has {messages} messages"
             );
         }
+
+        // The queue counts all open incidents, and the many backups by cron share a single row.
         let queue = day.get("/queue", &[]).await;
         let open = day.get("/incidents", &[("status", "open")]).await;
         assert_eq!(queue["incidents"]["items"], open["total"], "seed {seed}");
@@ -330,6 +350,9 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
     }
 }
 
+/// Runs random searches with random scopes. The `check_` functions assert that each count in a
+/// response agrees with the alerts that `/alerts` lists. An empty condition or scope selects
+/// everything, and is listed twice to be chosen more often.
 #[tokio::test]
 async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
     const CONDITIONS: [&str; 8] = [
@@ -356,7 +379,7 @@ async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
                 *CONDITIONS.choose(random).unwrap(),
             );
             day.limit_to(scope);
-            // The ends are times of alerts, where mistakes are likely.
+            // The period begins and ends at times of alerts, where mistakes are likely.
             let mut ends = [(); 2].map(|()| {
                 rfc3339(UnixMillis(
                     day.alerts.choose(random).unwrap().alert.time.0 / 1_000_000,
@@ -377,11 +400,15 @@ async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
     }
 }
 
+/// Checks the numbers of findings, incidents and the queue against `alerts`, which is what the same
+/// search lists, newest first.
 async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], context: &str) {
     let oldest_first = day
         .list(&[search, &[("oldest_first", "true")]].concat())
         .await;
     assert!(oldest_first.iter().rev().eq(alerts), "{context}");
+
+    // Each finding shows the number, the latest ID, the times and the hosts of its listed alerts.
     let all = [search, &[("limit", "1000")]].concat();
     let findings = day.get("/findings", &all).await;
     for finding in items(&findings["findings"]) {
@@ -417,6 +444,8 @@ async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], conte
         BTreeSet::from_iter(alerts.iter().map(|it| text(&it["fingerprint"]))).len(),
         "{context}"
     );
+
+    // Each incident and each row of findings in the queue counts only listed alerts.
     for incident in items(&day.get("/incidents", &all).await["incidents"]) {
         assert_eq!(
             incident["alerts"],
@@ -441,7 +470,10 @@ async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], conte
     }
 }
 
+/// Checks the histogram and the facets against the alerts that searches list. `search` has the
+/// parameters `condition`, `since` and `until`, in this order, and `alerts` is its result.
 async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], context: &str) {
+    // For each priority, the steps add up to the number of listed alerts.
     let histogram = day
         .get(
             "/histogram",
@@ -466,6 +498,8 @@ async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], cont
         .iter()
         .for_each(|it| *listed.entry(text(&it["priority"])).or_default() += 1);
     assert_eq!(shown, listed, "{context}");
+
+    // The count of a facet's top value is what a search lists if it also requires that value.
     let fields =
         ["rule", "tactic", "priority", "proc.name", "proc.aname"].map(|field| ("field", field));
     for facet in items(
@@ -487,6 +521,7 @@ async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], cont
     }
 }
 
+/// Checks the numbers in the report of a random incident against the alerts that searches list.
 async fn check_incident(day: &Day, random: &mut StdRng, context: &str) {
     let incidents = day.get("/incidents", &[("limit", "5")]).await;
     let Some(id) = items(&incidents["incidents"])
@@ -495,6 +530,8 @@ async fn check_incident(day: &Day, random: &mut StdRng, context: &str) {
     else {
         return;
     };
+
+    // The incident and each entry of its timeline count the listed alerts.
     let report = day.get(&format!("/incidents/{id}"), &[]).await;
     let alerts = day
         .list(&[
@@ -517,6 +554,8 @@ async fn check_incident(day: &Day, random: &mut StdRng, context: &str) {
             "{context}"
         );
     }
+
+    // The condition of an artifact finds the alerts and the other hosts that the artifact reports.
     let artifacts = day.get(&format!("/incidents/{id}/artifacts"), &[]).await;
     assert!(!items(&artifacts["artifacts"]).is_empty(), "{context}");
     for artifact in items(&artifacts["artifacts"]) {
@@ -548,6 +587,8 @@ async fn file_in_another_workload_of_the_same_node_is_not_only_here() {
     check_other_workload("k8smeta.ns.name", "k8smeta.pod.name").await;
 }
 
+/// Checks that an artifact is not new if another workload on the same node had it earlier. The
+/// alerts name their namespace and pod in these fields.
 async fn check_other_workload(namespace_field: &str, pod_field: &str) {
     let alert = |(rule, pod, file, ago_ms): (&str, &str, &str, u64)| {
         let alert = json!({
@@ -561,12 +602,15 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
             attack: None,
         }
     };
+
+    // The two alerts of the workload `cart` form the incident. `db` has used the file `/x` before.
     let alerts = [
         ("a", "db-0", "/x", 3_000),
         ("a", "cart-0", "/x", 2_000),
         ("b", "cart-1", "/y", 1_000),
     ];
     let day = Day::of(0, alerts.map(alert).into());
+
     let incidents = day.get("/incidents", &[]).await;
     let found = day
         .get(
@@ -577,6 +621,7 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
             &[],
         )
         .await;
+
     let describe = |it: &Value| {
         json!([
             it["value"],
@@ -596,6 +641,8 @@ async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
     let mut day = Day::new(seeds().start, 0);
     let ids = day.first_incidents().await;
     day.limit_to("k8s.ns.name = shop");
+
+    // For each of the three incidents, all routes agree on whether the user can find it.
     let mut visible = 0;
     for id in ids {
         let (shown, _) = answer(day.request(Method::GET, &format!("/incidents/{id}"), &[])).await;
@@ -618,6 +665,9 @@ async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
         assert!(changed == shown && [StatusCode::OK, StatusCode::NOT_FOUND].contains(&shown));
         visible += usize::from(shown == StatusCode::OK);
     }
+
+    // Only one incident is in the scope. It is now acknowledged, so no open one is left in the
+    // queue.
     let queue = day.get("/queue", &[]).await;
     assert_eq!(
         json!([
@@ -674,6 +724,9 @@ async fn no_proposed_exception_matches_an_attack() {
                 .filter(|it| is_attack(it))
                 .map(|it| text(&it["fingerprint"])),
         );
+
+        // An activity is the findings outside of attacks that share rule, executable and login
+        // name.
         let mut activities: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
         for alert in alerts
             .iter()
@@ -689,12 +742,16 @@ async fn no_proposed_exception_matches_an_attack() {
                 .or_default()
                 .insert(text(&alert["fingerprint"]));
         }
+
         let benign = Vec::from_iter(activities.values().flatten());
         let resolved = day.post(
             "/findings/status",
             json!({"fingerprints": benign, "status": "resolved", "classification": "benign"}),
         );
         assert_eq!(resolved.await.0, StatusCode::OK);
+
+        // The narrowest exception tests all common fields, and the widest leaves out those in
+        // `wide`.
         let mut rejected = 0;
         for fingerprints in activities.values() {
             let wide = [
@@ -715,14 +772,18 @@ async fn no_proposed_exception_matches_an_attack() {
                 rejected += usize::from(body.to_string().contains("not resolved as expected"));
             }
         }
+
         let exceptions = day.get("/exceptions", &[]).await;
         let exceptions = items(&exceptions["exceptions"]);
-        // Administrators read /etc/shadow and edit files with the same programs as one attacker.
+        // Most proposals succeed. Some must be rejected, because administrators read /etc/shadow
+        // and edit files with the same programs as one attacker.
         assert!(
             exceptions.len() > activities.len() && rejected > 0,
             "seed {seed}: {} proposed, {rejected} rejected",
             exceptions.len()
         );
+
+        // No exception that was proposed successfully matches an alert of the three attacks.
         for exception in exceptions {
             let condition = SearchCondition::parse(text(&exception["condition"])).unwrap();
             let hidden = (0..3)
@@ -789,6 +850,9 @@ async fn exception_needs_resolved_findings_and_is_a_rule_file() {
             .iter()
             .map(|it| &it["fingerprint"]),
     );
+
+    // An exception for only one of the backup's findings would also match the others, which are
+    // open.
     let (_, one) = day
         .post(
             "/exceptions/preview",
@@ -800,6 +864,8 @@ async fn exception_needs_resolved_findings_and_is_a_rule_file() {
             && !items(&one["conflicts"]).is_empty(),
         "{one}"
     );
+
+    // An exception must test the executable, and a file or a command.
     for without in [&["proc.exepath"][..], &["fd.name", "proc.cmdline"]] {
         let (_, wide) = day
             .post(
@@ -812,6 +878,9 @@ async fn exception_needs_resolved_findings_and_is_a_rule_file() {
             "{wide}"
         );
     }
+
+    // An exception for all findings passes the preview, but can be proposed only after they are
+    // resolved. Its reason tries to smuggle a rule into the rule file.
     let proposal = json!({"fingerprints": fingerprints, "reason": "backup\n- rule: x"});
     assert_eq!(
         day.post("/exceptions/preview", proposal.clone()).await.1["rejection"],
@@ -828,12 +897,15 @@ async fn exception_needs_resolved_findings_and_is_a_rule_file() {
         exception["condition"],
         r#"proc.exepath = "/usr/bin/borg" and fd.name = "/etc/shadow" and proc.pname = "sh" and user.name = "root""#
     );
+
+    // The exception can be accepted only while the findings are still resolved as benign.
     let accept = format!("/exceptions/{}/accept", text(&exception["id"]));
     day.post("/findings/status", resolve("true_positive")).await;
     assert_eq!(day.post(&accept, json!({})).await.0, StatusCode::CONFLICT);
     day.post("/findings/status", resolve("benign")).await;
     assert_eq!(day.post(&accept, json!({})).await.0, StatusCode::OK);
 
+    // The text of the exception loads after its rule, extends that rule, and adds no other.
     let rule = format!(
         "- {{rule: {}, desc: d, condition: evt.type = openat, output: o, priority: INFO}}",
         exception["rule"]

@@ -82,7 +82,10 @@ fn issue_client(authority: &Ca, folder: &Path, client_role: ClientRole) {
 }
 
 impl TestServer {
+    /// Starts a server with a fake cluster and with this many alerts in its history. `token` is the
+    /// secret of a configured API token with the role viewer.
     fn open(alerts: u64, token: Option<&str>) -> Self {
+        // A new CA issues certificates for the server, a client of each role, and an agent.
         let folder = tempfile::tempdir().unwrap();
         let authority = Ca::create("tiercel", Validity::days(SystemTime::now(), 1)).unwrap();
         authority.save(folder.path()).unwrap();
@@ -128,6 +131,7 @@ impl TestServer {
             agent_ca: Some(Arc::new(agent_ca)),
             streams: StreamPermits::default(),
         };
+
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap());
         serve(listener, &own, api).unwrap();
@@ -176,6 +180,8 @@ impl TestServer {
         })
     }
 
+    /// Creates a user with this access, and returns the secrets of a session and a token of that
+    /// user. The user is named after the role, and replaces an earlier user with this name.
     fn secrets_with(&self, access: Access) -> [(&'static str, String); 2] {
         let user = Text::from(access.role.name());
         let [(session, session_hash), (token, hash)] = [(); 2].map(|()| new_secret(&user));
@@ -281,6 +287,7 @@ async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
     assert_eq!(page["alerts"][0], expected);
     assert_eq!(page["alerts"].as_array().unwrap().len(), 2);
 
+    // The second page has the oldest of the three alerts, and is the last.
     let cursor = page["next_cursor"].as_str().unwrap();
     let (_, last) = server
         .get(&format!("/api/v1/alerts?limit=2&cursor={cursor}"))
@@ -291,6 +298,7 @@ async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
     );
     assert_eq!(last["next_cursor"], Value::Null);
 
+    // No alert is newer than the head of the first page.
     let head = page["head"].as_str().unwrap();
     let (_, newer) = server.get(&format!("/api/v1/alerts?after={head}")).await;
     assert_eq!(
@@ -350,6 +358,9 @@ async fn conditions_select_alerts_and_columns_what_is_shown() {
 #[tokio::test]
 async fn histogram_and_facets_count_the_same_alerts() {
     let server = TestServer::open(12, None);
+
+    // Alerts 1 to 12 arrived just after 10:33:20, with their number as PID. `proc.pid > 10` leaves
+    // two.
     let range =
         "since=2026-11-23T10:33:18Z&until=2026-11-23T10:33:22Z&condition=proc.pid%20%3E%2010";
     let (status, histogram) = server
@@ -361,6 +372,7 @@ async fn histogram_and_facets_count_the_same_alerts() {
         "baseline": null, "complete": true, "reason": null,
     });
     assert_eq!(histogram, expected);
+
     let (status, facets) = server
         .get(&format!(
             "/api/v1/facets?field=notified&field=proc.pid&top=1&{range}"
@@ -377,6 +389,8 @@ async fn histogram_and_facets_count_the_same_alerts() {
         "complete": true, "reason": null,
     });
     assert_eq!(facets, expected);
+
+    // A missing or misspelt field, `top=0` and a misspelt parameter are rejected.
     for query in [
         "",
         "field=proc.nmae",
@@ -410,6 +424,8 @@ async fn fields_and_errors_help_to_write_conditions() {
         known("priority", "priority") && known("proc.name", "text") && known("fd.sport", "number")
     );
     assert!(!known("alert.text", "text"));
+
+    // A client that already has the list of fields does not get it again.
     let again = server
         .operator()
         .get(&url)
@@ -419,6 +435,7 @@ async fn fields_and_errors_help_to_write_conditions() {
         .unwrap();
     assert_eq!(again.status(), StatusCode::NOT_MODIFIED);
 
+    // Checking a condition returns its errors.
     let check = async |condition: &str| {
         let request = server
             .operator()
@@ -430,6 +447,8 @@ async fn fields_and_errors_help_to_write_conditions() {
     };
     assert_eq!(check("priority <= warning and shell").await, json!([]));
     assert_eq!(check(" ").await, json!([]));
+
+    // Positions count UTF-16 code units, as browsers do, so the emoji counts twice.
     assert_eq!(
         check("rule = 'é😀' and proc.nmae = x").await,
         json!([{
@@ -452,6 +471,8 @@ async fn export_contains_all_matching_alerts() {
             .await
             .unwrap()
     };
+
+    // The PID of an alert is its number, so `proc.pid > 100` selects 1,100 alerts, down to 101.
     let response = get("condition=proc.pid%20%3E%20100").await;
     assert_eq!(response.headers()["content-encoding"], "gzip");
     let mut text = String::new();
@@ -467,6 +488,7 @@ async fn export_contains_all_matching_alerts() {
         (1_100, &json!(101))
     );
 
+    // CSV has the requested columns. The unknown column `x` is empty.
     let url = format!(
         "{}/api/v1/alerts/export?format=csv&columns=proc.pid,tags,outcome,x&text=web-1199",
         server.url
@@ -491,17 +513,23 @@ async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
             .await
             .unwrap()
     };
+
+    // The history has alerts 1 and 2, and lacks none so far.
     assert!(
         !get("alerts/export")
             .await
             .headers()
             .contains_key("tiercel-missing")
     );
+
+    // Alert 6 arrives while a stream is open, so alerts 3 to 5 are missing.
     let mut stream = get("stream").await;
     server.history.record(2, testing::records(6).split_off(5));
     assert!(server.history.flush());
 
     let lacks = "the history of this node lacks 3 alerts received between ";
+
+    // The export has the other three alerts, and reports the gap in a header and in its file name.
     let export = get("alerts/export").await;
     assert!(
         export.headers()["tiercel-missing"]
@@ -514,6 +542,8 @@ async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
         "attachment; filename=\"alerts-partial.ndjson\""
     );
     assert_eq!(export.text().await.unwrap().lines().count(), 3);
+
+    // The request for a missing alert reports the gap too.
     assert!(
         get(&format!("alerts/{}", testing::alert_id(4)))
             .await
@@ -522,6 +552,8 @@ async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
             .unwrap()
             .contains(lacks)
     );
+
+    // The stream tells its client to reload.
     let mut events = String::new();
     while !events.contains("event: alert") {
         events += &String::from_utf8_lossy(&stream.chunk().await.unwrap().unwrap());
@@ -557,6 +589,8 @@ async fn one_alert_is_shown_by_its_id() {
 #[tokio::test]
 async fn status_and_counters_show_the_cluster_and_its_sums() {
     let server = TestServer::open(2, None);
+
+    // Apart from the two alerts in the history, the values are the fixed ones of the fake cluster.
     let (_, status) = server.get("/api/v1/status").await;
     assert_eq!(
         status["node"],
@@ -576,6 +610,7 @@ async fn status_and_counters_show_the_cluster_and_its_sums() {
     );
     assert_eq!(status["history"]["alerts"], 2);
 
+    // Each accepted alert is either notified or suppressed.
     let (_, counters) = server.get("/api/v1/counters").await;
     let suppressed: u64 = counters["suppressed"]
         .as_object()
@@ -612,6 +647,8 @@ async fn status_and_counters_show_the_cluster_and_its_sums() {
 async fn requests_require_certificate_or_token() {
     let server = TestServer::open(1, Some(TOKEN));
     let url = format!("{}/api/v1/status", server.url);
+
+    // The stranger has no client certificate, and the operator has one.
     let stranger = server.stranger();
     let (status, error) = answer(stranger.get(&url)).await;
     assert_eq!(
@@ -624,6 +661,7 @@ async fn requests_require_certificate_or_token() {
             .unwrap()
             .contains("api.tokens")
     );
+
     for wrong in ["wrong", &TOKEN[1..], ""] {
         assert_eq!(
             answer(stranger.get(&url).bearer_auth(wrong)).await.0,
@@ -631,6 +669,8 @@ async fn requests_require_certificate_or_token() {
             "{wrong}"
         );
     }
+
+    // The token also works as the password of basic authentication.
     for (password, expected) in [("wrong", StatusCode::UNAUTHORIZED), (TOKEN, StatusCode::OK)] {
         assert_eq!(
             answer(stranger.get(&url).basic_auth("ada", Some(password)))
@@ -644,6 +684,8 @@ async fn requests_require_certificate_or_token() {
         StatusCode::OK
     );
     assert_eq!(answer(server.operator().get(&url)).await.0, StatusCode::OK);
+
+    // The health probe needs no credentials.
     assert_eq!(
         answer(stranger.get(format!("{}/healthz", server.url)))
             .await
@@ -707,6 +749,8 @@ async fn rejected_client_is_logged_with_address_and_reason() {
         .with_writer(move || writer.clone())
         .init();
     let server = TestServer::open(0, None);
+
+    // The certificate of an agent has the wrong role for the API.
     let agent = server.client_of(&ClientTls::new(
         &Credentials::load(server.files("agent-web-1"), Role::Agent).unwrap(),
     ));
@@ -717,6 +761,8 @@ async fn rejected_client_is_logged_with_address_and_reason() {
         .unwrap_err();
     log.wait_for("rejected connection peer=127.0.0.1:").await;
     log.wait_for("kind=\"wrong_role\"").await;
+
+    // A client speaks HTTP without TLS.
     server
         .operator()
         .post(server.url.replace("https", "http"))
@@ -724,6 +770,8 @@ async fn rejected_client_is_logged_with_address_and_reason() {
         .await
         .unwrap_err();
     log.wait_for("kind=\"plaintext\"").await;
+
+    // A client of another cluster does not trust this server's CA.
     let elsewhere = TestServer::open(0, None);
     let url = server.url.clone();
     let foreigner = elsewhere.operator();
@@ -782,6 +830,8 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
     assert_eq!(status, StatusCode::OK, "{made}");
     let id = made["silenceID"].as_str().unwrap().to_owned();
 
+    // The list filters by matchers. `alertname` has become `rule`, a start in the past has become
+    // now, and the author is the authenticated user instead of `createdBy`.
     let (_, list) = server
         .get("/api/v2/silences?filter=rule%3D%22Read%20sensitive%20file%22")
         .await;
@@ -835,6 +885,7 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
         "expired"
     );
 
+    // A silence can be deleted only once.
     let one = format!(
         "{}/api/v2/silence/{}",
         server.url,
@@ -872,7 +923,9 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
         link_key: key.clone(),
     };
     server.cluster.state.lock().unwrap().apply(init);
-    let texts = |state: &State| {
+
+    // Describes all acknowledgements and silences, which is what links can change.
+    let decisions = |state: &State| {
         let findings = state.tracked_findings();
         let acknowledgements = findings.filter_map(|(_, finding)| {
             let acknowledgement = finding.acknowledgement(testing::NOW)?;
@@ -882,9 +935,10 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
             ))
         });
         acknowledgements
-            .chain(state.silences().map(|it| it.matchers.to_string()))
+            .chain(state.silences().map(|silence| silence.matchers.to_string()))
             .collect::<Vec<_>>()
     };
+
     server.cluster.admit(1);
     let acknowledge = LinkAction::Acknowledge {
         fingerprint: Fingerprint(0xfeed),
@@ -895,6 +949,7 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
         rule: "shell".into(),
         hostname: "web-1".into(),
     };
+
     for action in [acknowledge, silence] {
         let (receiver, notification) = ("chat".into(), NotificationId(17));
         let link = ActionLink {
@@ -904,7 +959,9 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
             action,
         };
         let url = format!("{}/actions/{}", server.url, link.sign(&key));
-        let before = texts(&server.cluster.state.lock().unwrap());
+
+        // Opening the link shows only a form, in which the HTML in the rule's name is escaped.
+        let before = decisions(&server.cluster.state.lock().unwrap());
         let page = server.stranger().get(&url).send().await.unwrap();
         let policy = page.headers()["content-security-policy"]
             .to_str()
@@ -920,11 +977,12 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
             "{page}"
         );
         assert_eq!(
-            texts(&server.cluster.state.lock().unwrap()),
+            decisions(&server.cluster.state.lock().unwrap()),
             before,
             "GET changes nothing"
         );
 
+        // Submitting the form needs no login, but a link with a changed signature is rejected.
         let answer = server
             .stranger()
             .post(&url)
@@ -944,16 +1002,19 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
             .unwrap();
         assert_eq!(forged.status(), StatusCode::FORBIDDEN);
     }
+
+    // Both actions have taken effect, once each.
     let state = server.cluster.state.lock().unwrap();
     let expected = [
         "Read sensitive file by link in notification 17 to chat: Ada",
         "rule = \"shell\", hostname = \"web-1\"",
     ];
-    assert_eq!(texts(&state), expected);
+    assert_eq!(decisions(&state), expected);
     assert_eq!(state.audit_log().count(), 2);
 }
 
-/// The signatures are those of Python's `hmac`.
+/// Events from the paging service acknowledge and resolve a finding, which the audit log shows. The
+/// signatures of the bodies were computed with Python's `hmac`.
 #[tokio::test]
 async fn finding_has_the_status_of_its_incident_in_pagerduty() {
     let server = TestServer::open(0, None);
@@ -982,6 +1043,9 @@ async fn finding_has_the_status_of_its_incident_in_pagerduty() {
     ] {
         let body = r#"{"event":{"id":"01","event_type":"incident.EVENT","resource_type":"incident","agent":{"id":"P1","summary":"Ada Lovelace","type":"user_reference"},"client":{"name":"PagerDuty"},"data":{"id":"P2","type":"incident","incident_key":"0000000000000000000000000000feed"}}}"#;
         let (body, other) = (body.replace("EVENT", event), "0".repeat(64));
+
+        // A wrong signature and a changed body are rejected. One right signature among several
+        // suffices.
         assert_eq!(
             post(&body, format!("v1={other}")).await,
             StatusCode::FORBIDDEN
@@ -994,6 +1058,7 @@ async fn finding_has_the_status_of_its_incident_in_pagerduty() {
             post(&body, format!("v1={other},v1={signature}")).await,
             StatusCode::OK
         );
+
         let state = server.cluster.state.lock().unwrap();
         let by_ada = |entry: &&AuditEntry| entry.author.to_string() == "Ada Lovelace (PagerDuty)";
         assert!(
@@ -1016,6 +1081,8 @@ async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
         link_key: key.clone(),
     };
     server.cluster.state.lock().unwrap().apply(init);
+
+    // The alert creates the finding `feed`. The link also names `dead`, which does not exist.
     server.cluster.admit(1);
     let action = LinkAction::AcknowledgeGroup {
         fingerprints: vec![Fingerprint(0xfeed), Fingerprint(0xdead)],
@@ -1026,6 +1093,8 @@ async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
         expires_at: NOW.plus_ms(1),
         action,
     };
+
+    // Confirms the link, and returns the status of the finding afterwards.
     let click = async || {
         let request = server
             .stranger()
@@ -1038,7 +1107,10 @@ async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
             .unwrap();
         server.get("/api/v1/findings").await.1["findings"][0]["status"].take()
     };
+
     assert_eq!(click().await, "acknowledged");
+
+    // Once the finding is resolved, the link no longer changes it.
     let resolve =
         json!({"fingerprints": ["feed"], "status": "resolved", "classification": "benign"});
     server
@@ -1064,6 +1136,8 @@ async fn invalid_silences_are_rejected() {
         )
         .await
     };
+
+    // The clock of the test is between these two times.
     let (late, early) = ("2026-11-23T12:00:00Z", "2026-11-23T10:00:00Z");
     for (matchers, ends_at, expected) in [
         (
@@ -1088,6 +1162,8 @@ async fn invalid_silences_are_rejected() {
         assert_eq!(status, StatusCode::BAD_REQUEST);
         assert!(error.as_str().unwrap().contains(expected), "{error}");
     }
+
+    // With `force`, a silence may match all alerts.
     assert_eq!(
         post("/api/v2/silences?force=true", json!([]), late).await.0,
         StatusCode::OK
@@ -1100,12 +1176,15 @@ async fn invalid_silences_are_rejected() {
         .post(format!("{}/api/v2/silences", server.url))
         .header("content-type", "text/plain");
     assert_eq!(answer(form.body(text)).await.0, StatusCode::BAD_REQUEST);
+
+    // A client without credentials is rejected.
     let stranger = server
         .stranger()
         .post(format!("{}/api/v2/silences", server.url))
         .json(&json!({}));
     assert_eq!(answer(stranger).await.0, StatusCode::UNAUTHORIZED);
 
+    // Without a leader, even a valid silence fails.
     *server.cluster.error.lock().unwrap() = Some(ProposeError::NotLeader { leader: None });
     assert_eq!(
         post("/api/v2/silences", json!(["rule = x"]), late).await.0,
@@ -1130,6 +1209,8 @@ async fn finding_is_acknowledged_until_it_is_reopened() {
     };
     let list =
         async || server.get("/api/v1/findings?status=acknowledged").await.1["findings"].take();
+
+    // The finding `feed` exists, and `dead` does not. A request for both changes neither.
     let partly_unknown = json!({"fingerprints": ["feed", "dead"], "status": "acknowledged"});
     let request = server
         .operator()
@@ -1139,6 +1220,8 @@ async fn finding_is_acknowledged_until_it_is_reopened() {
         (answer(request).await.0, list().await),
         (StatusCode::NOT_FOUND, json!([]))
     );
+
+    // The acknowledgement has its owner and note, and ends after the idle timeout of two hours.
     assert_eq!(set("feed", "acknowledged", "2h").await, StatusCode::OK);
     let expected = json!({
         "fingerprint": "0000000000000000000000000000feed", "rule": "Read sensitive file", "resource": "web-1", "owner": "admin",
@@ -1151,6 +1234,8 @@ async fn finding_is_acknowledged_until_it_is_reopened() {
         .unwrap()
         .iter()
         .for_each(|(key, value)| assert_eq!(findings[0][key], *value, "{key}"));
+
+    // An unknown finding and an invalid timeout are rejected.
     assert_eq!(
         set("dead", "acknowledged", "2h").await,
         StatusCode::NOT_FOUND
@@ -1159,6 +1244,8 @@ async fn finding_is_acknowledged_until_it_is_reopened() {
         set("feed", "acknowledged", "soon").await,
         StatusCode::BAD_REQUEST
     );
+
+    // Reopening ends the acknowledgement, and works only once.
     assert_eq!(set("feed", "open", "2h").await, StatusCode::OK);
     assert_eq!(list().await, json!([]));
     assert_eq!(set("feed", "open", "2h").await, StatusCode::NOT_FOUND);
@@ -1173,6 +1260,8 @@ async fn findings_are_searched_and_change_their_status() {
         assert_eq!(status, StatusCode::OK, "{page}");
         page["total"].as_u64().unwrap()
     };
+
+    // The three alerts, with PIDs 1 to 3, form one open finding.
     let (_, page) = server.get("/api/v1/findings?status=open").await;
     let finding = &page["findings"][0];
     assert_eq!(
@@ -1184,6 +1273,9 @@ async fn findings_are_searched_and_change_their_status() {
         finding["latest"]["id"],
         json!(testing::alert_id(3).to_string())
     );
+
+    // A search counts the finding if one of its alerts matches. The cursor does not change the
+    // total.
     assert_eq!(
         (
             count("match=rule=x").await,
@@ -1199,6 +1291,7 @@ async fn findings_are_searched_and_change_their_status() {
         (0, 1)
     );
 
+    // A silence that matches one of the alerts silences the finding.
     let late = json!({"matchers": ["proc.pid = 2"], "endsAt": "2999-01-01T00:00:00Z"});
     let silence = server
         .operator()
@@ -1210,6 +1303,7 @@ async fn findings_are_searched_and_change_their_status() {
         (0, 1)
     );
 
+    // A user can resolve the finding with a classification, but cannot set the status `silenced`.
     let set = async |status: Value| {
         let mut body = json!({"fingerprints": ["0000000000000000000000000000feed"]});
         body.as_object_mut()
@@ -1242,6 +1336,8 @@ async fn findings_are_searched_and_change_their_status() {
         (&page["findings"][0]["owner"], &page["findings"][0]["note"]),
         (&json!("admin"), &json!("test"))
     );
+
+    // Searches for alerts see the owner and the status of the alert's finding.
     let (_, facets) = server
         .get("/api/v1/facets?field=status&condition=owner%20=%20admin%20and%20proc.pid%20=%202")
         .await;
@@ -1292,6 +1388,8 @@ async fn notes_and_views_have_their_author() {
         .await
         .0
     };
+
+    // A note needs a text, and is listed only under its subject, with its author.
     let note = json!({"about": "host", "subject": "web-1", "text": "will be replaced"});
     assert_eq!(send(Method::POST, "/notes", note).await, StatusCode::OK);
     assert_eq!(
@@ -1321,6 +1419,7 @@ async fn notes_and_views_have_their_author() {
         (&json!("admin"), 1)
     );
 
+    // A view must not lead to another site, however the address is disguised.
     for url in [
         "//example.org",
         "https://example.org",
@@ -1333,6 +1432,8 @@ async fn notes_and_views_have_their_author() {
             "{url}"
         );
     }
+
+    // A valid view is listed with its owner.
     assert_eq!(
         send(Method::PUT, "/views/mine", json!({"url": "/alerts?q=x"})).await,
         StatusCode::OK
@@ -1351,6 +1452,8 @@ async fn notes_and_views_have_their_author() {
 #[tokio::test]
 async fn explanation_names_route_and_silence() {
     let server = TestServer::open(1, None);
+
+    // The stored alert would be sent to `audit` through the top route, whose path is `[""]`.
     let path = format!("/api/v1/routes/test?alert={}", testing::alert_id(1));
     let (status, notified) = server.get(&path).await;
     assert_eq!(
@@ -1368,6 +1471,8 @@ async fn explanation_names_route_and_silence() {
         routes,
         json!({"routes": [route], "alerts": 1, "complete": true})
     );
+
+    // After a silence is added, the explanation of a posted alert names that silence.
     let silence = json!({"matchers": ["fd.name = /etc/shadow"], "endsAt": "2026-11-23T12:00:00Z"});
     let (_, made) = answer(
         server
@@ -1386,6 +1491,8 @@ async fn explanation_names_route_and_silence() {
     .await;
     assert_eq!(silenced["outcome"], "silenced");
     assert_eq!(silenced["silences"], json!([made["silenceID"]]));
+
+    // A body that is no alert is rejected.
     let nothing = server
         .operator()
         .post(format!("{}/api/v1/routes/test", server.url))
@@ -1405,6 +1512,8 @@ async fn receivers_are_tested_and_retried() {
         )
         .await
     };
+
+    // The receiver `audit` writes the test notification to its file.
     let (status, test) = post("audit/test").await;
     assert_eq!(
         (status, &test["delivered"], &test["node"]),
@@ -1413,6 +1522,8 @@ async fn receivers_are_tested_and_retried() {
     let path = server.folder.path().join("alerts.jsonl");
     let sent = std::fs::read_to_string(&path).unwrap();
     assert!(sent.contains("admin tests the receiver audit"), "{sent}");
+
+    // A directory in place of the file makes the next test fail. An unknown receiver is not found.
     std::fs::remove_file(&path).unwrap();
     std::fs::create_dir(&path).unwrap();
     let (_, test) = post("audit/test").await;
@@ -1422,6 +1533,7 @@ async fn receivers_are_tested_and_retried() {
     );
     assert_eq!(post("pager/test").await.0, StatusCode::NOT_FOUND);
 
+    // A retry needs a pending notification, which a new alert creates.
     assert_eq!(
         post("audit/retry").await.0,
         StatusCode::NOT_FOUND,
@@ -1432,6 +1544,8 @@ async fn receivers_are_tested_and_retried() {
         post("audit/retry").await,
         (StatusCode::OK, json!({"resent": 1}))
     );
+
+    // The audit log has the retry and both tests, newest first, under the name of their author.
     let (_, audit) = server.get("/api/v1/audit?by=admin&since=1h").await;
     let actions = audit["entries"]
         .as_array()
@@ -1452,6 +1566,8 @@ async fn receivers_are_tested_and_retried() {
 async fn clients_of_falcosidekick_ui_find_their_events() {
     let server = TestServer::open(3, None);
     let events = format!("{}/api/v1/events", server.url);
+
+    // Clients use basic authentication, with the password of a user.
     let user = json!({"name": "ada", "role": "analyst", "password": "correct horse battery"});
     assert_eq!(
         answer(
@@ -1470,6 +1586,8 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
         .basic_auth("ada", Some("correct horse battery"));
     let expected = json!({"statistics": {"all": 3}});
     assert_eq!(answer(with_password).await.1, expected);
+
+    // A token also works as the password.
     let [_, (_, token)] = server.secrets(ClientRole::Analyst);
     let get = async |path: &str| {
         answer(
@@ -1479,6 +1597,8 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
         )
         .await
     };
+
+    // The three alerts can be filtered, and counted by tag but not by an output field.
     assert_eq!(
         get("count?priority=Warning,Critical&tags=host&filter=shadow%20open&since=99W")
             .await
@@ -1493,12 +1613,15 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
         json!({"results": {"T1555": 3, "host": 3}, "statistics": {"distincts": 2, "all": 3}});
     assert_eq!(get("count/tags").await.1, expected);
     assert_eq!(get("count/proc.name").await.0, StatusCode::BAD_REQUEST);
+
+    // The second page has only the oldest alert. Pages that are too far back are rejected.
     let (_, page) = get("search?page=2&limit=2").await;
     assert_eq!(page["statistics"], json!({"returned": 1, "all": 3}));
     assert_eq!(page["results"][0]["output_fields"]["proc.pid"], 1);
     assert_eq!(page["results"][0]["uuid"].as_str().unwrap().len(), 36);
     assert_eq!(get("search?page=200").await.0, StatusCode::BAD_REQUEST);
 
+    // A posted event reaches the cluster.
     let event: Value = serde_json::from_str(&testing::falco_json(7, "web-7")).unwrap();
     let add = client
         .post(format!("{events}/add"))
@@ -1508,7 +1631,8 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
     assert_eq!(&*server.cluster.taken.lock().unwrap()[0].hostname, "web-7");
 }
 
-/// A heartbeat of each agent with the digest of its rules.
+/// Returns a command with a heartbeat for each pair of agent name and digest of its rules. Each
+/// agent reports 7 dropped events.
 fn heartbeats(agents: &[(&str, &str)]) -> Command {
     let update = |(agent, rules): &(&str, &str)| {
         let report = AgentReport {
@@ -1541,6 +1665,8 @@ fn heartbeats(agents: &[(&str, &str)]) -> Command {
 #[tokio::test]
 async fn agents_that_want_attention_come_first() {
     let server = TestServer::open(0, None);
+
+    // Agent `c` has other rules than the majority, and `d` goes offline.
     let mut command = heartbeats(&[("a", "one"), ("b", "one"), ("c", "two"), ("d", "one")]);
     if let Command::UpdateAgents(AgentUpdates { updates, .. }) = &mut command {
         let change = AgentChange::Missed {
@@ -1555,6 +1681,7 @@ async fn agents_that_want_attention_come_first() {
     }
     server.cluster.state.lock().unwrap().apply(command);
 
+    // The offline agent comes first, then the one that differs, then the others by name.
     let (status, list) = server.get("/api/v1/agents?limit=3").await;
     assert_eq!(status, StatusCode::OK, "{list}");
     let names: Vec<_> = list["agents"]
@@ -1575,6 +1702,8 @@ async fn agents_that_want_attention_come_first() {
         ),
         (&json!(["rules"]), &json!([]))
     );
+
+    // The second page has only the remaining agent.
     let next = list["next_cursor"].as_str().unwrap();
     let (_, last) = server
         .get(&format!("/api/v1/agents?limit=3&cursor={next}"))
@@ -1587,6 +1716,8 @@ async fn agents_that_want_attention_come_first() {
         ),
         (&json!("b"), &json!(null), &json!(null))
     );
+
+    // The list can be filtered by name, ignoring case, and by state. Invalid values are rejected.
     assert_eq!(
         server.get("/api/v1/agents?cursor=x").await.0,
         StatusCode::BAD_REQUEST
@@ -1601,6 +1732,7 @@ async fn agents_that_want_attention_come_first() {
         StatusCode::BAD_REQUEST
     );
 
+    // A single agent can be shown and removed.
     let (_, agent) = server.get("/api/v1/agents/d").await;
     assert_eq!(
         (&agent["last_heartbeat_at"], &agent["dropped"]),
@@ -1621,7 +1753,8 @@ async fn agents_that_want_attention_come_first() {
     );
 }
 
-/// A rule set as an agent describes it.
+/// Returns a rule set as an agent describes it. Each rule is given as name, line in its file, and
+/// condition. All rules use the macro `outer`, which uses `inner`; `other` is unused.
 fn rule_set(sha256: &str, rules: &[(&str, usize, &str)]) -> RuleSet {
     let describe = |(name, line, condition): &(&str, usize, &str)| {
         json!({
@@ -1654,6 +1787,9 @@ async fn rules_show_how_agents_differ() {
     let server = TestServer::open(3, None);
     let name = "Read sensitive file";
     let author = Author::new(AuthorKind::Agent, "web-1");
+
+    // The two rule sets differ in the condition of one rule, and only in the line of the other
+    // rule.
     for rules in [
         rule_set("one", &[(name, 7, "a and outer"), ("STDIN/STDOUT", 9, "b")]),
         rule_set(
@@ -1668,6 +1804,8 @@ async fn rules_show_how_agents_differ() {
             .unwrap()
             .unwrap();
     }
+
+    // The rule set of agent `d` is not stored, so the list covers three agents and is incomplete.
     let agents = [("a", "one"), ("b", "one"), ("c", "two"), ("d", "unknown")];
     server
         .cluster
@@ -1694,6 +1832,7 @@ async fn rules_show_how_agents_differ() {
         expected
     );
 
+    // The definition that most agents use comes first, with the macros that it needs.
     let (_, details) = server.get("/api/v1/rules/Read%20sensitive%20file").await;
     let [most, other] = &details["definitions"].as_array().unwrap()[..] else {
         panic!("{details}")
@@ -1708,6 +1847,8 @@ async fn rules_show_how_agents_differ() {
     );
     let macros = json!([{"name": "inner", "condition": "is inner"}, {"name": "outer", "condition": "is outer"}]);
     assert_eq!(most["macros"], macros);
+
+    // The name of a rule can contain a slash.
     assert_eq!(
         server.get("/api/v1/rules/STDIN%2FSTDOUT").await.0,
         StatusCode::OK
@@ -1722,9 +1863,13 @@ async fn rules_show_how_agents_differ() {
 async fn preview_counts_what_matchers_would_have_held_back() {
     let server = TestServer::open(12, None);
     server.cluster.admit(12);
+
+    // The matchers `rule =~ Read.*` and `proc.pid > 10` select the last 2 of the 12 alerts.
     let (status, mut preview) =
         server.get("/api/v1/silences/preview?since=24h&match=rule%20%3D~%20Read.*&match=proc.pid%20%3E%2010").await;
     assert_eq!(status, StatusCode::OK, "{preview}");
+
+    // These two parts are checked separately. Taking them leaves `null` in the preview.
     let (histogram, findings) = (preview["histogram"].take(), preview["top_findings"].take());
     let counts = histogram["alerts"]["Warning"]
         .as_array()
@@ -1748,6 +1893,8 @@ async fn preview_counts_what_matchers_would_have_held_back() {
             "open_findings": 1, "top_findings": null, "complete": true, "selective": true, "warnings": [],
         })
     );
+
+    // The matcher `hostname != x` selects all alerts, so it is not selective.
     let (_, all) = server
         .get("/api/v1/silences/preview?match=hostname%20!%3D%20x")
         .await;
@@ -1803,6 +1950,8 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
             .header("accept-encoding", "gzip")
             .send()
     };
+
+    // Each page of the web UI is served without a login, with a strict content security policy.
     for path in ["/", "/agents", "/alerts/spool-7-1-42"] {
         let url = reqwest::Url::parse(&format!("{}{path}", server.url)).unwrap();
         let page = get(url.to_string()).await.unwrap();
@@ -1811,6 +1960,9 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
         assert_eq!(page.headers()["x-content-type-options"], "nosniff");
         let policy = page.headers()["content-security-policy"].to_str().unwrap();
         assert!(policy.contains("default-src 'none'") && !policy.contains("unsafe"));
+
+        // The scripts and styles that the page names are served compressed, and may be cached for
+        // good.
         let text = page.text().await.unwrap();
         let addresses: Vec<_> = text
             .split('"')
@@ -1831,6 +1983,8 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
             assert_eq!(asset.headers()["content-encoding"], "gzip");
         }
     }
+
+    // Unknown assets and API routes do not get the page instead.
     for path in ["/assets/none.js", "/api/none"] {
         assert_eq!(
             get(format!("{}{path}", server.url)).await.unwrap().status(),
@@ -1843,6 +1997,8 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
 async fn changes_of_the_cluster_have_an_author() {
     let server = TestServer::open(0, Some(TOKEN));
     let url = format!("{}/api/v1/cluster", server.url);
+
+    // The fake cluster answers each operation with its author and its debug form.
     let (status, done) = answer(
         server
             .operator()
@@ -1860,6 +2016,7 @@ async fn changes_of_the_cluster_have_an_author() {
     .await;
     assert_eq!(done["message"], "admin: Remove { node: 3, force: true }");
 
+    // A viewer's token cannot change the cluster.
     let with_token = server
         .stranger()
         .post(format!("{url}/transfer-leadership"))
@@ -1870,6 +2027,8 @@ async fn changes_of_the_cluster_have_an_author() {
         (status, &error["error"]["code"]),
         (StatusCode::FORBIDDEN, &json!("forbidden"))
     );
+
+    // The address of a new member needs a port.
     let new_member = json!({"name": "four", "raft": "four", "ingest": "four:5050"});
     let (status, error) = answer(
         server
@@ -1949,12 +2108,16 @@ async fn every_route_requires_its_permission() {
                 .unwrap()
                 .status()
         };
+
+        // Without credentials, only public routes can be used.
         let is_public = permission == Permission::Public;
         assert_eq!(
             status(server.stranger()).await == StatusCode::UNAUTHORIZED,
             !is_public,
             "{url}"
         );
+
+        // This is the lowest role with the permission. Tokens can never manage accounts or users.
         let role = match permission {
             Permission::Public | Permission::Read | Permission::ManageOwnAccount => {
                 ClientRole::Viewer
@@ -1996,22 +2159,29 @@ async fn every_route_requires_its_permission() {
 async fn host_joins_with_a_token_once() {
     let server = TestServer::open(0, None);
     let url = |path: &str| format!("{}/api/v1/{path}", server.url);
+
+    // A new token contains a secret and the certificate of the CA.
     let (_, created) = answer(server.operator().post(url("agent-tokens")).json(&json!({}))).await;
     let (secret, ca) = split_token(created["token"].as_str().unwrap());
     assert_eq!(
         ca,
         std::fs::read_to_string(server.folder.path().join("ca.pem")).ok()
     );
+
     let request = SigningRequest::create().unwrap();
     let join = async |name: &str, token: &str| {
         let agent = json!({"name": name, "token": token, "signing_request": request.request_pem});
         answer(server.stranger().post(url("agents")).json(&agent)).await
     };
+
+    // A changed secret and an invalid name are rejected, and do not use up the token.
     assert_eq!(
         join("web-9", &secret.replace('.', ".0")).await.0,
         StatusCode::FORBIDDEN
     );
     assert_eq!(join("../x", secret).await.0, StatusCode::BAD_REQUEST);
+
+    // The host gets a valid certificate of an agent with its name.
     let (status, joined) = join("web-9", secret).await;
     assert_eq!(status, StatusCode::OK, "{joined}");
     let path = server.folder.path().join("web-9");
@@ -2026,6 +2196,8 @@ async fn host_joins_with_a_token_once() {
     let credentials = Credentials::load(files, Role::Agent).unwrap();
     assert_eq!(credentials.identity().name(), "web-9");
     credentials.verify(None).unwrap();
+
+    // A second host cannot use the token.
     let (status, error) = join("web-10", secret).await;
     assert_eq!(
         (status, &error["error"]["message"]),
@@ -2059,6 +2231,8 @@ async fn pages_of_other_origins_cannot_change_anything() {
     let before = state();
     for (method, url, _) in server.routes() {
         let request = || server.operator().request(method.clone(), &url);
+
+        // If the browser says that the page has another origin, only GET is permitted.
         for (name, value) in [
             ("origin", "https://evil.example"),
             ("origin", "http://proxy.example.evil.example"),
@@ -2078,6 +2252,8 @@ async fn pages_of_other_origins_cannot_change_anything() {
                 "{method} {url} {name}: {value}: {status}"
             );
         }
+
+        // A form of another site can send only these content types, which are rejected.
         for content_type in [
             "application/x-www-form-urlencoded",
             "multipart/form-data; boundary=x",
@@ -2095,6 +2271,7 @@ async fn pages_of_other_origins_cannot_change_anything() {
     }
     assert_eq!(state(), before);
 
+    // Pages of this server and of its external URL can make changes.
     let own_pages = [
         ("origin", &*server.url),
         ("origin", "http://proxy.example"),
@@ -2117,10 +2294,14 @@ async fn pages_of_other_origins_cannot_change_anything() {
 async fn silent_connections_do_not_keep_out_operators() {
     let server = TestServer::open(0, None);
     let address = server.url.strip_prefix("https://").unwrap();
+
+    // More connections than the server lets wait never begin their TLS handshake.
     let mut silent = Vec::new();
     for _ in 0..PENDING_MAX + 100 {
         silent.push(TcpStream::connect(address).await.unwrap());
     }
+
+    // Some further connections finish the handshake without a certificate, and send no request.
     let tls = TlsConnector::from(Arc::new(
         ClientTls::anonymous(&server.folder.path().join("ca.pem"))
             .unwrap()
@@ -2135,6 +2316,8 @@ async fn silent_connections_do_not_keep_out_operators() {
                 .unwrap(),
         );
     }
+
+    // An operator still gets an answer within a second.
     let status = tokio::time::timeout(Duration::from_secs(1), server.get("/api/v1/status"))
         .await
         .unwrap()
@@ -2167,6 +2350,8 @@ async fn short_initial_password_only_permits_setting_a_new_one() {
         .await
         .unwrap()
         .unwrap();
+
+    // The initial password `admin` is too short to be used for a request.
     let url = format!("{}/api/v1/session", server.url);
     let (_, basic) = answer(
         server
@@ -2177,6 +2362,7 @@ async fn short_initial_password_only_permits_setting_a_new_one() {
     .await;
     assert_eq!(basic["error"]["code"], "password_change_required");
 
+    // These logins happen in order. The fifth sets the long password, and then only that one works.
     let long = "correct horse battery";
     for (password, new_password, error) in [
         ("wrong", None, Some("login_failed")),
@@ -2212,6 +2398,7 @@ async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
         .strip_prefix("login#link=")
         .unwrap();
 
+    // The link sets a password that is long enough, logs the user in, and works only once.
     let set = |password: &str| {
         browser
             .post(format!("{url}/session/link"))
@@ -2227,6 +2414,7 @@ async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
         "the link is used"
     );
 
+    // The session is found among other cookies.
     let show = |session: &str| {
         browser
             .get(format!("{url}/session"))
@@ -2244,6 +2432,7 @@ async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
             .contains(&json!("silence"))
     );
 
+    // Changing the password gives a new session, and ends the earlier one.
     let change =
         json!({"current_password": "correct horse battery", "password": "another horse battery"});
     let change = browser
@@ -2256,6 +2445,8 @@ async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
         StatusCode::UNAUTHORIZED,
         "other sessions end"
     );
+
+    // The user logs in a second time. Logging out ends only the session that sends the request.
     let log_in = json!({"name": "ada@example.org", "password": "another horse battery"});
     let other = cookie(
         &browser
@@ -2273,6 +2464,8 @@ async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
         .unwrap();
     assert_eq!(answer(show(&changed)).await.0, StatusCode::UNAUTHORIZED);
     assert_eq!(answer(show(&other)).await.0, StatusCode::OK);
+
+    // Logging out everywhere ends the remaining session.
     browser
         .delete(format!("{url}/session?everywhere=true"))
         .header("cookie", &other)
@@ -2304,11 +2497,16 @@ async fn wrong_passwords_are_delayed_and_do_not_reveal_who_exists() {
         let login = json!({"name": name, "password": password});
         answer(browser.post(format!("{url}/session")).json(&login)).await
     };
+
+    // The first five failures are not delayed. An unknown user gets the same response as a known
+    // one.
     for _ in 0..5 {
         let wrong = log_in("ada", "wrong horse battery").await;
         assert_eq!(wrong.0, StatusCode::UNAUTHORIZED);
         assert_eq!(wrong, log_in("nobody", "wrong horse battery").await);
     }
+
+    // Now both names must wait, even with the right password.
     for name in ["ada", "nobody"] {
         let (status, error) = log_in(name, "correct horse battery").await;
         assert_eq!(
@@ -2343,6 +2541,8 @@ async fn stolen_token_cannot_make_itself_permanent() {
             .0,
         StatusCode::OK
     );
+
+    // Even an admin's token can create neither another token nor a user.
     for (path, body) in [
         ("tokens", &new_token),
         ("users", &json!({"name": "mallory", "role": "admin"})),
@@ -2356,6 +2556,8 @@ async fn stolen_token_cannot_make_itself_permanent() {
         .await;
         assert_eq!(status, StatusCode::FORBIDDEN);
     }
+
+    // So revoking the token ends the access.
     let revoke = client
         .delete(format!("{url}/tokens/admin/ci"))
         .bearer_auth(&session);
@@ -2381,6 +2583,8 @@ async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
             .post(format!("{url}/tokens"))
             .json(&json!({"name": "ci", "user": "analyst", "role": role}))
     };
+
+    // Neither the analyst nor an admin can create an admin token for the analyst.
     assert_eq!(
         answer(add(server.stranger(), "admin").bearer_auth(&session))
             .await
@@ -2391,6 +2595,8 @@ async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
         answer(add(server.operator(), "admin")).await.0,
         StatusCode::FORBIDDEN
     );
+
+    // A client certificate with the name `analyst` cannot create a token for the user of that name.
     let namesake = server.client(ClientRole::Analyst);
     assert_eq!(
         answer(add(namesake, "viewer")).await.0,
@@ -2398,6 +2604,7 @@ async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
         "a certificate is not the user"
     );
 
+    // A token keeps its role and scope when its user is promoted.
     let (_, added) = answer(add(server.stranger(), "analyst").bearer_auth(&session)).await;
     let promote = server
         .operator()
@@ -2423,6 +2630,8 @@ async fn next_user_with_a_name_inherits_nothing() {
 
     let server = TestServer::open(0, None);
     let (url, client) = (format!("{}/api/v1", server.url), server.stranger());
+
+    // The first user saves a view, with a session and with a token.
     let before = server.secrets(ClientRole::Viewer);
     for (_, secret) in &before {
         let save = client
@@ -2430,7 +2639,9 @@ async fn next_user_with_a_name_inherits_nothing() {
             .json(&json!({"url": "/alerts", "shared": false}));
         assert_eq!(answer(save.bearer_auth(secret)).await.0, StatusCode::OK);
     }
-    // The server asks for the body after it has authenticated the sender.
+
+    // The user begins a request for a new token, but holds back the body. The server's
+    // `100 Continue` shows that it has authenticated the sender.
     let mut tls = ClientTls::anonymous(&server.folder.path().join("ca.pem"))
         .unwrap()
         .web_config();
@@ -2455,7 +2666,7 @@ async fn next_user_with_a_name_inherits_nothing() {
         .await
         .unwrap();
 
-    // It deletes the user, and adds one with the same name.
+    // `secrets` deletes the user and adds one with the same name. The request must now fail.
     let after = server.secrets(ClientRole::Viewer);
     delayed.write_all(body.as_bytes()).await.unwrap();
     let mut response = String::new();
@@ -2464,6 +2675,8 @@ async fn next_user_with_a_name_inherits_nothing() {
         response.contains("the permissions have changed during the request"),
         "{response}"
     );
+
+    // The old secrets no longer work, and the new user does not have the view.
     for ((_, old), (_, new)) in before.iter().zip(&after) {
         assert_eq!(
             answer(client.get(format!("{url}/views")).bearer_auth(old))
@@ -2492,6 +2705,8 @@ async fn user_with_a_scope_sees_no_other_alerts() {
             .patch(format!("{}/api/v1/users/viewer", server.url));
         answer(change.json(&json!({"scope": scope}))).await
     };
+
+    // A scope must be a valid condition. Changing the scope ends the user's session.
     assert_eq!(set_scope("k8s.pod.name =").await.0, StatusCode::BAD_REQUEST);
     assert_eq!(
         set_scope("k8s.pod.name = web-2 or k8s.pod.name = web-9")
@@ -2509,6 +2724,8 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         .0,
         StatusCode::UNAUTHORIZED
     );
+
+    // Alert `n` is from pod `web-n`, so this user may see only alert 2 of the three.
     let access = Access {
         role: ClientRole::Viewer,
         scope: "k8s.pod.name = web-2 or k8s.pod.name = web-9".into(),
@@ -2547,14 +2764,19 @@ async fn user_with_a_scope_sees_no_other_alerts() {
             .0,
         StatusCode::NOT_FOUND
     );
+
+    // Routes that cannot be limited to a scope are forbidden.
     for path in ["/notifications", "/agents", "/notes", "/audit"] {
         assert_eq!(get(path).await.0, StatusCode::FORBIDDEN, "{path}");
     }
-    // The visible alert is from host web-1, whose name the next check would find.
+
+    // This route is checked separately: it shows the visible alert, whose host is also named web-1.
     assert_eq!(
         get("/events/search").await.1["statistics"],
         json!({"returned": 1, "all": 1})
     );
+
+    // No other GET route mentions the pods of the hidden alerts.
     let is_checked = |(method, url, _): &(Method, String, Permission)| {
         method == Method::GET && !url.ends_with("/events/search")
     };
@@ -2574,6 +2796,8 @@ async fn user_with_a_scope_sees_no_other_alerts() {
             "{url}: {text}"
         );
     }
+
+    // The user can test the routes only with an alert within the scope.
     for (number, expected) in [(1, StatusCode::BAD_REQUEST), (2, StatusCode::OK)] {
         let alert: Value =
             serde_json::from_str(&testing::falco_json(number, &format!("web-{number}"))).unwrap();
@@ -2584,6 +2808,7 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         assert_eq!(answer(test).await.0, expected);
     }
 
+    // A change of the scope ends an open stream.
     let stream = client
         .get(format!("{}/api/v1/stream", server.url))
         .timeout(Duration::from_secs(10));
@@ -2594,6 +2819,7 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         "the stream ends, although the token is still valid"
     );
 
+    // An admin with a scope cannot create a token for another user.
     let scoped_admin = Access {
         role: ClientRole::Admin,
         scope: "k8s.pod.name = web-2".into(),
@@ -2619,6 +2845,9 @@ async fn finding_has_only_the_numbers_of_the_alerts_in_the_scope() {
         role: ClientRole::Viewer,
         scope: "k8s.pod.name = web-2".into(),
     });
+
+    // The finding has three alerts, all from host web-1. Only the second is from the pod in the
+    // scope.
     let url = format!("{}/api/v1/findings", server.url);
     let own = answer(server.stranger().get(url).bearer_auth(&session))
         .await
@@ -2672,6 +2901,8 @@ async fn openapi_document_contains_every_route() {
     // The types of the web UI are generated from this file.
     let text = serde_json::to_string_pretty(&document).unwrap() + "\n";
     expect_file!["../../../web/openapi.json"].assert_eq(&text);
+
+    // Each schema is referred to somewhere.
     for name in document["components"]["schemas"]
         .as_object()
         .unwrap()
@@ -2682,6 +2913,8 @@ async fn openapi_document_contains_every_route() {
             "{name} is not used"
         );
     }
+
+    // As a sample, one route has the schema of its body.
     let member = &document["paths"]["/api/v1/cluster/members"]["post"];
     assert_eq!(
         member["requestBody"]["content"]["application/json"]["schema"]["$ref"],
@@ -2689,7 +2922,8 @@ async fn openapi_document_contains_every_route() {
     );
 }
 
-/// Sends each value of each enum, so that the document cannot list one that the handler rejects.
+/// Checks that the API document describes each operation and parameter. Also sends each value of
+/// each enum, so that the document cannot list a value that the handler rejects.
 #[tokio::test]
 async fn every_operation_and_parameter_is_described() {
     let server = TestServer::open(0, None);
@@ -2723,12 +2957,15 @@ async fn every_operation_and_parameter_is_described() {
                 for value in schema["enum"].as_array().into_iter().flatten() {
                     let filled = path.replace("{id}", &testing::alert_id(7).to_string());
                     let url = format!("{}{filled}?{name}={}", server.url, value.as_str().unwrap());
-                    // Facets require it, and other routes reject it.
+                    // Facets require the parameter `field`, and other routes reject it.
                     let url = if path.ends_with("/facets") {
                         format!("{url}&field=rule")
                     } else {
                         url
                     };
+
+                    // The history is empty, so a path with an ID is not found. A rejected value
+                    // would give 400.
                     let expected = if filled == *path {
                         StatusCode::OK
                     } else {

@@ -112,6 +112,7 @@ fn verify(api: &Api, token: &str) -> Result<ActionLink, LinkError> {
     ActionLink::verify(token, &key.ok_or(LinkError::Invalid)?, api.view.now())
 }
 
+/// Carries out the action of a link in a notification, with the note of the user who confirmed it.
 async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), ApiError> {
     let note: Text = bounded_text("note", note)?.into();
     let status = NewStatus::Acknowledged {

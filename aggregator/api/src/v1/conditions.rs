@@ -86,6 +86,7 @@ pub(crate) async fn check(
     Ok(Json(rest::ConditionCheck { errors }))
 }
 
+/// Converts an error in the condition `text` for a response, with the range to mark in the text.
 fn describe(text: &str, error: SearchError) -> rest::ConditionError {
     let (before, after) = text.split_at(error.offset);
 

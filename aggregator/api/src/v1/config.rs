@@ -75,6 +75,8 @@ pub(crate) async fn apply(
         current = text.map(ToString::to_string).unwrap_or_default();
     });
 
+    // Both texts are parsed, so that the changed keys can be named. Only errors in the new text
+    // count.
     let read = spawn_blocking(move || {
         let (current, ..) = read_shared("current version", &current);
         (current, read_shared(&file, &text))

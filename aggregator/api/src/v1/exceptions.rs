@@ -204,6 +204,8 @@ async fn derive(api: &Api, request: &rest::NewException) -> Result<Draft, ApiErr
     let fingerprints = parse_fingerprints(&request.fingerprints)?;
     api.operations.catch_up().await?;
 
+    // The first facet counts the rules. The second has values only for alerts of a correlation. The
+    // others count the fields that an exception can test.
     let rest::Facets { alerts, facets, .. } = count_values(api, &fingerprints).await?;
     let rule = only_rule(&facets[0])?;
     let is_correlation = facets[1].distinct > 0;
@@ -549,7 +551,9 @@ mod tests {
             "null",
             "val(proc.name)",
         ];
+
         for value in values {
+            // The exception excludes events with this command line. Its reason tries to add a rule.
             let field = |name: &str, value: &str| ExceptionField {
                 name: name.into(),
                 operator: "=".into(),
@@ -564,6 +568,8 @@ mod tests {
                 proposed_at: UnixMillis(0),
                 accepted_by: None,
             };
+
+            // The generated file must load, and must add no rule.
             let files = [RULES.to_owned(), describe("1", &exception).text];
             let (rules, report) = RuleSet::load(
                 &files.map(|text| RuleFile {
@@ -573,6 +579,8 @@ mod tests {
                 &LoadOptions::default(),
             );
             assert_eq!(rules.rules().len(), 1, "{value}: {report:?}");
+
+            // Of all the command lines, only the one in the exception must raise no alert.
             let mut engine = Engine::new(
                 rules,
                 OutputContext::new("".into(), jiff::tz::TimeZone::UTC),

@@ -78,6 +78,7 @@ fn count(
         query.cursor = page.next_cursor;
     }
 
+    // The counts are also incomplete if the history has a gap anywhere in the searched period.
     query.cursor = None;
     result.complete &= history.missing(&query).is_none();
 

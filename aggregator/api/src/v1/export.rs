@@ -184,6 +184,8 @@ struct Writer {
 }
 
 impl Writer {
+    /// Returns the bytes of the export for one page of alerts. The last page ends the compressed
+    /// stream, if there is one.
     fn write(&mut self, alerts: &[HistoryAlert], is_last: bool) -> Vec<u8> {
         let mut text = String::new();
         match self.format {

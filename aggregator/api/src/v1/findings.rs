@@ -92,6 +92,8 @@ pub(crate) async fn list(
         }
 
         let next_cursor = (end < total).then(|| end.to_string());
+
+        // The findings are already JSON, so they are inserted into the text of the document.
         let document = rest::Findings {
             findings: Vec::new(),
             total,

@@ -163,6 +163,8 @@ fn steps(outcome: &AlertOutcome) -> Vec<Step> {
     steps
 }
 
+/// Converts a logged notification and its attempts for a response. `is_pending` says whether the
+/// cluster still tries to deliver the notification.
 fn logged(
     id: NotificationId,
     notification: &LoggedNotification,

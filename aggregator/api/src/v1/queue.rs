@@ -238,6 +238,8 @@ fn describe_section(
     }
 }
 
+/// Converts a row of the queue for the response. A row is a list of similar items, newest first.
+/// `examples` and `undelivered` have an alert and the waiting receivers of each finding.
 fn describe_row(
     row: &Row<'_>,
     examples: &HashMap<Fingerprint, HistoryAlert>,
@@ -302,6 +304,8 @@ fn distinct_rules(item: &Item<'_>) -> Vec<String> {
         .collect()
 }
 
+/// Converts an item of the queue, which is an incident or a single finding, for the response. A
+/// single finding gets the ID of its alert in `examples`, or else of its latest alert.
 fn describe_item(
     item: &Item<'_>,
     examples: &HashMap<Fingerprint, HistoryAlert>,

@@ -259,6 +259,7 @@ fn unknown(message: String) -> ApiError {
     }
 }
 
+/// Converts the receivers for a response: those that notify, then archives, then unavailable ones.
 fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Receiver> {
     let notifying = receivers.iter().map(|(name, notifier)| {
         let stats = notifier.stats();

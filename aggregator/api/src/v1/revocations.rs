@@ -77,6 +77,7 @@ pub(crate) async fn revoke_member(
     revoke(&api, &principal, Role::Aggregator, &name, body).await
 }
 
+/// Revokes the certificates with this role and name. An unknown name requires `force`.
 async fn revoke(
     api: &Api,
     principal: &Principal,
@@ -84,6 +85,7 @@ async fn revoke(
     name: &str,
     rest::NewRevocation { reason, force }: rest::NewRevocation,
 ) -> Result<Json<rest::Empty>, ApiError> {
+    // Creating an identity only checks that the name is valid, so its first argument is arbitrary.
     let invalid =
         |error| ApiError::parameter("name", format!("{error}"), "the name in the certificate");
     Identity::new("any", role, name).map_err(invalid)?;

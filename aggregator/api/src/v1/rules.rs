@@ -147,6 +147,8 @@ pub(crate) async fn show(
 }
 
 impl Fleet {
+    /// Reads the rule sets of all agents that are not stopped, the most used set first. The result
+    /// is incomplete if a set is not stored or cannot be parsed.
     fn read(api: &Api) -> Self {
         let mut found: Vec<(RuleSet, Vec<Text>)> = Vec::new();
         let mut complete = true;

@@ -134,6 +134,7 @@ async fn replace_password(
     start_session(api, name, login).await
 }
 
+/// Creates a session for a user who has proved a login method, and returns it with its cookie.
 async fn start_session(
     api: &Api,
     name: &str,

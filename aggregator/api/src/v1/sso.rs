@@ -85,6 +85,8 @@ pub(crate) async fn finish(
     }
 }
 
+/// Finishes a single sign-on when the provider sends the browser back. Creates a session, and
+/// redirects to the page where the login began. `login` is what the browser has kept since then.
 async fn log_in(
     api: &Api,
     oidc: &Oidc,
@@ -103,6 +105,7 @@ async fn log_in(
         .finish(base, login, &callback.state, &callback.code)
         .await?;
 
+    // A returning user keeps the name from the first login.
     api.operations.catch_up().await?;
     let mut known = None;
     api.view.read(&mut |state| {

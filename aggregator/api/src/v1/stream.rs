@@ -181,7 +181,8 @@ impl Reader {
         }
     }
 
-    /// Reads what follows the position, and advances it.
+    /// Returns the events since the position of the stream, and advances that position. If there
+    /// are too many events, they are skipped.
     async fn read(&mut self) -> Result<Batch, ApiError> {
         let mut batch = Batch::default();
         if self.api.history.head() > self.position.alerts {
@@ -256,6 +257,8 @@ impl Reader {
     /// Adds changed findings and new notes. Returns false if there were too many changes.
     fn add_changes(&mut self, batch: &mut Batch) -> bool {
         let now = self.api.view.now();
+
+        // `changed` becomes `None` if the state no longer knows all changes since the position.
         let mut changed = Some(Vec::new());
         let mut notes = Vec::new();
         let position = &mut self.position;

@@ -85,7 +85,8 @@ pub(super) fn fingerprint(value: &Option<Value<'_>>) -> Option<Fingerprint> {
     text.parse().ok()
 }
 
-/// Counts alerts in at most `steps_max` steps up to `until`.
+/// Counts the matching alerts of each priority in at most `steps_max` steps up to `until`. The
+/// baseline is the usual number of alerts in each step: the median of that hour on earlier days.
 pub(super) fn histogram(
     backend: &(impl Backend + ?Sized),
     query: &Query,
@@ -128,6 +129,7 @@ pub(super) fn histogram(
     let last_hour = until.0 / HOUR_MS;
     let mut baseline = None;
     if with_baseline && first_hour + 24 <= last_hour {
+        // The latest hour that is needed is the one a day before `last_hour`.
         let earlier = Query {
             since: Some(UnixMillis(first_hour * HOUR_MS)),
             until: Some(UnixMillis((last_hour - 23) * HOUR_MS)),
@@ -189,12 +191,15 @@ fn median_of_earlier_days(hours: &FxHashMap<u64, u64>, hour: u64, first_hour: u6
     counts.get(counts.len() / 2).copied().unwrap_or_default()
 }
 
-/// Counts alerts by the values of fields.
+/// Counts how many matching alerts have each value of the wanted fields, and returns the most
+/// frequent values of each field.
 pub(crate) fn facets(
     backend: &(impl Backend + ?Sized),
     query: &Query,
     wanted: &FacetQuery,
 ) -> Result<rest::Facets, HistoryError> {
+    // Besides the wanted fields, two more columns are read: the field `by`, which splits each count
+    // further, and the priority, because each value is shown with its most severe priority.
     let fields = wanted.fields.iter().map(String::as_str);
     let columns: Vec<&str> = fields
         .chain(wanted.by.as_deref())
@@ -213,6 +218,7 @@ pub(crate) fn facets(
         counter.add(part, &rows, &query.filter.findings);
     })?;
 
+    // The counts are incomplete if the backend stopped early, or if there were too many values.
     let too_many =
         || format!("the fields have more than {VALUES_MAX} different values; narrow the search");
     let reason = stopped.or_else(|| (counter.values_left == 0).then(too_many));
@@ -251,6 +257,9 @@ impl FacetCounter<'_> {
 
         for (field, counts) in self.wanted.fields.iter().zip(&mut self.by_field) {
             let column = part.values_of(field, findings);
+
+            // Rows are first counted by the numbers that stand for their values in the field and in
+            // `by`. So each distinct pair of values is converted to texts only once.
             let pairs = count_pairs(part, &column, by_column.as_ref(), &priorities, rows);
 
             for ((number, by_number), (alerts, priority)) in pairs {

@@ -97,6 +97,7 @@ fn text<'v>(value: &'v Option<Value<'_>>) -> &'v str {
     }
 }
 
+/// Counts the matching alerts of each finding. Also returns whether all alerts were counted.
 pub(super) fn findings(
     backend: &(impl Backend + ?Sized),
     query: &Query,
@@ -149,6 +150,7 @@ pub(super) fn findings(
     Ok((found.into_iter().collect(), is_complete))
 }
 
+/// Counts the matching alerts of each incident. Also returns whether all alerts were counted.
 pub(super) fn incidents(
     backend: &(impl Backend + ?Sized),
     query: &Query,
@@ -192,6 +194,9 @@ pub(super) fn incidents(
     Ok((found.into_iter().collect(), is_complete))
 }
 
+/// Counts in which alerts, hosts and workloads certain things occur, such as files or addresses.
+/// Also returns whether all alerts were counted. `thing` gets one of `fields` and a value, and
+/// returns the caller's number for the thing that the value names, if any.
 pub(super) fn occurrences(
     backend: &(impl Backend + ?Sized),
     query: &Query,
@@ -203,6 +208,7 @@ pub(super) fn occurrences(
     let stopped = backend.count(query, &names, None, &mut |part, rows| {
         let places = PLACE.map(|name| part.column(name));
         for ((thing, place), tally) in tally_things(part, &rows, fields, thing, &places) {
+            // A place has, for each column of `PLACE`, the index of a value in that column.
             let [hostname, namespace, meta_namespace, pod, meta_pod] =
                 std::array::from_fn(|at| text(&places[at].values[place[at] as usize]));
             let occurrences = found.entry(thing).or_default();
@@ -243,8 +249,9 @@ impl NamedThings {
     }
 }
 
-/// Counts the rows by thing and place. Most rows differ in nothing else, so the caller has to
-/// decode the names of few places.
+/// Counts the alerts in `rows` for each pair of a thing (such as a file, numbered by `thing_of`)
+/// and a place (host, namespace and pod). A place stays a list of indexes into the columns
+/// `places`, so that the caller decodes its names once and not for each row.
 fn tally_things(
     part: &Part,
     rows: &[u32],

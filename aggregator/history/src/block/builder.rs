@@ -155,6 +155,7 @@ impl OpenBlock {
         self.push_columns(row, alert, message);
     }
 
+    /// Adds the searchable values of an alert as a new row to the columns of the block.
     fn push_columns(&mut self, row: &Row, alert: &AlertView<'_>, message: &str) {
         let columns = &mut self.columns;
         columns.add_row();

@@ -187,6 +187,9 @@ impl ColumnsBuilder {
                     is_end(rest.get(text.len()))
                         && rest.starts_with(&fields[index - PROPERTIES.len()].values[text.clone()])
                 });
+
+                // A reference is the byte `FIELD` and the index of the column, in two halves of six
+                // bits.
                 if let Some((index, text)) = candidates.max_by_key(|(_, text)| text.len()) {
                     bytes.extend([
                         FIELD,
@@ -236,8 +239,9 @@ impl ColumnsBuilder {
 }
 
 impl ColumnBuilder {
-    /// Sets the value of the last of `rows` rows, and returns where the value is in `values`.
-    /// Returns `None` if that row already has a value.
+    /// Gives the last of `rows` rows the value that `put` writes. Each distinct value is stored
+    /// once in `values`, and rows refer to it by a number. Returns where the value is in `values`,
+    /// or `None` if the row already has a value.
     fn set(&mut self, rows: usize, put: impl FnOnce(&mut Vec<u8>)) -> Option<Range<usize>> {
         if self.numbers.len() == rows {
             return None;
@@ -426,6 +430,8 @@ impl Part {
     /// Returns a column that was read; all values are missing if no alert has the field.
     pub(crate) fn column(&self, name: &str) -> Column<'_> {
         let rows = 0..self.keys.len();
+
+        // Messages refer to other columns, so each row gets its own value, put together here.
         if name == OUTPUT {
             let columns = self.cells();
             let messages = rows.map(|row| Some(Value::owned(message(&columns, row))));
@@ -455,6 +461,8 @@ impl Part {
                 .zip(0..)
                 .map(|(value, number)| value.as_ref().map_or(0, |_| number)),
         );
+
+        // The number of each row's value is stored as a low and a high byte, in two separate lists.
         let mut numbers = vec![0; rows.len()];
         for (number, (low, high)) in numbers.iter_mut().zip(cells.low.iter().zip(cells.high)) {
             *number = present
@@ -520,6 +528,7 @@ impl Part {
     /// Returns for each row whether it contains the text. `words` are the words of the text, if it
     /// has several.
     fn find_text(&self, text: &Regex, words: &[Regex]) -> Vec<bool> {
+        // Only rows that have every word can contain the text.
         let mut candidates: Vec<usize> = (0..self.keys.len()).collect();
         for word in words {
             let has_word = self.find_in_values(word);

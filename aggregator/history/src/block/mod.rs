@@ -149,6 +149,8 @@ pub(crate) struct Block {
 }
 
 impl Block {
+    /// Creates a block in memory: magic bytes, length and checksum of the header, the header, and
+    /// then a compressed section for each list and each column.
     fn encode(
         summary: Summary,
         lists: [&[u8]; 4],
@@ -362,6 +364,8 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
+    /// Opens a block, and reads and verifies its header. A header longer than `length_max` is
+    /// damaged.
     fn open(location: &Location, length_max: u64) -> io::Result<Self> {
         let source = match location {
             Location::Memory(bytes) => Source::Memory(bytes.clone()),
@@ -451,12 +455,13 @@ impl Reader {
         self.map_cursors(|cursor| cursor)
     }
 
-    /// Decodes the positions of all alerts, and converts each at once. Every search does this, so
-    /// it avoids a list in between.
+    /// Decodes the positions of all alerts of the block, and returns the result of `convert` for
+    /// each. Every search does this, so the positions are not collected in a list first.
     fn map_cursors<T>(&mut self, convert: impl Fn(ArchiveCursor) -> T) -> io::Result<Vec<T>> {
         let bytes = self.section(self.header.lists[CURSORS])?;
         let (rows, mut rest) = postcard::take_from_bytes::<usize>(&bytes).map_err(invalid)?;
 
+        // A position is four numbers, each stored as the difference from the previous position.
         let mut last = [0_u64; 4];
         let mut converted = Vec::with_capacity(rows.min(ROWS_MAX));
         for _ in 0..rows {
@@ -544,6 +549,8 @@ impl Reader {
             let details: Details<'_>;
             (details, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
 
+            // The ancestors are those that the fields name, and the programs of the alert's
+            // processes except the first, which is the process itself.
             let printed = columns
                 .iter()
                 .filter_map(|column| Some(column.value(row)?.to_field_value().to_string()));

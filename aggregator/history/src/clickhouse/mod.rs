@@ -188,6 +188,7 @@ impl ClickHouse {
                     .map(|row| part.keys[*row as usize]),
             );
 
+            // If the database sent fewer alerts than requested, it has no further ones.
             let is_full = found.len() >= query.limit;
             if !is_full && part.keys.len() < limit {
                 return Ok((found, None));

@@ -462,6 +462,8 @@ fn numbers(
     operator: Operator,
     literals: &[String],
 ) -> Option<Bound> {
+    // An inexact comparison must not exclude an alert that matches, so `<` and `>` admit equal
+    // numbers too, and `!=` is not translated.
     let is_exact = field.name() == "priority";
     #[expect(
         clippy::wildcard_enum_match_arm,

@@ -3,7 +3,8 @@ use std::net::{Shutdown, TcpListener};
 
 use super::*;
 
-/// Searches through a server that sends this response, or none. Returns the error.
+/// Searches through a fake server that sends this HTTP response, or never answers if the response
+/// is empty. Returns the message and the hint of the resulting error.
 fn failure(response: &'static str) -> (String, &'static str) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let url = Some(format!("http://{}", listener.local_addr().unwrap()));
@@ -18,6 +19,7 @@ fn failure(response: &'static str) -> (String, &'static str) {
         // Closing with unread bytes would discard the response.
         drop(stream.read_to_end(&mut Vec::new()));
     });
+
     let http = HttpOptions {
         url,
         timeout: Some("300ms".to_owned()),
@@ -33,6 +35,7 @@ fn failure(response: &'static str) -> (String, &'static str) {
         table: "falco".to_owned(),
     };
     let database = ClickHouse::new(&options, runtime.handle().clone()).unwrap();
+
     let started = Instant::now();
     let error = database
         .query(&Query {
@@ -41,6 +44,7 @@ fn failure(response: &'static str) -> (String, &'static str) {
         })
         .unwrap_err();
     assert!(started.elapsed() < Duration::from_secs(5));
+
     drop(runtime);
     server.join().unwrap();
     let HistoryError::Database { message, hint } = error else {
@@ -51,6 +55,8 @@ fn failure(response: &'static str) -> (String, &'static str) {
 
 #[test]
 fn errors_have_a_hint() {
+    // Each case has the server's response (empty if it never answers), a part of the expected
+    // message, and a part of the expected hint.
     let cases = [
         ("", "timed out", "select a shorter time range"),
         (

@@ -141,7 +141,7 @@ fn constant(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), quote)
 }
 
-/// Returns a test of the field that the rule engine accepts.
+/// Returns a random test of the field. Tests are drawn until the rule engine accepts one.
 fn condition(field: &FieldRef, random: &mut StdRng) -> String {
     const OPERATORS: [&str; 12] = [
         "=",
@@ -236,10 +236,13 @@ impl Server {
             http: self.http.clone(),
             table: table.to_owned(),
         };
+
+        // A misspelt table name gives a clear error.
         let missing = ClickHouse::new(&options("falko"), self.runtime.handle().clone()).unwrap();
         let error = missing.query(&Query::default()).unwrap_err().to_string();
         assert!(error.contains("Unknown table"), "{error}");
 
+        // The table is created with the statement from the manual.
         let manual = include_str!("../../../../docs/history.md");
         let table = manual
             .split("```sql\n")
@@ -249,6 +252,7 @@ impl Server {
         self.runtime
             .block_on(client.send(client.post().body(table)))
             .unwrap();
+
         let insert = [
             ("date_time_input_format", "best_effort"),
             ("query", "INSERT INTO falco FORMAT JSONEachRow"),
@@ -283,7 +287,7 @@ impl Drop for Server {
     }
 }
 
-/// Returns the row of an archived alert.
+/// Converts the JSON of an archived alert to a row of the documented table in the database.
 fn row(alert: &Value) -> Value {
     let ours = &alert["tiercel"];
     let parsed = Alert::from_falco_value(alert).unwrap();
@@ -372,8 +376,9 @@ fn read_pages(backend: &dyn Backend, query: &Query) -> Vec<HistoryAlert> {
     }
 }
 
-/// Every third alert has no incident, and every second one has nginx above the ancestors that its
-/// fields name.
+/// Checks searches by incident and by ancestor. Alert `n` belongs to incident `n % 3`, or to none
+/// if that is 0. Every second alert has nginx among its processes, and every fifth has cron in an
+/// output field.
 fn check_incidents_and_ancestors(backend: &dyn Backend) {
     let numbers =
         |is_wanted: fn(u128) -> bool| Vec::from_iter((1..=ALERTS.into()).filter(|n| is_wanted(*n)));
@@ -409,6 +414,8 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
         .findings(query, UnixMillis(ALERTS * HOUR_MS))
         .unwrap();
     let (incidents, _) = backend.incidents(query).unwrap();
+
+    // Any grouping of the values will do, so values of the same length count as one thing.
     let (things, _) = backend
         .occurrences(query, &["my.number", "proc.exe"], &|_, value| {
             Some(value.len())
@@ -418,6 +425,8 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
     let alerts = backend
         .alerts_at(&Vec::from_iter(findings.values().map(|it| it.oldest)))
         .unwrap();
+
+    // The results are hash maps, so they are printed as lines and sorted.
     let incidents = incidents.into_iter().map(|(id, it)| {
         format!(
             "{:?}",
@@ -437,13 +446,15 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
     lines
 }
 
-/// Compares everything that searches return.
+/// Checks that the database gives the same results as the store, which has the same alerts.
 fn compare(store: &Store, database: &ClickHouse) {
     check_incidents_and_ancestors(database);
     for condition in PROPERTIES {
         let query = search(condition);
         assert_eq!(find(database, &query), find(store, &query), "{condition}");
     }
+
+    // Histograms, facets and tallies are equal, and so are pages in both directions.
     let wanted = FacetQuery {
         fields: ["rule", "tags", "proc.exe", "my.text", "notified"]
             .map(str::to_owned)
@@ -487,6 +498,7 @@ fn compare(store: &Store, database: &ClickHouse) {
             "{condition}"
         );
     }
+
     let newest = Query {
         limit: 1,
         ..Query::default()
@@ -495,6 +507,9 @@ fn compare(store: &Store, database: &ClickHouse) {
         database.query(&newest).unwrap(),
         store.query(&newest).unwrap()
     );
+
+    // Filters that are not written as conditions find the same alerts too: a matcher, and the
+    // process that all alerts have.
     let matcher = tiercel_detection::Matcher::parse("my.text =~ \"x|7\"")
         .unwrap()
         .condition()
@@ -550,9 +565,13 @@ fn clickhouse_finds_the_same_alerts_with_server() {
     check_conditions(Some(&server));
 }
 
+/// Checks that random conditions find the same alerts in the history as in the rule engine, and
+/// also in the database if there is a server.
 fn check_conditions(server: Option<&Server>) {
     let mut random = StdRng::seed_from_u64(7);
     let fields = fields();
+
+    // Each alert has a random value for about 70 % of the fields.
     let alerts: Vec<Map<String, Value>> = (0..ALERTS)
         .map(|_| {
             let value = |field: &FieldRef| {
@@ -567,6 +586,9 @@ fn check_conditions(server: Option<&Server>) {
             fields.iter().filter_map(value).collect()
         })
         .collect();
+
+    // The other properties of alert `n` follow from remainders of `n`, so that tests can predict
+    // them.
     let records: Vec<_> = (1..)
         .zip(&alerts)
         .map(|(n, fields)| {
@@ -594,6 +616,7 @@ fn check_conditions(server: Option<&Server>) {
             record
         })
         .collect();
+
     let (_directory, store) = store_with(&records, 40);
     check_incidents_and_ancestors(&store);
     let database = server.map(|server| server.database(&store));
@@ -601,6 +624,7 @@ fn check_conditions(server: Option<&Server>) {
         .iter()
         .for_each(|database| compare(&store, database));
 
+    // There is one condition for each field, and 100 that combine three fields.
     let mut conditions: Vec<String> = fields
         .iter()
         .map(|field| condition(field, &mut random))
@@ -612,6 +636,8 @@ fn check_conditions(server: Option<&Server>) {
         conditions.push(format!("({first} or not {second}) and {third}"));
     }
     assert!(conditions.len() >= 200);
+
+    // The rule engine decides which alerts each search must find.
     let events: Vec<FieldMap> = alerts
         .iter()
         .map(|alert| FieldMap::from_json(alert).unwrap())
@@ -631,5 +657,7 @@ fn check_conditions(server: Option<&Server>) {
         });
         matches += expected.len();
     }
+
+    // The comparison would prove little if hardly any condition matched.
     assert!(matches > 500, "{matches}");
 }

@@ -24,19 +24,27 @@ fn three_blocks() -> (tempfile::TempDir, PathBuf) {
 
 #[test]
 fn any_damaged_byte_loses_one_block_and_searches_say_so() {
+    // The file has 3,300 alerts in three blocks of 1,100.
     let (directory, path) = three_blocks();
     let bytes = fs::read(&path).unwrap();
+
+    // One byte is damaged at a time: each of the first 24, where the header begins, then about 40
+    // spread over the file, one near the border of the first two blocks, and the last one.
     let third = bytes.len() / 3;
     for at in (0..24)
         .chain((24..bytes.len()).step_by(bytes.len() / 40))
         .chain([third, bytes.len() - 1])
     {
+        // The files of the previous round are replaced by one with a flipped bit.
         segment_files(directory.path())
             .iter()
             .for_each(|path| fs::remove_file(path).unwrap());
         let mut damaged = bytes.clone();
         damaged[at] ^= 0x10;
         fs::write(&path, damaged).unwrap();
+
+        // The store is told that 3,300 alerts exist, so that it also notices a missing last block.
+        // A search either does not read the damaged part, or lacks one block and says so.
         let store = Store::open(directory.path(), FOREVER).unwrap();
         store.skip_to(shell(3_300).cursor);
         let page = store
@@ -49,6 +57,9 @@ fn any_damaged_byte_loses_one_block_and_searches_say_so() {
             page.alerts.len() == 3_300 || (page.alerts.len() == 2_200 && page.missing.is_some()),
             "byte {at}"
         );
+
+        // Verifying finds the damage in any case. Trimming then replaces the file, and leaves a gap
+        // of exactly one block.
         store
             .blocks()
             .iter()
@@ -70,6 +81,9 @@ fn any_damaged_byte_loses_one_block_and_searches_say_so() {
 #[test]
 fn truncated_and_deleted_files_are_gaps() {
     type Damage = fn(&Path);
+
+    // The file is deleted, emptied, overwritten, or cut in half. The number says how many of its
+    // 3,300 alerts are left: half a file still has the first of its three blocks.
     let damages: [(Damage, usize); 4] = [
         (|path| fs::remove_file(path).unwrap(), 0),
         (|path| fs::write(path, []).unwrap(), 0),
@@ -89,6 +103,8 @@ fn truncated_and_deleted_files_are_gaps() {
             1_100,
         ),
     ];
+
+    // Each damage happens once before the store is opened, and once while it is open.
     for ((damage, left), is_running) in damages.into_iter().flat_map(|it| [(it, false), (it, true)])
     {
         let (directory, path) = three_blocks();
@@ -197,6 +213,8 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
         bytes_max: 4 << 20,
         ..FOREVER
     };
+
+    // Adds alerts to the history of a member, backs it up, and returns the alerts in the backup.
     let back_up = |directory: &Path, numbers: std::ops::RangeInclusive<u64>| {
         let history = History::open(directory, retention).unwrap();
         append(&history, numbers.map(shell));
@@ -204,6 +222,9 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
         assert_eq!(contents.missing, None);
         contents.alerts
     };
+
+    // The second member lacks the oldest alerts. Its backup adds the newest 500 and keeps the
+    // existing files, except perhaps the last one.
     assert_eq!(back_up(first.path(), 1..=9_000), 9_000);
     let before = segment_files(backups.path());
     assert_eq!(back_up(second.path(), 8_000..=9_500), 9_500);
@@ -211,6 +232,8 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
         before.len() > 1 && before[..before.len() - 1].iter().all(|path| path.exists()),
         "{before:?}"
     );
+
+    // A damaged file of the backup is repaired from the first member.
     let mut bytes = fs::read(&before[0]).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&before[0], bytes).unwrap();
@@ -219,6 +242,8 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
         9_500,
         "the damaged block is copied again"
     );
+
+    // A restore gets all alerts, even those after the given position.
     let contents = History::restore(
         backups.path(),
         shell(9_400).cursor,
@@ -241,6 +266,8 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
 
 #[test]
 fn backup_and_restore_say_what_they_lack() {
+    // The history has three blocks of 1,100 alerts. Each round flips a bit in the middle of one
+    // block.
     for damaged in 0..3 {
         let damage = |directory: &Path| {
             let [path] = &*segment_files(directory) else {
@@ -262,6 +289,8 @@ fn backup_and_restore_say_what_they_lack() {
                 "{contents:?}"
             );
         };
+
+        // The backup of the intact history is complete.
         let [first, second, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let (directory, _) = three_blocks();
         let history = History::open(directory.path(), FOREVER).unwrap();
@@ -272,8 +301,12 @@ fn backup_and_restore_say_what_they_lack() {
                 missing: None
             }
         );
+
+        // The backup of a damaged history reports the lost block.
         damage(directory.path());
         lacks_a_block(history.back_up(second.path(), || {}).unwrap());
+
+        // The restore of a damaged backup reports it too.
         damage(first.path());
         lacks_a_block(
             History::restore(first.path(), shell(3_300).cursor, restored.path(), FOREVER).unwrap(),
@@ -298,13 +331,15 @@ fn unpack(format: u32) -> tempfile::TempDir {
     directory
 }
 
-/// Each archive has the `data_dir/history*` of an aggregator that wrote this format, and its export
-/// of all alerts.
+/// Opens a history of each released format. Each test archive has the `data_dir/history*` of an
+/// aggregator that wrote this format, and that aggregator's export of all alerts.
 #[test]
 fn histories_of_all_formats_are_read() {
     for format in 6..=crate::block::FORMAT {
         let directory = unpack(format);
         let exported = fs::read_to_string(directory.path().join("export.ndjson")).unwrap();
+
+        // The second round reads what the first round has left on disk.
         for _ in 0..2 {
             let history = History::open(directory.path(), FOREVER).unwrap();
             let alerts = all_alerts(&history.store);
@@ -312,6 +347,8 @@ fn histories_of_all_formats_are_read() {
                 (alerts.len(), history.store.gaps()),
                 (exported.lines().count(), vec![])
             );
+
+            // Each alert equals its line of the export.
             for (alert, line) in alerts.iter().zip(exported.lines()) {
                 let [found, expected]: [serde_json::Value; 2] =
                     [&*alert.alert_json, line].map(|it| it.parse().unwrap());
@@ -325,6 +362,8 @@ fn histories_of_all_formats_are_read() {
                     [&alert.alert_id.to_string(), alert.outcome.name()]
                 );
             }
+
+            // The counts of the series include all alerts.
             assert_eq!(
                 history
                     .series()
@@ -333,6 +372,8 @@ fn histories_of_all_formats_are_read() {
                     .sum::<u64>(),
                 alerts.len() as u64
             );
+
+            // Besides the segments, there is only the file with the series.
             let files = fs::read_dir(directory.path().join("history"))
                 .unwrap()
                 .count();

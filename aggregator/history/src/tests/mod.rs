@@ -37,7 +37,8 @@ const NOTHING: Retention = Retention {
     bytes_max: 0,
 };
 
-/// Its number is its log index.
+/// Creates the row of an alert that was received `at` this millisecond. The log index is also the
+/// alert's number, and decides its PID, its outcome and which of two fingerprints it has.
 fn record(log_index: u64, offset: u32, at: u64, rule: &str, priority: Priority, host: &str) -> Row {
     let alert = Alert {
         time: Timestamp(at * 1_000_000),
@@ -199,6 +200,9 @@ fn newest_alert_is_first() {
     check(Query::default(), &[10, 9, 8, 7, 6, 5, 4, 3, 2, 1]);
 }
 
+/// `check` searches ten alerts and expects these numbers. Even ones are shells (notice) on web-1,
+/// and odd ones are reads (warning) on db-1. Alert `n` has PID 40000 + n and fingerprint n % 2, and
+/// every fourth alert was notified.
 #[test]
 fn conditions_and_matchers_apply() {
     check(search("rule iglob \"terminal SHELL*\""), &[10, 8, 6, 4, 2]);
@@ -209,6 +213,8 @@ fn conditions_and_matchers_apply() {
     check(search("source = k8s_audit or proc.pid = 40003"), &[3]);
     check(search("fingerprint endswith 0"), &[10, 8, 6, 4, 2]);
     check(search("outcome = notified and notified = pager"), &[8, 4]);
+
+    // Matchers, as silences use them, can select alerts too.
     let matching = |text: &str| {
         let conditions = vec![
             tiercel_detection::Matcher::parse(text)
@@ -231,10 +237,11 @@ fn conditions_and_matchers_apply() {
         matching("k8s.ns.name = \"\""),
         &[10, 9, 8, 7, 6, 5, 4, 3, 2, 1],
     );
-    // Silences do not know this property.
+    // For a matcher, `outcome` is only an output field, which these alerts lack.
     check(matching("outcome = notified"), &[]);
 }
 
+/// `check` searches alerts 1 to 10 and expects these numbers. Alert `n` arrived at millisecond `n`.
 #[test]
 fn since_is_inclusive_and_until_exclusive() {
     let at = |milliseconds| Some(UnixMillis(milliseconds));
@@ -283,10 +290,13 @@ fn text_is_found_in_values_and_not_in_keys() {
     check(text("no such thing"), &[]);
 }
 
-/// The message is stored without the values of the fields, and a sender chooses both.
+/// A message is stored with references in place of the values of its fields. A sender chooses both
+/// the message and the values, so no combination may confuse this encoding.
 #[test]
 fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
     let mut random = StdRng::seed_from_u64(1);
+
+    // Random texts consist of pieces that have a meaning in the encoding, such as separators.
     let mut text = |parts_max: usize| -> String {
         let parts = [
             "=",
@@ -306,6 +316,9 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
             .map(|_| parts[random.random_range(0..parts.len())])
             .collect()
     };
+
+    // The alerts have values of every type, awkward field names, and a message that repeats the
+    // values.
     let mut alerts = Vec::new();
     for _ in 0..300 {
         let list = FieldValue::List(vec![
@@ -345,6 +358,7 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
         });
         alerts.push(message.encode_to_vec());
     }
+
     let rows: Vec<_> = (1..)
         .zip(alerts)
         .map(|(n, body)| Row {
@@ -353,6 +367,8 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
         })
         .collect();
     let (_directory, store) = store_with(&rows, 200);
+
+    // Each alert is read back unchanged.
     let expected: Vec<_> = rows.iter().rev().map(decoded).collect();
     let found: Vec<_> = all_alerts(&store)
         .into_iter()
@@ -365,6 +381,8 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
             .map(Alert::to_falco_json)
             .collect::<Vec<_>>()
     );
+
+    // A search for a random text finds as many alerts as a plain comparison does.
     for _ in 0..200 {
         let wanted = text(4);
         let contains = |alert: &&Alert| {
@@ -407,6 +425,8 @@ fn alerts_with_thousands_of_fields_get_small_blocks() {
             ..shell(n)
         }
     };
+
+    // Up to 1,000 alerts are written at once, but the two wide alerts get a block of their own.
     let rows: Vec<_> = (1..=100).map(shell).chain((101..=102).map(wide)).collect();
     let (_directory, store) = store_with(&rows, 1_000);
     assert_eq!(
@@ -444,11 +464,14 @@ fn pages_have_no_gaps_or_duplicates() {
 
 #[test]
 fn stopped_search_continues_from_its_cursor() {
+    // The blocks have alerts 1 to 4, 5 to 8, and 9 to 10. Only alert 1 has the text `C:\1"`.
     let (_directory, store) = store_with(&ten(), 4);
     let mut query = Query {
         limit: 5,
         ..search("\"C:\\x5c1\\x22\"")
     };
+
+    // Without any time, each page searches one block, beginning with the newest.
     let mut pages = Vec::new();
     loop {
         let page = store.page(&query, Duration::ZERO).unwrap();
@@ -461,6 +484,8 @@ fn stopped_search_continues_from_its_cursor() {
             break;
         }
     }
+
+    // Each pair has the alerts of a page, and the alert at which its cursor points.
     assert_eq!(
         pages,
         [
@@ -521,6 +546,9 @@ fn expired_alerts_are_removed() {
             age_max: Duration::from_millis(3),
             bytes_max: u64::MAX,
         };
+
+        // Alert `n` arrived at millisecond `n`. At millisecond 10, alerts 1 to 6 are older than 3
+        // ms.
         flush(&store);
         assert_eq!(
             trim(&mut store, by_age, 10),
@@ -530,6 +558,7 @@ fn expired_alerts_are_removed() {
             }
         );
         assert_eq!(trim(&mut store, by_age, 10), Removed::default());
+
         let left = store
             .query(&Query {
                 limit: 100,
@@ -540,12 +569,16 @@ fn expired_alerts_are_removed() {
         assert!(get(&store, alert_id(6, 0)).is_none());
         assert!(get(&store, alert_id(7, 0)).is_some());
         assert_eq!(lock(&store.stats).totals.records, 4);
+
+        // A retention that keeps nothing removes the other four alerts and a new one.
         store.append(&[shell(11)]);
         assert_eq!(
             trim(&mut store, NOTHING, 99).expired,
             5,
             "also one in memory"
         );
+
+        // Expired alerts are no gap, even if the retention is made longer afterwards.
         store.segments.retention = FOREVER;
         assert_eq!(
             (lock(&store.stats).totals.records, store.gaps()),
@@ -554,8 +587,8 @@ fn expired_alerts_are_removed() {
     }
 }
 
-/// Writes alerts until they are three times as large as the limit, which the files must not exceed.
-/// Returns the number of alerts.
+/// Writes three times as many bytes of alerts as `bytes_max`, and checks after each batch that the
+/// files stay within that limit. Returns the store and the number of alerts that were written.
 fn flood(
     directory: &Path,
     bytes_max: u64,
@@ -580,7 +613,7 @@ fn flood(
                 priority,
                 &format!("host-{}", log_index % 50),
             );
-            // It shrinks to about 3,300 bytes.
+            // A random message hardly compresses: these 4,000 bytes shrink to about 3,300.
             let output = (0..4_000)
                 .map(|_| char::from(random.random_range(b'!'..=b'~')))
                 .collect();
@@ -596,6 +629,7 @@ fn flood(
                 ..record
             }
         };
+
         let batch: Vec<_> = (0..20).map(|_| next()).collect();
         written += batch
             .iter()
@@ -672,6 +706,10 @@ fn one_sender_does_not_evict_the_alerts_of_others() {
         kind: SenderKind::HttpInput,
         name: name.into(),
     };
+
+    // `check_shares` floods a history of 2 MiB. The numbers are the senders' parts of the traffic.
+    // It asserts that each sender keeps all its alerts, or at least half of an equal share. First,
+    // one agent sends nearly everything.
     check_shares(
         2 << 20,
         &[
@@ -681,6 +719,8 @@ fn one_sender_does_not_evict_the_alerts_of_others() {
             (97, agent("web-2")),
         ],
     );
+
+    // An agent and an HTTP client with the same name are different senders.
     check_shares(
         2 << 20,
         &[
@@ -689,6 +729,8 @@ fn one_sender_does_not_evict_the_alerts_of_others() {
             (50, client("10.0.0.2")),
         ],
     );
+
+    // Each sender sends twice as much as the one before.
     check_shares(
         2 << 20,
         &[
@@ -724,6 +766,8 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
     let directory = tempfile::tempdir().unwrap();
     let sender = |n| agent(if n % 10 == 0 { "web-1" } else { "web-2" });
     let (store, written) = flood(directory.path(), 2 << 20, |n| (sender(n), Priority::Notice));
+
+    // The flood has evicted alerts. The others are listed newest first, and are found by their IDs.
     let alerts = all_alerts(&store);
     assert_eq!(alerts.len() as u64, lock(&store.stats).totals.records);
     assert!(
@@ -734,11 +778,13 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
     alerts
         .iter()
         .for_each(|alert| assert_eq!(get(&store, alert.alert_id).as_ref(), Some(alert)));
+
     let evicted =
         (1..=written).filter(|n| alerts.iter().all(|alert| alert.alert_id != alert_id(*n, 0)));
     evicted.for_each(|n| assert_eq!(get(&store, alert_id(n, 0)), None));
     assert_eq!(store.gaps(), [], "evicted alerts are not missing");
 
+    // After a restart the alerts are the same, and no unfinished file takes up space.
     flush(&store);
     drop(store);
     fs::write(
@@ -756,6 +802,7 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
 
 #[test]
 fn alerts_of_a_large_write_are_found_by_id() {
+    // All 5,000 alerts belong to log entry 7, and differ in their offset.
     let mut burst: Vec<_> = (0..5_000)
         .map(|n| record(7, n, 7, "Burst", Priority::Notice, "web-1"))
         .collect();
@@ -763,6 +810,8 @@ fn alerts_of_a_large_write_are_found_by_id() {
         .zip(&mut burst)
         .for_each(|(number, row)| row.cursor.number = number);
     let (_directory, store) = store_with(&burst, 5_000);
+
+    // The alerts are listed in order, and each is found by its ID unless the filter excludes it.
     let ids: Vec<_> = all_alerts(&store)
         .iter()
         .rev()
@@ -827,17 +876,24 @@ fn alert_is_found_by_id() {
 #[test]
 fn cached_alert_obeys_filter_and_retention() {
     let (_folder, mut store) = store_with(&ten(), 1);
+
+    // Reading an alert puts it into the cache.
     let alert = get(&store, alert_id(3, 0)).unwrap();
     assert_eq!(
         crate::lock(&store.cache).get([alert.cursor.key()].into_iter()),
         Some(vec![alert.clone()])
     );
+
+    // A filter that does not match hides the cached alert.
     assert_eq!(
         store
             .find(&[alert.alert_id], &search("hostname = other").filter)
             .unwrap(),
         []
     );
+
+    // At millisecond 10, the alert from millisecond 3 has expired, and the cache must not return
+    // it.
     trim(
         &mut store,
         Retention {
@@ -927,12 +983,17 @@ fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
         (history.head(), segment_files(directory.path()).len()),
         (Some(ten()[9].cursor.into()), 1)
     );
+
+    // The directory cannot be opened twice.
     assert!(
         History::open(directory.path(), FOREVER)
             .unwrap_err()
             .to_string()
             .contains("failed to access history")
     );
+
+    // After a restart, alerts 1 to 11 are replayed and not stored again. Alerts 12 to 19 never
+    // arrive.
     append(&history, [shell(11)]);
     drop(history);
     let history = History::open(directory.path(), FOREVER).unwrap();
@@ -948,6 +1009,8 @@ fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
         (12, 8, 8),
         "12 to 19"
     );
+
+    // Searches report the gap, but only if they reach it.
     let missing = |query| history.backend().query(&query).unwrap().missing;
     let expected = "the history of this node lacks 8 alerts received between 1970-01-01T00:00:00.011Z and 1970-01-01T00:00:00.020Z";
     assert_eq!(missing(search("rule exists")).as_deref(), Some(expected));
@@ -966,6 +1029,7 @@ fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
         None,
         "the next page says it"
     );
+
     let histogram = history
         .backend()
         .histogram(&search("rule exists"), UnixMillis(99), 5, false)
@@ -1016,8 +1080,9 @@ fn limit_files(bytes: &str) {
 fn history_is_complete_after_a_full_disk() {
     const IN_CHILD: &str = "TIERCEL_TEST_FULL_DISK";
     if env::var_os(IN_CHILD).is_none() {
-        // The limit applies to a whole process, and its signal ends the process unless it is
-        // ignored from the start.
+        // A limit on the size of files simulates the full disk. The test runs again in a child
+        // process, because the limit applies to a whole process, and its signal XFSZ ends the
+        // process unless it is ignored from the start.
         let script =
             r#"trap "" XFSZ; exec "$0" --exact tests::history_is_complete_after_a_full_disk"#;
         let mut child = Command::new("sh");
@@ -1029,6 +1094,9 @@ fn history_is_complete_after_a_full_disk() {
         assert!(output.contains("ok. 1 passed"), "{output}");
         return;
     }
+
+    // Three times, writes fail while ten alerts arrive, because files are limited to 100 bytes.
+    // After two failed attempts the limit is lifted, and the writer must recover.
     let directory = tempfile::tempdir().unwrap();
     let history = History::open(directory.path(), FOREVER).unwrap();
     for round in 0..3 {
@@ -1051,11 +1119,14 @@ fn history_is_complete_after_a_full_disk() {
         limit_files("unlimited");
         wait_until(&|stats| stats.write_error.is_none());
     }
+
+    // All 30 alerts have reached the disk.
     drop(history);
     let history = History::open(directory.path(), FOREVER).unwrap();
     let page = history.backend().query(&search("rule exists")).unwrap();
     assert_eq!((page.alerts.len(), page.missing), (30, None));
 
+    // The history also opens if a segment is damaged and the disk is too full to rewrite it.
     drop(history);
     let path = segment_files(directory.path()).remove(0);
     fs::write(
@@ -1116,14 +1187,19 @@ fn half_full_queue_is_congested_and_ends_the_pause_of_the_writer() {
             .into_iter(),
         )
     };
+
+    // Each alert fills a third of the queue. With one alert, `take` waits for its whole pause.
     push(1);
     assert!(!history.is_congested());
     let (began_at, pause) = (Instant::now(), Duration::from_millis(50));
     assert!(queue.take(pause, hour).rows.len() == 1 && began_at.elapsed() >= pause);
+
+    // With two alerts the queue is congested, and `take` returns although its pause is an hour.
     [2, 3].into_iter().for_each(push);
     assert!(history.is_congested() && !history.is_full());
     assert_eq!(queue.take(hour, hour).rows.len(), 2);
     assert!(!history.is_congested());
+
     std::thread::scope(|scope| {
         let flushed = scope.spawn(|| history.flush());
         queue.finish(&queue.take(hour, hour));
@@ -1187,32 +1263,40 @@ const HOUR_MS: u64 = 3_600_000;
 #[test]
 fn alerts_are_counted_over_time() {
     let notice = |n, at| record(n, 0, at, "Shell", Priority::Notice, "web-1");
-    // At 10:30, after 2, 6 and 4 alerts in the same hour of the previous days.
-    let days = [2, 6, 4, 3]
+
+    // Days are counted from 1970. Four days in a row have 2, 6, 4 and 3 notices at 10:30.
+    let first_day: u64 = 100;
+    let today = first_day + 3;
+    let hours = [2, 6, 4, 3]
         .into_iter()
-        .zip(100..)
+        .zip(first_day..)
         .flat_map(|(count, day)| vec![(day * 24 + 10) * HOUR_MS; count]);
     let mut records: Vec<_> = (1..)
-        .zip(days)
+        .zip(hours)
         .map(|(n, at)| notice(n, at + 30 * 60_000))
         .collect();
+
+    // The 16th alert is a warning in the last millisecond before 11:00 today.
     records.push(record(
         16,
         0,
-        (103 * 24 + 11) * HOUR_MS - 1,
+        (today * 24 + 11) * HOUR_MS - 1,
         "Read",
         Priority::Warning,
         "web-1",
     ));
     let (_directory, store) = store_with(&records, 3);
+
+    let steps_max = 5;
     let range = |since| Query {
         since: Some(UnixMillis(since)),
         ..search("rule exists")
     };
     for _ in ["in memory", "in a segment"] {
-        let since = (103 * 24 + 10) * HOUR_MS;
+        // Today's hour from 10:00 is divided into four steps of 15 minutes.
+        let since = (today * 24 + 10) * HOUR_MS;
         let histogram = store
-            .histogram(&range(since), UnixMillis(since + HOUR_MS), 5, true)
+            .histogram(&range(since), UnixMillis(since + HOUR_MS), steps_max, true)
             .unwrap();
         assert_eq!((histogram.step_ms, histogram.complete), (HOUR_MS / 4, true));
         assert_eq!(histogram.from, "1970-04-14T10:00:00.000Z");
@@ -1223,12 +1307,16 @@ fn alerts_are_counted_over_time() {
                 .map(|(name, counts)| (name.to_owned(), counts))
                 .into()
         );
+
+        // The median of the earlier days is 4 alerts in this hour, which is 1 in each step.
         assert_eq!(histogram.baseline, Some(vec![1.0; 4]));
+
+        // Without `since`, the histogram begins at the oldest alert, and each step is a day.
         let all = store
             .histogram(
                 &search("rule = Shell"),
                 UnixMillis(since + HOUR_MS),
-                5,
+                steps_max,
                 false,
             )
             .unwrap();
@@ -1236,12 +1324,14 @@ fn alerts_are_counted_over_time() {
             (all.step_ms, &all.alerts["Notice"]),
             (24 * HOUR_MS, &vec![2, 6, 4, 3])
         );
+
         flush(&store);
     }
 }
 
 #[test]
 fn alerts_are_counted_by_value() {
+    // There are five notices on web-1, five warnings on db-1, and texts critical alert on web-1.
     let (_directory, store) = store_with(&ten(), 4);
     store.append(&[record(
         11,
@@ -1251,6 +1341,9 @@ fn alerts_are_counted_by_value() {
         Priority::Critical,
         "web-1",
     )]);
+
+    // Returns the number of matching alerts and, for each field, the number of distinct values and
+    // the top values. A value is shown as "VALUE ALERTS MOST_SEVERE_PRIORITY {counts for `by`}".
     let facets = |condition, fields: &[&str], by: Option<&str>, prefix: &str| {
         let fields = fields.iter().map(|field| (*field).to_owned()).collect();
         let wanted = FacetQuery {
@@ -1273,12 +1366,14 @@ fn alerts_are_counted_by_value() {
             .map(|it| (it.distinct, it.values.into_iter().map(shown).collect()));
         (facets.alerts, values.collect::<Vec<(u64, Vec<String>)>>())
     };
-    let one = |values: &[&str]| {
+    let texts = |values: &[&str]| {
         values
             .iter()
             .map(|value| (*value).to_owned())
             .collect::<Vec<_>>()
     };
+
+    // Hosts and tags are counted, and each count is split by priority.
     assert_eq!(
         facets("rule exists", &["hostname", "tags"], Some("priority"), ""),
         (
@@ -1286,27 +1381,35 @@ fn alerts_are_counted_by_value() {
             vec![
                 (
                     2,
-                    one(&[
+                    texts(&[
                         "web-1 6 Critical {\"Critical\": 1, \"Notice\": 5}",
                         "db-1 5 Warning {\"Warning\": 5}"
                     ])
                 ),
                 (
                     1,
-                    one(&["T1003 11 Critical {\"Critical\": 1, \"Notice\": 5, \"Warning\": 5}"])
+                    texts(&["T1003 11 Critical {\"Critical\": 1, \"Notice\": 5, \"Warning\": 5}"])
                 ),
             ]
         )
     );
+
+    // A prefix selects values, and ignores case.
     assert_eq!(
         facets("hostname = db-1", &["outcome"], None, "DUP"),
-        (5, vec![(1, one(&["duplicate 3 Warning {}"]))])
+        (5, vec![(1, texts(&["duplicate 3 Warning {}"]))])
     );
+
+    // All 11 PIDs begin with 4 and count as distinct, although only the top three are listed.
     assert_eq!(facets("rule exists", &["proc.pid"], None, "4").1[0].0, 11);
+
+    // All alerts of db-1 have the same fingerprint.
     assert_eq!(
         store.fingerprints(&search("hostname = db-1")).unwrap(),
         ([Fingerprint(1)].into(), true)
     );
+
+    // A field that no alert has gives an empty facet.
     assert_eq!(
         facets("rule exists", &["proc.tty"], None, ""),
         (11, vec![(0, vec![])])

@@ -152,14 +152,20 @@ fn gaps_are_filled_from_members_that_have_gaps_themselves() {
 
 #[test]
 fn gap_is_given_up_only_when_all_members_have_responded() {
+    // This node and another member both lack alerts 11 to 20.
     let [own, other] = [(); 2].map(|()| member((1..=10).chain(21..=3_000), 500));
+    let page_size = 1_000;
     let missing =
         "10 alerts received between 1970-01-01T00:00:00.010Z and 1970-01-01T00:00:00.021Z"
             .to_owned();
-    let waiting = replica(&own, &[Some(&other), None]);
+
+    // Node 2 is down and may have the alerts. So the archive stops at the gap, and the repair
+    // waits.
+    let down = None;
+    let waiting = replica(&own, &[Some(&other), down]);
     let reason = "failed to ask node 2: it is down".to_owned();
     assert_eq!(
-        archive(&waiting, 1_000),
+        archive(&waiting, page_size),
         (
             (1..=10).collect(),
             Some(format!("waiting for {missing}: {reason}"))
@@ -173,25 +179,28 @@ fn gap_is_given_up_only_when_all_members_have_responded() {
         }
     );
 
+    // The archive also waits for a member that has applied only five alerts so far.
     let (directory, behind) = store_with(&ten()[..5], 5);
     let behind = (directory, Arc::new(behind));
     assert!(
-        archive(&replica(&own, &[Some(&behind)]), 1_000)
+        archive(&replica(&own, &[Some(&behind)]), page_size)
             .1
             .unwrap()
             .ends_with("node 1 has not applied these alerts yet")
     );
 
+    // If all members respond and none has the alerts, the archive skips the gap, which is lost.
     let lost = replica(&own, &[Some(&other)]);
     assert_eq!(
-        archive(&lost, 1_000),
+        archive(&lost, page_size),
         ((1..=10).chain(21..=3_000).collect(), None)
     );
     assert_eq!(repair(&lost), Repair::Lost { missing });
 
+    // A member that is down does not matter if another member has the alerts.
     let whole = member(1..=3_000, 500);
     assert_eq!(
-        archive(&replica(&own, &[None, Some(&whole)]), 1_000),
+        archive(&replica(&own, &[down, Some(&whole)]), page_size),
         ((1..=3_000).collect(), None)
     );
 }
@@ -304,7 +313,8 @@ fn one_other_alert_is_a_difference() {
 
 #[test]
 fn new_member_gets_the_alerts_of_both_clusters_after_a_restore() {
-    // The history has 1,000 alerts, the backup had 800, and the new cluster continues with 801.
+    // The history has 1,000 alerts, but the cluster is restored from a backup that had 800. So the
+    // new cluster numbers its alerts from 801 again, at a later time.
     let later = |number| Row {
         cursor: ArchiveCursor {
             received_at: UnixMillis(5_000),
@@ -319,6 +329,8 @@ fn new_member_gets_the_alerts_of_both_clusters_after_a_restore() {
         0
     );
     let restored = (directory, Arc::new(restored));
+
+    // A new member with an empty history copies the 1,000 old alerts and the 100 new ones.
     let (directory, new) = store_with(&[], 1);
     new.skip_to(later(900).cursor);
     let new = (directory, Arc::new(new));

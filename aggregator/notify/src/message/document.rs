@@ -210,7 +210,9 @@ fn summary_content(summary: &RateLimitSummary) -> ContentParts<'_> {
     }
 }
 
+/// Returns the parts of the document that are specific to a group of findings.
 fn group_content(group: &FindingGroup) -> ContentParts<'_> {
+    // Each finding is one alert. Duplicates are known only for the findings that are examples.
     let duplicates = group
         .spreads
         .iter()
@@ -688,6 +690,9 @@ mod tests {
                 },
             )
         };
+
+        // One sender invents 50 hosts with about 900 alerts each. Three other senders have one host
+        // each with about 100 alerts and a notification, and `db-1` has a single alert.
         summary.hosts = (0..50)
             .map(|n| host("noisy", format!("invented-{n:02}"), 900 - n, false))
             .collect();
@@ -697,6 +702,9 @@ mod tests {
         summary
             .hosts
             .extend([host("db-1", "db-1".to_owned(), 1, false)]);
+
+        // The first host of every sender comes before the second invented host. Hosts without a
+        // notification come first.
         let named =
             "invented-00:900 db-1:1 web-3:103 web-2:102 web-1:101 invented-01:899 invented-02:898";
         assert!(
@@ -704,6 +712,8 @@ mod tests {
             "{}",
             top_hosts(&summary)
         );
+
+        // Ten of the 54 hosts are named. With alerts of untracked hosts, the rest is a minimum.
         assert!(top_hosts(&summary).ends_with(" and 44 more"));
         summary.alerts_of_other_hosts = 7;
         assert!(top_hosts(&summary).ends_with(" and at least 44 more"));

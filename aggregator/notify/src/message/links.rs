@@ -289,6 +289,8 @@ mod tests {
             links.iter().map(|link| link.text).collect::<Vec<_>>(),
             ["Open", "Acknowledge", "Silence for 2 h"]
         );
+
+        // The token of the link "Acknowledge" is valid, and names the notification and the finding.
         let token = links[1]
             .url
             .strip_prefix("https://ui/base/actions/")
@@ -306,6 +308,7 @@ mod tests {
             }
         ));
 
+        // The token is rejected after it has expired, and with the key of another cluster.
         let later = notification.created_at.plus_ms(VALID_MS);
         assert_eq!(
             ActionLink::verify(token, &key, later),
@@ -315,6 +318,8 @@ mod tests {
             ActionLink::verify(token, &LinkKey([8; 32]), UnixMillis(0)),
             Err(LinkError::Invalid)
         );
+
+        // A token that was changed or invented is rejected.
         for forged in [
             format!("A{token}"),
             token.replacen('a', "b", 1),

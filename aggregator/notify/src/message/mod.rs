@@ -352,6 +352,8 @@ mod tests {
 
     #[test]
     fn message_describes_findings_groups_and_summaries() {
+        // A finding has the fields that have a value (`k8s.ns.name` has none), and links to its
+        // alert.
         let message = Message::new(&examples::finding(), Some("https://tiercel.example/"));
         assert_eq!(
             message.title,
@@ -375,6 +377,7 @@ mod tests {
         let link = "https://tiercel.example/alerts/5Dw8mHX2wYZfADG6WaEB0l-3-1-42";
         assert_eq!(message.link.as_deref(), Some(link));
 
+        // The link keeps the path of the external URL.
         let below_a_path =
             Message::new(&examples::finding(), Some("https://proxy.example/tiercel"))
                 .link
@@ -383,6 +386,8 @@ mod tests {
             below_a_path.starts_with("https://proxy.example/tiercel/alerts/"),
             "{below_a_path}"
         );
+
+        // A rate-limit summary links to a search for its rule.
         let search = "https://ui/alerts?q=rule%20%3D%20%22Read%20sensitive%20file%22";
         assert_eq!(
             Message::new(&examples::summary(), Some("https://ui"))
@@ -391,6 +396,7 @@ mod tests {
             Some(search)
         );
 
+        // The titles of a group and of a summary count the alerts. Without a URL there is no link.
         let group = Message::new(&examples::group(), None);
         assert_eq!(
             (&*group.title, group.link),
@@ -429,6 +435,8 @@ mod tests {
                 .map(|field| &*field.value);
             assert_eq!(sender, expected);
         };
+
+        // The alert is from the host `web-1`, so only the agent of that name is not shown.
         check(SenderKind::Agent, "web-1", "syscall", None);
         check(
             SenderKind::Agent,
@@ -442,6 +450,8 @@ mod tests {
             "syscall",
             Some("http_input 10.0.0.5"),
         );
+
+        // An alert with the source `internal` always shows its sender.
         check(SenderKind::Agent, "web-1", "internal", Some("agent web-1"));
         check(SenderKind::Cluster, "", "internal", Some("cluster"));
     }

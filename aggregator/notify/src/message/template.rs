@@ -531,6 +531,8 @@ mod tests {
 
     #[test]
     fn failed_template_is_replaced_by_the_default_text_and_reported_once() {
+        // The template fails only in attempt 3, so it passes the check with examples at
+        // compilation.
         let text = Some("{% if tiercel.attempt == 3 %}{{ rule.unknown() }}{% endif %}");
         let templates = MessageTemplates::compile(
             "{{ text }}",
@@ -546,6 +548,8 @@ mod tests {
                 ..examples::finding()
             },
         );
+
+        // The failure gives the default text and a warning, which can be taken only once.
         assert_eq!(templates.take_warning(), None);
         assert_eq!(
             templates.render(&notification).unwrap(),

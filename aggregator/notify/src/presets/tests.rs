@@ -77,8 +77,7 @@ fn events() -> [NotificationEvent; 4] {
     ]
 }
 
-/// The requests are stored, so that a change of any of them is seen. The signatures of links are
-/// omitted.
+/// Compares the request of each preset with `tests/presets.txt`, so that every change is seen.
 #[tokio::test]
 async fn every_preset_sends_its_request() {
     let mut text = String::new();
@@ -88,6 +87,8 @@ async fn every_preset_sends_its_request() {
             ..examples::finding()
         };
         let (head, body) = send(preset, &notification).await;
+
+        // The signed token of each action link is replaced by `TOKEN`.
         let mut parts = body.split("/actions/");
         let mut body = parts.next().unwrap().to_owned();
         for part in parts {
@@ -171,8 +172,9 @@ fn parse_markdown(text: &str) -> (String, Vec<String>) {
     (shown, markup)
 }
 
-/// Lists each place that gets a value unescaped, so that a person has to confirm that its service
-/// shows plain text there.
+/// Sends an alert full of markup through each notifying preset. The snapshot lists the JSON keys
+/// that get the markup unescaped (`*` is an item of an array), so that a person has to confirm that
+/// the service shows plain text there.
 #[tokio::test]
 async fn values_of_an_alert_never_become_markup() {
     let Content::Finding(finding) = examples::finding().content else {
@@ -210,6 +212,8 @@ async fn values_of_an_alert_never_become_markup() {
     {
         let has_text = preset.keys().iter().any(|(key, _)| key == "text");
         let mut places = std::collections::BTreeSet::new();
+
+        // Each preset runs with its default text, and with a custom `text` if it has that option.
         for options in [&[][..], &["text: '{{ output }}'"]]
             .into_iter()
             .take(1 + usize::from(has_text))
@@ -224,6 +228,8 @@ async fn values_of_an_alert_never_become_markup() {
                 "",
             );
             let is_markdown = preset.file.markup == Markup::Markdown;
+
+            // In Markdown, the reader must see the hostile output exactly as it was written.
             assert!(
                 !is_markdown
                     || texts
@@ -280,8 +286,9 @@ async fn values_of_an_alert_never_become_markup() {
     .assert_eq(&unescaped);
 }
 
-/// Behaves as the documentation of the services says: stores messages, incidents and alerts with
-/// their text and status, and rejects everything that is not documented.
+/// Fakes Slack, Telegram, `PagerDuty`, Opsgenie and Alertmanager as their documentation describes
+/// them, and rejects every other request. `stored` has the text or status of each message, incident
+/// or alert by its ID.
 fn answer(
     request: &Parts,
     body: &Value,
@@ -313,6 +320,7 @@ fn answer(
         }
     };
     match path {
+        // Slack: a new message, a reply in a thread, or an update of a message.
         "/api/chat.postMessage" | "/api/chat.update" => {
             let keys = [
                 "channel",
@@ -338,6 +346,8 @@ fn answer(
             } else {
                 format!("{}.5", stored.len())
             };
+
+            // Updates and replies must use the ID of the channel from the first response.
             let is_known = path.ends_with("update") || !thread.is_empty();
             if text("/channel") != if is_known { "C1" } else { "#security" } {
                 return Ok(json!({"ok": false, "error": "channel_not_found"}));
@@ -349,6 +359,8 @@ fn answer(
             stored.insert(id.clone(), attachment);
             return Ok(json!({"ok": true, "channel": "C1", "ts": id, "message": {}}));
         }
+
+        // Telegram: an edit must name an existing message.
         "/botmy-token/sendMessage" | "/botmy-token/editMessageText" => {
             let is_edit = path.ends_with("Text");
             let id = if is_edit {
@@ -371,6 +383,7 @@ fn answer(
             );
             return Ok(json!({"ok": true, "result": {"message_id": id, "chat": {}}}));
         }
+        // PagerDuty: only a triggered incident can be acknowledged or resolved.
         "/v2/enqueue" => {
             check(text("/routing_key") == "pagerduty-key" && !text("/dedup_key").is_empty())?;
             let is_trigger = text("/event_action") == "trigger";
@@ -384,10 +397,12 @@ fn answer(
             })?;
             stored.insert(text("/dedup_key"), text("/event_action"));
         }
+        // Opsgenie: a new alert.
         "/v2/alerts" => {
             check(authorization == "GenieKey opsgenie-key" && text("/message").len() <= 130)?;
             stored.insert(text("/alias"), "open".to_owned());
         }
+        // Alertmanager: the labels identify an alert, and an end in the past resolves it.
         "/api/v2/alerts" => {
             let ends_at: jiff::Timestamp = text("/0/endsAt").parse().unwrap();
             let is_resolved = ends_at <= jiff::Timestamp::now();
@@ -396,6 +411,7 @@ fn answer(
                 if is_resolved { "resolved" } else { "active" }.to_owned(),
             );
         }
+        // Opsgenie: an existing alert is acknowledged or closed.
         _ => {
             let (alias, action) = path
                 .strip_prefix("/v2/alerts/")
@@ -435,9 +451,12 @@ async fn finding_is_one_message_or_incident() {
         let preset = all().iter().find(|preset| preset.name == name).unwrap();
         let (_secrets, receivers) = from_example(preset, &url, &[]);
         let notifier = receivers.get("test").unwrap();
+
+        // One finding goes through all events. `reference` is the service's ID of its message.
         let mut reference = None;
         writeln!(text, "{name}").unwrap();
         for event in [NotificationEvent::Alert].into_iter().chain(events()) {
+            // Acknowledgements and resolutions are also replies in the thread of the message.
             let is_noticed = !matches!(event, NotificationEvent::Alert | NotificationEvent::Open);
             let thread = reference.clone().filter(|_| is_noticed);
             let notification = Notification {
@@ -463,7 +482,8 @@ async fn finding_is_one_message_or_incident() {
             )
             .unwrap();
         }
-        // It comes again after it was resolved.
+
+        // The finding recurs after it was resolved. Only Telegram gives it a new reference.
         let notification = Notification {
             thread: reference.clone(),
             ..examples::finding()
@@ -488,6 +508,9 @@ async fn finding_is_one_message_or_incident() {
             assert_eq!(stored.lock().unwrap().len(), 1);
         }
     }
+
+    // Each line has an event, and then all that the service stores after it. For Slack and
+    // Telegram, that is the first line of each message with its status in brackets.
     expect_test::expect![[r#"
         slack
           alert: Warning: Read sensitive file on web-1 (5 alerts) []
@@ -550,7 +573,9 @@ async fn alertmanager_has_one_alert_for_each_open_finding_with_server() {
     };
     let [alert, .., resolved] = events();
     let mut references = BTreeMap::new();
-    // Two findings with the same rule and host.
+
+    // Findings 1 and 2 have the same rule and host. Each step has the number of a finding, its
+    // event, and how many alerts Alertmanager must have afterwards.
     for (number, event, active) in [
         (1, &alert, 1),
         (1, &alert, 1),
@@ -631,7 +656,8 @@ async fn collector_accepts_logs_and_traces_with_server() {
         .await
         .unwrap();
     }
-    // The collector checks what it receives.
+
+    // The collector rejects the format of another preset, so its acceptance above proves something.
     let other = archive(
         "victorialogs",
         &format!("url: 'http://127.0.0.1:{port}/v1/logs'"),
@@ -677,6 +703,8 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
             "{error}"
         );
     };
+
+    // A wrong password and a missing table are errors after which the alerts are sent again.
     check(archive.store(&alerts).await.unwrap_err(), "Wrong password");
     fs::write(&password, "right").unwrap();
     check(
@@ -684,6 +712,7 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
         "falco doesn't exist",
     );
 
+    // The table is created, and the same batch is stored twice.
     let client: HttpOptions = serde_json::from_value(json!({
         "url": format!("http://127.0.0.1:{port}"), "basic_auth": {"username": "default", "password_file": password},
     }))
@@ -706,10 +735,14 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
     for _ in 0..2 {
         assert_eq!(archive.store(&alerts).await.unwrap(), []);
     }
+
+    // The batch fails with any message while the server is down, and succeeds after a restart.
     drop(server);
     check(archive.store(&alerts).await.unwrap_err(), "");
     let _server = Server::start("clickhouse-server", [&config], port).unwrap();
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
+
+    // Despite three successful requests, each alert is one row.
     let rows =
         query("SELECT alert_id, tags, rule FROM falco FINAL ORDER BY alert_id".to_owned()).await;
     let row = |sequence| {
@@ -721,8 +754,9 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
     assert_eq!(rows, row(1) + &row(2));
 }
 
-/// The server of Debian has only the API of version 1.
 /// Tests `influxdb` against the real server (version 1).
+///
+/// The server of Debian has only the API of version 1.
 #[tokio::test]
 async fn influxdb_stores_each_alert_once_with_server() {
     let directory = tempfile::tempdir().unwrap();
@@ -763,6 +797,8 @@ async fn influxdb_stores_each_alert_once_with_server() {
         "influxdb",
         &format!("url: 'http://127.0.0.1:{port}/write?db=falco'"),
     );
+
+    // The second alert has characters that are special in the line protocol of InfluxDB.
     let alert = examples::archived(1);
     let hostile = Alert {
         rule: "a, b=\"c\\".into(),
@@ -776,6 +812,8 @@ async fn influxdb_stores_each_alert_once_with_server() {
             ..alert
         },
     ];
+
+    // A repeated batch adds no rows. The backslash at the end of the rule has become a slash.
     for _ in 0..2 {
         assert_eq!(archive.store(&alerts).await.unwrap(), []);
     }
@@ -839,6 +877,8 @@ async fn payloads_agree_with_falcosidekick() {
             path.display()
         ));
     };
+
+    // The file has an input alert, and what falcosidekick sends for it to each service.
     let facts: Value = serde_json::from_str(&text).unwrap();
     let alert = Arc::new(Alert::from_falco_json(&facts["input"].to_string()).unwrap());
     let notification = |content| Notification {
@@ -854,6 +894,8 @@ async fn payloads_agree_with_falcosidekick() {
         suppressed_before: 0,
         ..finding
     };
+
+    // Each receiver sends the same alert. Its body must agree at the JSON pointers in `COMPATIBLE`.
     let mut differences = String::new();
     for (name, pointers) in COMPATIBLE {
         let kind = crate::registry::kinds()
@@ -934,7 +976,8 @@ async fn answered(preset: &Preset, response: &'static str) -> Result<(), String>
     result.map_err(|error| error.to_string())
 }
 
-/// The responses are from the documentation of the services. Each failure contains `why`.
+/// Each case has a preset, a successful response and a failed response, both from the documentation
+/// of the service. The reason of each failure is `why`, which must appear in the error.
 #[tokio::test]
 async fn failure_in_a_response_with_status_200_is_a_failure() {
     let cases = [
@@ -998,6 +1041,8 @@ async fn failure_in_a_response_with_status_200_is_a_failure() {
             r#"{"error": "why"}"#,
         ),
     ];
+
+    // The cases cover exactly the presets that look for errors in responses.
     let with_errors = all().iter().filter(|preset| !preset.file.error.is_empty());
     assert!(
         with_errors
@@ -1013,6 +1058,8 @@ async fn failure_in_a_response_with_status_200_is_a_failure() {
             "{name}"
         );
     }
+
+    // A response without any sign of failure is a success.
     for (name, ..) in cases {
         for response in ["", "{}", "OK"] {
             assert_eq!(
@@ -1022,6 +1069,8 @@ async fn failure_in_a_response_with_status_200_is_a_failure() {
             );
         }
     }
+
+    // A response of the wrong shape is a failure, and so is the login page of a proxy.
     let nonsense = answered(preset("openobserve"), r#"{"status": 200}"#).await;
     assert!(nonsense.is_err_and(|error| error.contains("an unexpected response")));
     for preset in all() {
@@ -1040,6 +1089,9 @@ async fn group_has_the_labels_that_its_findings_share() {
     let Content::Group(group) = &mut notification.content else {
         unreachable!("it is a group")
     };
+
+    // The group has findings on two resources. Its example alert gets a custom field, which all
+    // findings share, and the name of a pod, which must not become a label of the group.
     let fields = &mut Arc::make_mut(&mut group.spreads[0].example.as_mut().unwrap().alert).fields;
     *fields = ["cluster", "k8s.pod.name"]
         .map(|name| (name.into(), tiercel_alert::FieldValue::Text("a".into())))
@@ -1128,6 +1180,8 @@ async fn values_in_an_own_body_are_escaped_for_the_service() {
 async fn labels_and_bodies_can_be_overridden() {
     let (url, seen) = serve();
     let last = || serde_json::from_str::<Value>(&seen.lock().unwrap().pop().unwrap().1).unwrap();
+
+    // Labels can be removed with an empty text, replaced and added.
     let labels = r#"labels: {tags: '', hostname: 'on {{ hostname }}', uid: "{{ output_fields['user.loginuid'] }}"}"#;
     testing::store(&*archive("loki", &format!("url: '{url}', {labels}")), [1])
         .await
@@ -1136,6 +1190,8 @@ async fn labels_and_bodies_can_be_overridden() {
         r#"{"hostname":"on web-1","priority":"Warning","rule":"Read sensitive file","source":"syscall","uid":"1000"}"#
     ]]
     .assert_eq(&last()["streams"][0]["stream"].to_string());
+
+    // The body of an archive is rendered for the whole batch.
     testing::store(
         &*archive(
             "loki",
@@ -1146,6 +1202,8 @@ async fn labels_and_bodies_can_be_overridden() {
     .await
     .unwrap();
     assert_eq!(last(), 2);
+
+    // The body of a notifier can use the options of its preset.
     let (_secrets, receivers) = from_example(
         preset("pagerduty"),
         &url,
@@ -1155,6 +1213,8 @@ async fn labels_and_bodies_can_be_overridden() {
         .await
         .unwrap();
     assert_eq!(last(), json!(["pagerduty-key", "Read sensitive file"]));
+
+    // The body of a `webhook` is rendered for each alert of the batch.
     testing::store(
         &*archive(
             "webhook",
@@ -1165,6 +1225,8 @@ async fn labels_and_bodies_can_be_overridden() {
     .await
     .unwrap();
     assert_eq!(last(), json!(["web-1", "web-1"]));
+
+    // `cloudevents` sends one request for each alert. `last` takes the newest request first.
     testing::store(&*archive("cloudevents", &format!("url: '{url}'")), [1, 2])
         .await
         .unwrap();
@@ -1204,6 +1266,8 @@ async fn webhook_has_the_body_of_alertmanager_with_server() {
     let Some(_server) = Server::start("prometheus-alertmanager", options.split(' '), port) else {
         return;
     };
+
+    // Alertmanager gets the labels and annotations of our body as an alert, and calls the webhook.
     let ours: Value = serde_json::from_str(
         &send(preset("alertmanager_webhook"), &examples::finding())
             .await
@@ -1225,6 +1289,8 @@ async fn webhook_has_the_body_of_alertmanager_with_server() {
         );
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
+
+    // Both bodies have the same keys and types, and the same values at the keys below.
     let theirs: Value = serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap();
     assert_eq!(shape(&ours), shape(&theirs));
     for key in [
@@ -1237,6 +1303,8 @@ async fn webhook_has_the_body_of_alertmanager_with_server() {
     ] {
         assert_eq!(ours.pointer(key), theirs.pointer(key), "{key}");
     }
+
+    // For a group, our body has the labels of the group and counts the seven omitted findings.
     let group: Value = serde_json::from_str(
         &send(preset("alertmanager_webhook"), &examples::group())
             .await

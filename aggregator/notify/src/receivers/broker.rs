@@ -228,6 +228,8 @@ impl<B: Broker> BrokerArchive<B> {
         connected.with_context(|| format!("failed to connect to {}", self.broker.brokers()))
     }
 
+    /// Publishes alerts over the previous connection, or over a new one if that was idle for too
+    /// long. Returns the alerts that were rejected for good.
     async fn publish(&self, alerts: &[ArchiveAlert]) -> Result<Vec<RejectedAlert>, DeliveryError> {
         let mut messages = Vec::new();
         let mut rejected = Vec::new();

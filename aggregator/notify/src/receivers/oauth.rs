@@ -103,6 +103,7 @@ impl OAuthTokenSource {
         Ok((response.access_token().secret().clone(), kept))
     }
 
+    /// Requests an access token with the refresh token, or else with the client credentials.
     async fn request(&self, auth_type: AuthType) -> anyhow::Result<BasicTokenResponse> {
         let OAuthOptions {
             token_url,

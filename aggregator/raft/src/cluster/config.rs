@@ -133,6 +133,9 @@ mod tests {
             snapshot: SnapshotTriggers::default(),
             checksum_interval: Duration::from_secs(300),
         };
+
+        // A follower of openraft waits for the lease, which is openraft's `election_timeout_max`,
+        // and then for a random timeout. The sum must span the configured 2,000 to 3,000 ms.
         let settings = config.build().unwrap();
         let lease = settings.election_timeout_max;
         assert_eq!(
@@ -142,6 +145,8 @@ mod tests {
             ),
             (2000, 3000)
         );
+
+        // A node that bootstraps the cluster must be one of its members.
         config.node = 2;
         let error = config.build().unwrap_err().to_string();
         assert_eq!(

@@ -228,6 +228,8 @@ impl SnapshotScheduler {
         }
     }
 
+    /// Purges the log after a finished snapshot, and requests the next snapshot once enough entries
+    /// or bytes have been added.
     async fn round(&mut self) -> Result<(), openraft::error::Fatal<u64>> {
         let metrics = self.raft.metrics().borrow().clone();
         let Some(applied) = metrics.last_applied.map(|id| id.index) else {

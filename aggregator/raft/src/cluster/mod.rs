@@ -398,8 +398,9 @@ impl Cluster {
         written
     }
 
-    /// Forwards batches to the leader. It stops waiting when another leader is elected, because a
-    /// host that has lost its power does not close its connections.
+    /// Forwards batches of alerts to the leader and waits for its reply. The wait ends early if
+    /// another leader is elected: an old leader that has lost power does not close its connections,
+    /// so the request would otherwise hang until its timeout.
     pub async fn forward_batches(
         &self,
         leader: (NodeId, Member),

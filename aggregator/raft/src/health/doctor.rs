@@ -366,6 +366,8 @@ mod tests {
         check_with(nodes, |_| {}, expected);
     }
 
+    /// Asserts the warnings for `nodes` in a cluster of three voters that node 1 leads, after
+    /// `change` has modified the status of that cluster.
     #[track_caller]
     fn check_with(
         nodes: &BTreeMap<NodeId, PeerStatus>,
@@ -402,6 +404,8 @@ mod tests {
     #[test]
     fn warning_names_the_member_that_needs_attention() {
         let nodes: BTreeMap<_, _> = [1, 2, 3].map(well).into();
+
+        // Both other clocks seem 7.2 s ahead, so the clock of node 1 itself is blamed.
         let mut own_clock_is_wrong = nodes.clone();
         own_clock_is_wrong
             .iter_mut()
@@ -412,6 +416,7 @@ mod tests {
             &["the clock of node 1 is 7 s behind: check its time synchronisation"],
         );
 
+        // Node 3 is only a learner, which leaves two voters.
         check_with(
             &nodes,
             |status| status.members[2].is_voter = false,
@@ -420,10 +425,14 @@ mod tests {
                 "2 voters tolerate no failure: an even number of voters tolerates no more failures than one voter less",
             ],
         );
+
+        // Node 3 is unreachable, which does not matter if node 1 is the only member.
         let mut down = nodes.clone();
         let refused = "tcp connect error: failed to connect to 3:5051: connection refused";
         down.get_mut(&3).unwrap().response = Err(WireError::new(ErrorCode::Unavailable, refused));
         check_with(&down, |status| status.members.truncate(1), &[]);
+
+        // All three voters respond, but none of them leads.
         check_with(
             &nodes,
             |status| status.leader = None,
@@ -432,6 +441,8 @@ mod tests {
              other's Raft address",
             ],
         );
+
+        // Node 4 was added, but has not used its join token.
         check_with(
             &nodes,
             |status| {
@@ -445,6 +456,8 @@ mod tests {
             },
             &["node 4 (four) was added, but has not joined: start it with its join token"],
         );
+
+        // Node 2 is quarantined while node 3 is unreachable, so the quorum is lost.
         down.get_mut(&2)
             .unwrap()
             .response
@@ -465,11 +478,16 @@ mod tests {
     fn what_is_well_is_not_mentioned_and_what_is_not_is() {
         let mut nodes: BTreeMap<_, _> = [1, 2, 3].map(well).into();
         check(&nodes, &[]);
+
+        // The clock of node 2 is wrong.
         nodes.get_mut(&2).unwrap().clock_skew_ms = -7_200;
         check(
             &nodes,
             &["the clock of node 2 is 7 s behind: check its time synchronisation"],
         );
+
+        // Node 2 is unreachable, and components fail on nodes 1 and 3. The receiver that fails on
+        // both nodes is mentioned once.
         nodes.get_mut(&2).unwrap().response =
             Err(WireError::new(ErrorCode::Unavailable, "connection refused"));
         let failed = |name: &str| tiercel_health::Component {
@@ -501,6 +519,8 @@ mod tests {
                 "backups of node 3: failed since 1970-01-01T00:00:00.000Z: no space left",
             ],
         );
+
+        // The components recover, and only the warnings about node 2 remain.
         nodes
             .values_mut()
             .flat_map(|it| &mut it.response)

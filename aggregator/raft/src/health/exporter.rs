@@ -25,9 +25,10 @@ const CLAIM_TIMEOUT: Duration = Duration::from_mins(5);
 const ISOLATION_MAX_MS: u64 = 30_000;
 
 impl Cluster {
-    /// Returns whether this member exports the counters in this scrape. `target` is the address
-    /// that the client has requested. Members with the same target are behind a load balancer, so
-    /// all of them may export.
+    /// Decides whether this member exports the counters of the cluster in this scrape of the
+    /// metrics. The member with the oldest claim exports them, unless it is cut off from the
+    /// cluster. `target` is the address that the client has requested. Members with the same target
+    /// are behind a load balancer, so all of them may export.
     pub async fn claim_export(&self, target: &str) -> bool {
         let node = self.node();
         let known = self.exporter_claim();

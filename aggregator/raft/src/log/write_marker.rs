@@ -33,7 +33,9 @@ impl WriteMarker {
             .open(path)?;
 
         let mut found = [0; MARKER_BYTES];
-        // A new marker is empty.
+
+        // The marker has the disk ID (16 bytes), the number of writes and a checksum. A new marker
+        // is empty, so reading it fails.
         let is_read = file.read_exact_at(&mut found, 0).is_ok();
         let number = u64::from_be_bytes(
             *found[16..]

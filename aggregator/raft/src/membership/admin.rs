@@ -227,6 +227,7 @@ impl Cluster {
         ))
     }
 
+    /// Makes the learner `new` a voter and removes the voter `old`, in one change.
     async fn replace(
         &self,
         by: &Author,
@@ -251,6 +252,7 @@ impl Cluster {
             ));
         }
 
+        // A leader does not remove itself. `step_aside` fails, so that the next leader retries.
         if old == self.node() {
             self.step_aside(by, Some(old)).await?;
         }
@@ -300,6 +302,7 @@ impl Cluster {
             ));
         }
 
+        // A leader does not remove itself. `step_aside` fails, so that the next leader retries.
         if node == self.node() {
             self.step_aside(by, Some(node)).await?;
         }

@@ -104,6 +104,8 @@ mod tests {
                 completions,
             }
         };
+
+        // The error text sets the size of the command. Its other fields need at most 64 bytes.
         assert!(encode_command(FORMAT, &command(COMMAND_BYTES_MAX - 64)).is_ok());
         assert!(encode_command(FORMAT, &command(COMMAND_BYTES_MAX)).is_err());
     }

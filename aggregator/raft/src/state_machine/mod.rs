@@ -191,6 +191,8 @@ impl StateMachine {
         clippy::result_large_err,
         reason = "the type of the error belongs to openraft, and the process ends with it"
     )]
+    /// Applies one log entry to the state. Returns its reply, its records for the history, and
+    /// whether it has made a notification pending.
     fn apply_one(&self, entry: Entry) -> Result<EntryOutput, StorageError> {
         let command = match &entry.payload {
             EntryPayload::Normal(encoded) => Some(

@@ -280,6 +280,7 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Contents, SnapshotErro
         fault,
     };
 
+    // The header has eight magic bytes and a CRC-32 of the payload.
     let (header, payload) = bytes
         .split_at_checked(HEADER_BYTES)
         .ok_or_else(|| damaged("truncated header".to_owned()))?;
@@ -290,6 +291,7 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Contents, SnapshotErro
         return Err(damaged("checksum mismatch".to_owned()));
     }
 
+    // The payload has the format, the release that wrote it, the metadata and the state.
     let decoded = |error: postcard::Error| damaged(error.to_string());
     let (format, rest) = payload
         .split_first_chunk()

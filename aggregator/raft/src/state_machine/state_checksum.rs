@@ -166,6 +166,7 @@ mod tests {
 
     #[test]
     fn checksum_finds_a_single_bit_that_differs() {
+        // Three arbitrary alerts give the state some content.
         let mut state = State::default();
         let alerts = (1..=3).map(|fingerprint| {
             Item::Alert(StoredAlert {
@@ -203,11 +204,14 @@ mod tests {
             checksum(&state).unwrap(),
             postcard::to_stdvec(&state).unwrap(),
         );
+
+        // Each bit of the encoded state is flipped in turn, and the checksum must change.
         let mut found = 0;
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            // Others would not be a state at all.
+
+            // Many flips give bytes that cannot be decoded, and these have no checksum to compare.
             if let Ok(state) = postcard::from_bytes::<State>(&flipped) {
                 assert_ne!(
                     checksum(&state).ok(),
@@ -218,6 +222,8 @@ mod tests {
                 found += 1;
             }
         }
+
+        // The test is only meaningful if enough flips could be decoded.
         assert!(
             found > bytes.len(),
             "only {found} bits of {} bytes were looked at",

@@ -139,7 +139,11 @@ async fn start(data: &Path) -> Option<String> {
 
 #[tokio::test]
 async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
+    // A damage changes the files in `data`. `early` is an old backup of the same node, and `other`
+    // has the files of another node. The helpers select files by a prefix of their path.
     type Damage = fn(data: &Path, early: &Path, other: &Path);
+
+    // Each row ends with a part of the expected error. The empty text means that the node starts.
     let starts = "";
     let lost = "log.redb is missing or empty, but ";
     let damaged = "log.redb is damaged: ";
@@ -234,6 +238,8 @@ async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
             "checksum mismatch; ",
         ),
     ];
+
+    // The two nodes wrote their logs in different terms, 2 and 3.
     let (node, other) = (stopped_node(2).await, stopped_node(3).await);
     for (what, damage, expected) in table {
         let data = tempfile::tempdir().unwrap();

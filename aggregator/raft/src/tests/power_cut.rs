@@ -54,6 +54,8 @@ struct History {
 }
 
 impl History {
+    /// Chooses a random operation and records what the log must contain after it. Of ten
+    /// operations, about one truncates, one purges, two vote and six append.
     fn next_act(&mut self, random: &mut StdRng) -> Act {
         let act = match random.random_range(0..10) {
             0 if self.entries.len() > 1 => {
@@ -88,6 +90,7 @@ impl History {
         act
     }
 
+    /// Returns the next log entry. Only its random size matters, not the meaning of its command.
     fn entry(&mut self, random: &mut StdRng) -> Entry {
         let reason = "x".repeat(random.random_range(0..9_000)).into();
         let batches = vec![Batch {
@@ -139,7 +142,8 @@ async fn contents(log: &mut LogStore) -> Contents {
     }
 }
 
-/// Returns whether the cut came before the end of the history.
+/// Runs random operations on a log until its disk loses power, and checks that the reopened log has
+/// lost no acknowledged operation. Returns whether the disk failed before the operations ended.
 async fn check(seed: u64) -> bool {
     let random = &mut StdRng::seed_from_u64(seed);
     let disk = Disk::default();
@@ -169,6 +173,7 @@ async fn check(seed: u64) -> bool {
     let found = disk.cut_power(random);
     drop(log);
 
+    // The log must be as it was after the last acknowledged operation, or after a later one.
     let mut log = LogStore::open_on(found, 1).unwrap();
     let found = contents(&mut log).await;
     let possible = &history.versions[acknowledged..];
@@ -194,7 +199,8 @@ async fn check(seed: u64) -> bool {
         .unwrap()
         .last_log_id
         .map_or(1, |last| last.index + 1);
-    log.blocking_append([openraft::testing::blank_ent(99, 1, next)])
+    let later_term = 99;
+    log.blocking_append([openraft::testing::blank_ent(later_term, 1, next)])
         .await
         .unwrap();
     log.close().await.unwrap();
@@ -228,6 +234,9 @@ fn snapshot(index: u64) -> snapshot::Contents {
 #[test]
 fn newest_finished_snapshot_survives_a_power_cut_at_every_moment() {
     let folder = tempfile::tempdir().unwrap();
+
+    // The journal records each step on the file system while three snapshots are stored. `finished`
+    // has the number of steps after which each snapshot was complete, and its log index.
     let mut finished = vec![(0, None)];
     let journal = Journal::record(folder.path(), |steps| {
         let snapshots = SnapshotFolder::open(folder.path()).unwrap();
@@ -241,6 +250,9 @@ fn newest_finished_snapshot_survives_a_power_cut_at_every_moment() {
         "create, write, sync, rename and sync the folder; saw {} steps",
         journal.steps()
     );
+
+    // Power is cut after each number of steps, 20 times with random losses of unsynced data. The
+    // snapshot that is left must be at least as new as the last finished one.
     let random = &mut StdRng::seed_from_u64(1);
     for steps in (0..=journal.steps()).flat_map(|steps| [steps; 20]) {
         let left = tempfile::tempdir().unwrap();

@@ -86,6 +86,8 @@ async fn log_is_the_same_after_a_restart() {
     let path = folder.path().join("log.redb");
     let mut log = LogStore::open(&path, 1).unwrap();
     let disk = log.disk();
+
+    // Of 20 entries, 6 to 15 remain. The arguments of `log_id` are term, node and index.
     log.blocking_append(blanks(1..=20)).await.unwrap();
     log.truncate(log_id(2, 1, 16)).await.unwrap();
     log.purge(log_id(2, 1, 5)).await.unwrap();
@@ -129,7 +131,8 @@ async fn append_to_a_peer_is_bounded_by_bytes_and_never_empty() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("log.redb");
     let mut log = LogStore::open(&path, 1).unwrap();
-    // Each entry has about 400 kB: a membership of that size replaces a large batch.
+
+    // Each entry has about 400 kB. A membership with many nodes stands in for a large batch.
     let large = |index| {
         let nodes = (0..100_000).collect();
         membership_ent(2, 1, index, vec![nodes])
@@ -137,9 +140,13 @@ async fn append_to_a_peer_is_bounded_by_bytes_and_never_empty() {
     log.blocking_append((1..=6).map(large).collect::<Vec<_>>())
         .await
         .unwrap();
+
+    // A read of all six entries from memory returns at least the first entry, but not all.
     let read = log.limited_get_log_entries(1, 7).await.unwrap();
     assert!((1..6).contains(&read.len()), "{} entries", read.len());
     assert_eq!(read[0].log_id.index, 1);
+
+    // After a restart, reads from the file have the same limit.
     log.close().await.unwrap();
     drop(log);
     let mut log = LogStore::open(&path, 1).unwrap();
@@ -181,6 +188,8 @@ async fn state_is_the_same_after_a_restart_from_its_snapshot() {
         .apply([membership_ent(1, 1, 1, vec![[1, 2].into()]), tick(2, 500)])
         .await
         .unwrap();
+
+    // Entry 3 is applied after the snapshot has begun, so the snapshot must not contain it.
     let mut builder = machine.get_snapshot_builder().await;
     machine.apply([tick(3, 900)]).await.unwrap();
     builder.build_snapshot().await.unwrap();
@@ -194,6 +203,8 @@ async fn state_is_the_same_after_a_restart_from_its_snapshot() {
     );
     assert_eq!(membership.voter_ids().collect::<Vec<_>>(), [1, 2]);
     assert_eq!(restarted.shared().read().state.now(), UnixMillis(500));
+
+    // After entry 3 is applied again, the restarted state equals the original one.
     restarted.apply([tick(3, 900)]).await.unwrap();
     let [restarted, original] =
         [restarted, machine].map(|it| postcard::to_stdvec(&it.shared().read().state).unwrap());
@@ -231,6 +242,8 @@ async fn log_with_a_flipped_bit_or_without_its_end_is_rejected_or_whole() {
     let bytes = std::fs::read(&path).unwrap();
     // Most of the file consists of empty pages, so only bytes other than zero are changed.
     let places: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
+
+    // In about 200 places, a flipped bit must give an error or leave the contents unchanged.
     let mut rejected = 0;
     for at in places.iter().step_by(places.len() / 200 + 1) {
         let mut flipped = bytes.clone();
@@ -242,6 +255,8 @@ async fn log_with_a_flipped_bit_or_without_its_end_is_rejected_or_whole() {
         }
     }
     assert!(rejected > 0, "no flip hit anything");
+
+    // The same holds for a file that has lost half, its last page, or almost everything.
     for length in [bytes.len() / 2, bytes.len() - 4096, 100] {
         std::fs::write(&damaged, &bytes[..length]).unwrap();
         let read = read_log(&damaged).await;

@@ -78,6 +78,8 @@ enum Call {
 }
 
 impl Connection {
+    /// Sends a Raft message to the peer and decodes its response, within the time limit of
+    /// `option`.
     async fn call<T: DeserializeOwned>(
         &mut self,
         call: Call,

@@ -98,6 +98,7 @@ pub(crate) async fn probe_peers_with(
     join_all(probes).await.into_iter().collect()
 }
 
+/// Asks one peer for its status, and measures the round trip and how far its clock is ahead.
 async fn probe_peer(
     peers: &Peers,
     address: &str,

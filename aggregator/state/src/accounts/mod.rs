@@ -568,8 +568,8 @@ impl Accounts {
         Ok(change)
     }
 
-    /// Starts a session. Adds the user at the first login, and updates permissions and name at
-    /// each.
+    /// Starts a session for a user of an OIDC provider. The first login adds the user, and every
+    /// login updates the user's permissions and name.
     fn log_in_with_oidc(
         &mut self,
         user: &Text,
@@ -665,6 +665,9 @@ mod tests {
     fn sessions_end_when_user_or_password_changes() {
         let user = Text::from("ada");
         let access = Access::default();
+
+        // Each of these changes ends the session `SECRET`, but leaves the API token valid.
+        let token = [2; 32];
         for change in [
             AccountChange::UpdateUser {
                 user: user.clone(),
@@ -697,10 +700,12 @@ mod tests {
             let user = accounts.get("ada").unwrap();
             assert_eq!(user.authenticate(&SECRET, NOW), None, "{change:?}");
             assert!(
-                user.authenticate(&[2; 32], NOW).is_some(),
+                user.authenticate(&token, NOW).is_some(),
                 "tokens stay valid: {change:?}"
             );
         }
+
+        // Disabling the user makes the token invalid too.
         let mut accounts = accounts();
         let disable = AccountChange::UpdateUser {
             user,
@@ -708,10 +713,7 @@ mod tests {
             is_disabled: true,
         };
         accounts.apply(disable, NOW).unwrap();
-        assert_eq!(
-            accounts.get("ada").unwrap().authenticate(&[2; 32], NOW),
-            None
-        );
+        assert_eq!(accounts.get("ada").unwrap().authenticate(&token, NOW), None);
     }
 
     #[test]
@@ -724,7 +726,11 @@ mod tests {
                 .authenticate(&SECRET, at)
                 .is_some()
         };
+
+        // An unused session ends after the idle time.
         assert!(!is_valid(&accounts, NOW.plus_ms(SESSION_IDLE_MS)));
+
+        // A session that is used regularly lasts until its maximum age.
         let mut now = NOW;
         while now.since_ms(NOW) < SESSION_AGE_MAX_MS {
             assert!(is_valid(&accounts, now));
@@ -761,6 +767,10 @@ mod tests {
     #[test]
     fn token_never_gains_rights() {
         let mut accounts = accounts();
+
+        // Gives the user this role and scope, and returns the rights that the user's token has
+        // then, or `None` if the token was revoked.
+        let token = [2; 32];
         let mut set = |role, scope: &str| {
             let access = Access {
                 role,
@@ -779,14 +789,19 @@ mod tests {
             accounts
                 .get("ada")
                 .unwrap()
-                .authenticate(&[2; 32], NOW)
+                .authenticate(&token, NOW)
                 .map(|token| token.access.to_string())
         };
+
+        // The token was created by an analyst with a scope, and has a scope of its own. It keeps
+        // all these limits when the user becomes an admin without a scope.
         let first = "(k8s.ns.name = shop or k8s.ns.name = pay) and (hostname = web-1)";
         assert_eq!(
             set(ClientRole::Admin, "").unwrap(),
             format!("analyst: {first}")
         );
+
+        // The token loses rights with its user, and does not get them back.
         for (role, scope) in [
             (ClientRole::Viewer, "rule = a"),
             (ClientRole::Admin, "rule = a"),
@@ -797,6 +812,9 @@ mod tests {
                 format!("viewer: (rule = a) and ({first})")
             );
         }
+
+        // Each new scope of the user makes the scope of the token longer. After more than 200
+        // changes the scope exceeds its size limit, and the token is revoked.
         let revoked = (0..300)
             .position(|number| set(ClientRole::Admin, &format!("rule = {number}")).is_none());
         assert!(revoked > Some(200), "{revoked:?}");
@@ -841,12 +859,18 @@ mod tests {
                 )
                 .is_ok()
         };
+
+        // The account `ada` already exists and has a password.
         assert!(
             !log_in("ada", "one", "1"),
             "the provider cannot take over a user"
         );
+
+        // The first login creates an account, which only the same issuer and subject can use.
         assert!(log_in("ada~1", "one", "1") && log_in("ada~1", "one", "1"));
         assert!(!log_in("ada~1", "one", "2") && !log_in("ada~1", "two", "1"));
+
+        // The same issuer and subject get no second account, but another issuer does.
         assert!(
             !log_in("ada~2", "one", "1"),
             "two first logins at the same time"

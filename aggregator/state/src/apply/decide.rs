@@ -25,7 +25,8 @@ const SAMPLES_MAX: usize = 1_000;
 const SAMPLE_BYTES_MAX: usize = 16 << 10;
 
 impl State {
-    /// Decides about an alert that the cluster has not stored before.
+    /// Decides whether a new alert is suppressed, a duplicate or notified, and emits its record for
+    /// the history.
     pub(super) fn take_alert(
         &mut self,
         id: AlertId,
@@ -33,32 +34,40 @@ impl State {
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) {
+        // Only the history needs the processes, so the copies in the state are made without them.
         let processes = std::mem::take(&mut alert.processes);
         self.counters.accepted += 1;
         self.counters.inhibition_sources_evicted +=
             self.inhibition_sources.record(id, &alert, self.now);
+
         let suppressed = self.suppressed_by(&alert);
         let record = alert
             .incident
             .take()
             .and_then(|labels| self.add_to_record(id, &alert, labels, suppressed.as_ref()));
+
         let (outcome, seen) = match suppressed {
             // A suppressed alert opens no deduplication window, so it does not suppress later
             // alerts.
             Some(outcome) => (outcome, 1),
             None => self.see(id, &alert, record.as_ref(), policy, effects),
         };
-        // Whoever works on the attack has to know that it has spread.
+
+        // The person who has acknowledged a finding must learn that it has reached another host or
+        // pod.
         if matches!(outcome, AlertOutcome::Acknowledged { .. })
             && record.as_ref().is_some_and(|it| it.is_new_place)
         {
-            self.gather_further_place(id, &alert, record.as_ref(), false);
+            let is_further_node = false;
+            self.gather_further_place(id, &alert, record.as_ref(), is_further_node);
         }
-        let is_partial =
+
+        let is_silenced_on_some_hosts =
             matches!(outcome, AlertOutcome::Silenced { by, .. } if self.is_for_some_hosts(by));
-        self.counters.tracked_findings_evicted += self
-            .tracked_findings
-            .count(id, &alert, &outcome, is_partial, self.now);
+        self.counters.tracked_findings_evicted +=
+            self.tracked_findings
+                .count(id, &alert, &outcome, is_silenced_on_some_hosts, self.now);
+
         let number = self.counters.accepted;
         alert.processes = processes;
         let incident = record.map(|record| record.id);
@@ -131,6 +140,8 @@ impl State {
         Some(AlertOutcome::Muted { by })
     }
 
+    /// Deduplicates an alert that nothing suppresses, and notifies the receivers for which it is
+    /// new. Returns the outcome, and how often the finding was seen in its deduplication window.
     fn see(
         &mut self,
         id: AlertId,
@@ -143,6 +154,7 @@ impl State {
             self.findings
                 .count(id, alert, self.now, policy.dedup_window_ms);
         self.counters.findings_evicted += evicted;
+
         let (suppressed, seen, targets) = match occurrence {
             Occurrence::First { suppressed } => (suppressed, 1, alert.targets.clone()),
             Occurrence::Duplicate {
@@ -157,12 +169,15 @@ impl State {
                 }
                 return (AlertOutcome::Duplicate { of }, seen);
             }
+
+            // A duplicate still goes to the receivers that have not been notified in this window.
             Occurrence::Duplicate {
                 seen,
                 new_receivers,
                 ..
             } => (0, seen, new_receivers.into()),
         };
+
         let alert = StoredAlert {
             targets,
             ..alert.clone()
@@ -187,14 +202,14 @@ impl State {
                 .is_some_and(|owner| *owner != alert.sender.name)
     }
 
-    /// Reports a duplicate from another node or pod: in the thread of its incident, or else only if
-    /// the node is another one.
+    /// Reports a duplicate that comes from another node or pod. It becomes a reply in the thread of
+    /// its incident. Without a thread, it is reported only if it comes from another node.
     fn gather_further_place(
         &mut self,
         id: AlertId,
         alert: &StoredAlert,
         record: Option<&Placement>,
-        is_node: bool,
+        is_further_node: bool,
     ) {
         let node = if alert.sender.kind == SenderKind::Agent {
             &alert.sender.name
@@ -203,10 +218,10 @@ impl State {
         };
         for Target { receiver, .. } in alert.targets.iter() {
             let (grouping, resource) = match self.reply_group(receiver, alert, record) {
-                // It may replace the same finding from another place in a waiting reply, so it
-                // stands for all of them.
+                // The alert may replace the same finding from another place in a waiting reply, so
+                // its resource must not name one node.
                 Some(replies) => (replies, alert.resource.clone()),
-                None if is_node => (
+                None if is_further_node => (
                     spreads::further_node(receiver, alert),
                     format!("{} on {node}", alert.resource).into(),
                 ),
@@ -252,8 +267,13 @@ impl State {
             return AlertOutcome::NoRoute;
         }
         self.counters.routed += alert.targets.len() as u64;
+
         let mut notified: Vec<Text> = Vec::new();
+
+        // The receivers that get the finding in a notification of its own.
         let mut alone = Vec::new();
+
+        // The earlier alert with which a group has already reported the finding.
         let mut known_in = None;
         let window_end = self.now.plus_ms(policy.dedup_window_ms);
         for target in alert.targets.iter() {
@@ -288,12 +308,15 @@ impl State {
                 }
             }
         }
+
         self.send_groups(effects);
         let is_rate_limited =
             !alone.is_empty() && !self.notify_alone(&alone, finding, record, policy, effects);
         if !is_rate_limited {
             notified.extend(alone);
         }
+
+        // The alert counts as notified if at least one receiver gets it.
         match (notified.is_empty(), known_in) {
             (false, _) => {
                 self.counters.notified += 1;
@@ -312,8 +335,9 @@ impl State {
         }
     }
 
-    /// Returns the first group that applies: that of the route, of further resources, or of the
-    /// replies in a thread.
+    /// Chooses the group in which the alert waits for this receiver: the group of its route, else
+    /// the group for the same finding on further resources (a spread), else the replies in the
+    /// thread of its incident. Returns `None` if the alert is sent on its own.
     fn group_of(
         &mut self,
         Target {
@@ -324,7 +348,8 @@ impl State {
         window_end: UnixMillis,
     ) -> Option<Arc<Grouping>> {
         let findings = &self.tracked_findings;
-        // An attack that has returned waits only behind a message that is still open.
+        // If a finding returns after it was resolved as an attack, it joins a spread only while
+        // nobody has decided about the first finding of that spread.
         let is_over = |first| {
             findings.get(first).is_some_and(|it| it.decision.is_some())
                 && findings
@@ -339,9 +364,9 @@ impl State {
             })
             .or_else(|| {
                 let replies = self.reply_group(receiver, alert, record)?;
-                // A rollout with several findings must not begin a thread on the next host either.
-                // But no rate limit applies to replies, and a flood must not evict the spreads of
-                // others.
+                // A reply begins a spread too, so that the same finding on the next host does not
+                // start another thread. An overflowing reply does not: replies have no rate limit,
+                // and a flood would evict the spreads of other findings.
                 if !self
                     .groups
                     .get(replies.key)
@@ -385,6 +410,9 @@ impl State {
             } else {
                 self.counters.routed_overflowed += 1;
             }
+
+            // The alert is above a rate limit or the outbox is full, so a summary counts the alert.
+            // The summary shows a few of its alerts as samples.
             let is_sample = self.rate_limit_summaries.count(
                 receiver,
                 finding,

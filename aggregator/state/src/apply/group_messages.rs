@@ -98,8 +98,8 @@ impl State {
             .map(|message| message.reference.clone())
     }
 
-    /// Keeps a delivered message. If people have decided while it was pending, the receiver gets
-    /// that too.
+    /// Remembers the delivered message about a group, so that it can be updated. If somebody
+    /// decided about one of its findings while the message was pending, the update follows at once.
     pub(super) fn group_sent(
         &mut self,
         receiver: Text,
@@ -112,6 +112,7 @@ impl State {
                 .is_some_and(|it| it.since() >= group.since)
         };
         let decided = group.fingerprints().find(is_decided);
+
         let key = (message_key(&group), receiver);
         let mut content = group;
         content.key = key.0;
@@ -123,12 +124,14 @@ impl State {
         };
         self.group_messages.0.insert(key, message);
         self.counters.messages_evicted += self.group_messages.make_room();
+
         if let Some(fingerprint) = decided {
             self.update_group_messages(fingerprint, effects);
         }
     }
 
-    /// Sends the status of the messages with this finding, if it has changed.
+    /// Enqueues an update for each group message that contains this finding and whose overall
+    /// status has changed.
     pub(super) fn update_group_messages(
         &mut self,
         fingerprint: Fingerprint,
@@ -155,8 +158,10 @@ impl State {
                 continue;
             };
             message.progress = progress;
+
+            let (_, receiver) = &key;
             let update = PendingContent::GroupUpdate(message.content.clone());
-            self.enqueue_or_merge(&key.1, update, effects);
+            self.enqueue_or_merge(receiver, update, effects);
         }
     }
 

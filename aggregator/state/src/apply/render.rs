@@ -18,6 +18,7 @@ impl State {
         text
     }
 
+    /// Writes the state as text, one line for each object.
     fn write(&self, text: &mut String) -> fmt::Result {
         let cluster = self
             .cluster_id

@@ -75,6 +75,8 @@ impl State {
         change: MembershipChange,
         effects: &mut Vec<Effect>,
     ) -> Result<u64, MembershipError> {
+        // Only the decision about held notifications needs the outbox. The membership applies all
+        // other changes by itself.
         let MembershipChange::DecideHeld { policy } = change else {
             let (node, change) = self.membership.apply(self.now, change)?;
             if let Some(change) = change {

@@ -172,8 +172,9 @@ impl State {
         self.enqueue_or_merge(&key.1, update, effects);
     }
 
-    /// Keeps the reference to a delivered message. If the status changed while the notification was
-    /// pending, the receiver gets the new one.
+    /// Remembers a delivered message by the `reference` that its receiver returned, so that the
+    /// message can be updated later. If the status of its finding changed while the notification
+    /// was pending, an update follows.
     pub(super) fn message_sent(
         &mut self,
         id: NotificationId,
@@ -181,21 +182,25 @@ impl State {
         reference: Text,
         effects: &mut Vec<Effect>,
     ) {
+        // A reply in the thread of an incident is stored with the thread's first message, the root.
         if let Some(thread) = self.thread_of(&row).filter(|thread| thread.is_reply) {
             self.add_replies(thread.root, &row);
-            // The reply has triggered the incident of a pager again, or has outdated the status of
-            // the first message.
+            // If the root is acknowledged or resolved, the reply has triggered the incident of a
+            // pager again or has outdated the status that the root shows.
             if self.decision(thread.root).is_some() {
                 self.update_message(thread.root, row.receiver, effects);
             }
             return;
         }
+
+        // Messages about several findings are stored separately.
         let Some(finding) = row.content.finding().cloned() else {
             if let PendingContent::Group(group) = row.content {
                 self.group_sent(row.receiver, group, reference, effects);
             }
             return;
         };
+
         let fingerprint = finding.alert.fingerprint;
         let received_at = finding.received_at;
         let is_update = matches!(row.content, PendingContent::Update(_));
@@ -203,7 +208,9 @@ impl State {
             .sent_messages
             .remove(&(fingerprint, row.receiver.clone()));
         let known = known.filter(|known| known.reference == reference);
-        // The notification was a reply to the message, which has to show the new status too.
+
+        // If the notification was a reply to the known message about this finding, that message
+        // needs an update to show the new status too.
         let is_reply =
             |known: &SentMessage| !reference.is_empty() && !self.is_update(&row.content, known);
         let is_reply = known.as_ref().is_some_and(is_reply);
@@ -213,6 +220,8 @@ impl State {
                 PendingContent::Update(finding.clone()),
             )
         });
+
+        // Continue the known message, or begin a new one if there is none or it is closed.
         let message = match known.filter(|known| is_update || !known.is_closed) {
             Some(known) => {
                 let sent_at = if is_reply { self.now } else { known.sent_at };
@@ -249,6 +258,8 @@ impl State {
             }
         };
         self.counters.messages_evicted += self.sent_messages.record(row.receiver, message);
+
+        // Somebody may have decided about the finding while the notification was pending.
         if !is_update
             && self
                 .decision(fingerprint)

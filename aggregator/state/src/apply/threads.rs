@@ -79,7 +79,9 @@ fn group_key(incident: AlertId, receiver: &str) -> GroupKey {
 }
 
 impl State {
-    /// Returns the group of replies if the receiver has a thread that the alert continues.
+    /// Returns the group that collects replies in the receiver's thread about the alert's incident.
+    /// Returns `None` if there is no such thread, or if the alert needs a message of its own. The
+    /// root of a thread is the finding of its first message.
     pub(super) fn reply_group(
         &mut self,
         receiver: &Text,
@@ -89,10 +91,12 @@ impl State {
         let record = record.filter(|record| record.labels.receivers.contains(receiver))?;
         let key = group_key(record.id, receiver);
         let latest = *self.threads.latest.get(key, self.now)?;
+
         let is_closed = match self.decision(latest.root) {
             Some(Decision::Resolved(_)) => true,
-            // A pager stays silent for what is acknowledged, and that may be noise which shares its
-            // host with an attack.
+            // A pager stays silent for an acknowledged thread, whose root may be mere noise on the
+            // host of an attack. So an undecided finding of the same priority and an attack that
+            // has returned must not become replies.
             Some(Decision::Acknowledged(_)) => {
                 (alert.priority == latest.priority && self.decision(alert.fingerprint).is_none())
                     || self
@@ -102,14 +106,19 @@ impl State {
             }
             None => false,
         };
-        // That updates the message, as without a thread.
+
+        // A repetition of the root in a known place updates the first message instead.
         let repeats_root = latest.root == alert.fingerprint && !record.is_new_place;
-        if alert.priority < latest.priority || is_closed || repeats_root {
+        let is_more_severe = alert.priority < latest.priority;
+        if is_more_severe || is_closed || repeats_root {
             return None;
         }
+
+        // A finding on a new host or pod is reported again, even if a reply already had it.
         if record.is_new_place {
             self.groups.unmark_notified(key, alert.fingerprint);
         }
+
         if let Some(group) = self.groups.get(key) {
             return Some(Arc::clone(&group.grouping));
         }
@@ -123,7 +132,8 @@ impl State {
         }))
     }
 
-    /// Makes the notification about this finding the one that gets the replies.
+    /// Begins a thread: the notification about this alert's finding becomes the root, to which
+    /// later findings of the incident reply.
     pub(super) fn begin_thread(&mut self, receiver: &Text, alert: &StoredAlert, incident: AlertId) {
         let (root, now) = (alert.fingerprint, self.now);
         let Threads { by_root, latest } = &mut self.threads;
@@ -144,12 +154,16 @@ impl State {
             thread,
             THREADS_MAX,
         );
+
+        // Record the thread as the latest of the incident. If its root is the same as before, it
+        // keeps the highest priority so far.
         let key = group_key(incident, receiver);
         let earlier = latest.get(key, now).filter(|earlier| earlier.root == root);
         let priority = earlier.map_or(alert.priority, |earlier| {
             earlier.priority.min(alert.priority)
         });
-        // The last reply can wait for its receiver as long as the record has run.
+        // The entry lasts for the longest possible incident, and as long again for a last reply
+        // that waits for its receiver.
         latest.insert(
             key,
             now.plus_ms(2 * LENGTH_MS_MAX),
@@ -201,8 +215,9 @@ impl State {
         self.counters.routed_cancelled += cancelled;
     }
 
-    /// If somebody has decided about the root while an equally severe finding was waiting, that
-    /// leaves the reply and begins another thread, as if it had come after the decision.
+    /// Takes an urgent finding out of a waiting reply if somebody has meanwhile acknowledged or
+    /// resolved the root of the thread. A finding is urgent if it is undecided and at least as
+    /// severe as the root. It begins another thread, as if it had come after the decision.
     pub(super) fn split_reply(&mut self, key: GroupKey, effects: &mut Vec<Effect>) {
         let latest = self
             .threads
@@ -220,6 +235,7 @@ impl State {
         else {
             return;
         };
+
         let is_urgent = |fingerprint, priority| {
             priority <= latest.priority && self.decision(fingerprint).is_none()
         };
@@ -243,8 +259,8 @@ impl State {
             .iter()
             .any(|(fingerprint, other)| is_urgent(*fingerprint, other.priority))
         {
-            // Without its alert it cannot be a root, so the whole reply becomes a message of its
-            // own.
+            // The reply has not kept the alert of the urgent finding, which a root needs. So the
+            // whole reply becomes a message of its own.
             self.threads.latest.remove(key);
         }
         self.close_thread(latest.root, receiver, effects);

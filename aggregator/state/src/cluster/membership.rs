@@ -305,32 +305,48 @@ mod tests {
 
     #[test]
     fn token_lets_one_disk_of_one_name_in_for_a_day() {
+        // `add` invites a member named "four" with this token.
+        let token = 7;
+        let wrong_token = 8;
+        let [disk, other_disk, late_disk] = [1, 2, 3];
         let mut membership = Membership::default();
         let node = add(&mut membership, 0);
         assert_eq!(
-            welcome(&mut membership, 0, node, 8, "four", 1),
+            welcome(&mut membership, 0, node, wrong_token, "four", disk),
             Err(MembershipError::WrongToken)
         );
         assert_eq!(
-            welcome(&mut membership, 0, node, 7, "five", 1),
+            welcome(&mut membership, 0, node, token, "five", disk),
             Err(MembershipError::WrongName)
         );
+
+        // The first valid request changes the membership (`true`). The same disk may repeat the
+        // request, but another disk cannot use the token.
         assert_eq!(
-            welcome(&mut membership, 0, node, 7, "four", 1),
+            welcome(&mut membership, 0, node, token, "four", disk),
             Ok((node, true))
         );
         assert_eq!(
-            welcome(&mut membership, 0, node, 7, "four", 1),
+            welcome(&mut membership, 0, node, token, "four", disk),
             Ok((node, false)),
             "the answer may have been lost"
         );
         assert_eq!(
-            welcome(&mut membership, 0, node, 7, "four", 2),
+            welcome(&mut membership, 0, node, token, "four", other_disk),
             Err(MembershipError::Used)
         );
+
+        // A token that was created in hour 1 has expired in hour 25.
         let late = add(&mut membership, HOUR_MS);
         assert_eq!(
-            welcome(&mut membership, 25 * HOUR_MS, late, 7, "four", 3),
+            welcome(
+                &mut membership,
+                25 * HOUR_MS,
+                late,
+                token,
+                "four",
+                late_disk
+            ),
             Err(MembershipError::Unknown)
         );
     }

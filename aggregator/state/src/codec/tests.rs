@@ -62,6 +62,7 @@ fn variants<T: DeserializeOwned>() -> Vec<T> {
 
 /// Commands that fill every collection of the state, then one of each variant.
 fn commands() -> Vec<Command> {
+    // Each line has a time in seconds and a command of the scripts in `crate::tests`.
     let script = "
         1 admit web-1 1 1 shell cause effect skip:2 bad storm-1 storm-2 storm-3 storm-4 group@chat,desk
         2 direct known@mail quiet lost@mail
@@ -96,6 +97,8 @@ fn commands() -> Vec<Command> {
             &words[2..],
         )
     });
+
+    // The scripts have no words for the following commands.
     let at = UnixMillis(8_000);
     let through = ArchiveCursor {
         received_at: at,
@@ -110,6 +113,7 @@ fn commands() -> Vec<Command> {
         archived: 2,
         rejected: 1,
     };
+
     let changes = variants()
         .into_iter()
         .map(|change| Command::ChangeMembership {
@@ -133,6 +137,7 @@ fn commands() -> Vec<Command> {
         author: ada(),
         action,
     });
+
     let archived = Command::AdvanceArchive { at, batch };
     let config = NewConfig {
         text: "route: {}".into(),
@@ -145,6 +150,7 @@ fn commands() -> Vec<Command> {
         author: ada(),
         action: UserAction::ApplyConfig(config),
     };
+
     let token = AgentToken {
         hash: [1; 32],
         expires_at: UnixMillis(u64::MAX),
@@ -159,6 +165,8 @@ fn commands() -> Vec<Command> {
         author: ada(),
         action: token,
     };
+
+    // A heartbeat with a failed component.
     let mut unhealthy = command(UnixMillis(12_000), "heartbeat", &["web-3"]);
     if let Command::UpdateAgents(agents) = &mut unhealthy
         && let AgentChange::Heartbeat(report) = &mut agents.updates[0].change
@@ -171,6 +179,8 @@ fn commands() -> Vec<Command> {
             since_ms: 9,
         });
     }
+
+    // A recurring silence.
     let mut nightly = command(
         UnixMillis(12_000),
         "silence",
@@ -186,6 +196,8 @@ fn commands() -> Vec<Command> {
             duration_ms: 9,
         });
     }
+
+    // A proposed exception to a rule.
     let fields = vec![ExceptionField {
         name: "fd.name".into(),
         operator: "=".into(),
@@ -210,6 +222,7 @@ fn commands() -> Vec<Command> {
         author: ada(),
         action,
     };
+
     let others = [archived, configured, token, unhealthy, nightly, proposed].into_iter();
     scripted
         .chain(others)

@@ -65,6 +65,8 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
         self.parts.front().map(|(_, part)| part.keys[0])
     }
 
+    /// Inserts or replaces a value. Only the part with the key is copied, and only if a clone of
+    /// the map shares that part.
     pub(crate) fn insert(&mut self, key: K, value: V) {
         let index = self.part_index(key);
         // Only an empty map has no part.
@@ -86,6 +88,8 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
             Ok(at) => part.values[at] = value,
             Err(at) => {
                 self.len += 1;
+
+                // A full part splits, and returns its upper half.
                 if let Some(upper) = part.insert(at, key, value) {
                     self.parts
                         .insert(index + 1, (upper.keys[0], Arc::new(upper)));
@@ -229,6 +233,8 @@ mod tests {
             let (mut map, mut plain) = (PersistentMap::default(), BTreeMap::new());
             let mut copies = None;
             for (number, (step, key)) in (0_u32..).zip(steps) {
+                // Five of eight steps insert, so that the map grows. The others remove a key,
+                // remove the first key, or change a value.
                 match step {
                     0..5 => {
                         map.insert(key, number);
@@ -250,6 +256,9 @@ mod tests {
                     copies = Some((map.clone(), plain.clone()));
                 }
             }
+
+            // The copy and the final map must have the entries and the encoding of their
+            // `BTreeMap`.
             for (map, plain) in copies.into_iter().chain([(map, plain)]) {
                 prop_assert_eq!(entries(&map), plain.clone().into_iter().collect::<Vec<_>>());
                 let bytes = postcard::to_stdvec(&map).unwrap();

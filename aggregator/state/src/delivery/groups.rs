@@ -122,7 +122,8 @@ pub(crate) enum GroupResult {
 }
 
 impl Groups {
-    /// Adds a finding to a group.
+    /// Adds a finding to the next notification of a group, unless the group has already reported it
+    /// within its repeat interval. Creates the group if necessary.
     pub(crate) fn gather(
         &mut self,
         receiver: &Text,
@@ -143,6 +144,9 @@ impl Groups {
         };
         // The timers of the route may have changed.
         group.grouping = grouping.clone();
+
+        // A finding that the group has already reported is only counted, unless it is more severe
+        // now.
         let fingerprint = finding.alert.fingerprint;
         let priority = finding.alert.priority;
         if let Some(notified) = group
@@ -155,6 +159,8 @@ impl Groups {
                 in_alert: notified.in_alert,
             };
         }
+
+        // Remember the finding for the repeat interval.
         finding.suppressed += group
             .notified
             .remove(fingerprint)
@@ -170,16 +176,20 @@ impl Groups {
             notified,
             NOTIFIED_PER_GROUP_MAX,
         );
+
+        // Add the finding to the content of the next notification.
         let has_room = self.gathered_bytes < GATHERED_BYTES_MAX;
         let content = group
             .gathered
             .get_or_insert_with(|| GroupContent::begin(&group.grouping, &finding));
-        let bytes = content.bytes();
+        let bytes_before = content.bytes();
         let is_new = content.add(finding, has_room);
-        self.gathered_bytes = self.gathered_bytes + content.bytes() - bytes;
+        self.gathered_bytes = self.gathered_bytes + content.bytes() - bytes_before;
         if !is_new {
             return GroupResult::Renewed;
         }
+
+        // An idle group starts to wait for further findings.
         if group.is_resting {
             group.is_resting = false;
             self.by_due.remove(&(group.due, key));
@@ -417,6 +427,9 @@ impl GroupContent {
     }
 
     /// Adds a finding, or renews it. Returns whether it is new.
+    /// Only some findings are shown with their alert, in `findings`. The rest are kept without
+    /// their alert, in `others`. `has_room` is false if all groups together have reached their size
+    /// limit.
     fn add(&mut self, finding: PendingFinding, has_room: bool) -> bool {
         let StoredAlert {
             fingerprint,
@@ -426,6 +439,7 @@ impl GroupContent {
         } = finding.alert;
         self.priority = self.priority.min(priority);
         self.until = self.until.max(finding.received_at);
+
         if let Some(known) = self
             .findings
             .iter_mut()
@@ -441,10 +455,14 @@ impl GroupContent {
         {
             return false;
         }
+
         let is_new = self.others.remove(fingerprint).is_none();
         // A notification must show at least one finding.
         let has_slot = self.findings.is_empty()
             || (has_room && self.findings.len() < FINDINGS_PER_MESSAGE_MAX);
+
+        // Of findings that differ only in their resource, one is shown. `other` is the finding that
+        // is not shown: the new one, or the one that it displaces.
         let other = match self
             .findings
             .iter_mut()
@@ -457,6 +475,8 @@ impl GroupContent {
                 self.findings.push(finding);
                 return is_new;
             }
+
+            // No slot is free, so the finding can only displace a less severe one.
             None => match self
                 .findings
                 .iter_mut()
@@ -468,6 +488,7 @@ impl GroupContent {
                 Some(_) | None => finding,
             },
         };
+
         self.add_other(
             other.alert.fingerprint,
             OtherFinding::from(other.alert),
@@ -506,9 +527,13 @@ impl GroupContent {
             .known
             .into_iter()
             .for_each(|kind| self.omitted_kinds.add(kind));
+
+        let has_room = true;
         for finding in later.findings {
-            self.add(finding, true);
+            self.add(finding, has_room);
         }
+
+        // A finding without its alert is taken over if it is new, or more severe than before.
         for (fingerprint, other) in later.others.by_fingerprint {
             let shown = self
                 .findings
@@ -520,15 +545,17 @@ impl GroupContent {
                 self.findings
                     .retain(|known| known.alert.fingerprint != fingerprint);
                 self.others.remove(fingerprint);
-                self.add_other(fingerprint, other, true);
+                self.add_other(fingerprint, other, has_room);
             }
         }
+
         self.priority = self.priority.min(later.priority);
         self.until = self.until.max(later.until);
     }
 
-    /// Removes silenced findings and returns their fingerprints. Findings that are only counted are
-    /// removed when none is left and silences cover all their kinds.
+    /// Removes silenced findings and returns their fingerprints.
+    /// Of omitted findings, only their number and their kinds (rule, host and priority) are known.
+    /// They are dropped only if no other finding is left and silences cover all these kinds.
     pub(crate) fn cancel(
         &mut self,
         silences: &Silences,
@@ -544,6 +571,7 @@ impl GroupContent {
             self.others
                 .remove_if(|fingerprint, it| silences.covers_other(fingerprint, it, known, now)),
         );
+
         let Kinds {
             known: kinds,
             are_more,

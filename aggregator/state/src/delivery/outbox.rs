@@ -165,7 +165,8 @@ impl PendingContent {
         }
     }
 
-    /// Merges later content of the same topic.
+    /// Merges later content into this pending content, so that the receiver gets one notification
+    /// instead of two. Both must have the same topic, such as the same finding or group.
     fn merge(&mut self, later: Self) {
         match (self, later) {
             (Self::Finding(pending), Self::Finding(later)) => pending.renew(later),
@@ -173,8 +174,11 @@ impl PendingContent {
                 pending.merge(later)
             }
             (Self::Group(pending), Self::Group(later)) => pending.merge(later),
-            // Nothing has to be merged, because each attempt reads the current status.
+            // A status update adds nothing to a pending notification about its finding, because
+            // each attempt to deliver reads the current status of the finding.
             (Self::Finding(_) | Self::Update(_), Self::Update(_)) => {}
+
+            // A new alert replaces a pending status update, and so does a later update of a group.
             (pending @ Self::Update(_), later @ Self::Finding(_))
             | (pending @ Self::GroupUpdate(_), later @ Self::GroupUpdate(_)) => *pending = later,
             (

@@ -121,8 +121,12 @@ mod tests {
                 now,
             )
         };
+
+        // Token `a` runs out of its two uses.
         assert!(join("a", now).is_ok() && join("a", now).is_ok());
         assert_eq!(join("a", now), Err(UserActionError::Unknown));
+
+        // Token `b` expires with one use left.
         assert!(join("b", now).is_ok());
         assert_eq!(join("b", now.plus_ms(10)), Err(UserActionError::Unknown));
     }

@@ -273,6 +273,7 @@ mod tests {
 
     #[test]
     fn rates_cover_the_time_between_two_reports() {
+        // The previous report came at 10 s, with 1,000 events and 10 dropped ones.
         let agent = |state, rates| Agent {
             state,
             last_heartbeat_at: UnixMillis(10_000),
@@ -284,6 +285,9 @@ mod tests {
             },
             rates,
         };
+
+        // Checks the rates of events and of dropped events per second, for a report at `at`
+        // milliseconds with this number of events and 30 dropped ones.
         let check = |agent: &Agent, events: u64, at: u64, expected: Option<(u64, u64)>| {
             let report = AgentReport {
                 events,
@@ -297,11 +301,18 @@ mod tests {
                 "{events} at {at}"
             );
         };
+
+        // In 10 s there were 4,000 events and 20 dropped ones.
         let connected = agent(AgentState::Connected, None);
         check(&connected, 5_000, 20_000, Some((400, 2)));
+
+        // There is no rate if no time has passed, a counter has decreased, or the agent had
+        // stopped.
         check(&connected, 5_000, 10_000, None);
         check(&connected, 999, 20_000, None);
         check(&agent(AgentState::Stopped, None), 5_000, 20_000, None);
+
+        // If no time has passed, the previous rates stay.
         check(
             &agent(
                 AgentState::Connected,

@@ -83,6 +83,7 @@ impl Revocations {
         self.version
     }
 
+    /// Revokes the certificates with this role and name, and returns the entry for the audit log.
     pub(crate) fn add(
         &mut self,
         role: Role,

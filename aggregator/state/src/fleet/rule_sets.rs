@@ -90,10 +90,14 @@ mod tests {
             };
             result
         };
+
+        // A rule set above the size limit is rejected.
         assert_eq!(
             store(&mut state, "large".to_owned(), RULES_BYTES_MAX + 1),
             Err(UserActionError::TooMany)
         );
+
+        // Fill the table, and add the rule set that an agent uses.
         (0..RULE_SETS_MAX).for_each(|number| store(&mut state, number.to_string(), 1).unwrap());
         state.apply(command(UnixMillis(2), "heartbeat", &["web-1"]));
         let used = state
@@ -104,10 +108,14 @@ mod tests {
             .rules_sha256
             .clone();
         store(&mut state, used.to_string(), 1).unwrap();
+
+        // Further rule sets evict all earlier ones, except the one in use.
         (0..2 * RULE_SETS_MAX)
             .for_each(|number| store(&mut state, format!("new {number}"), 1).unwrap());
         assert_eq!(state.rule_sets().0.len(), RULE_SETS_MAX);
         assert!(state.rule_sets().get(&used).is_some() && state.rule_sets().get("0").is_none());
+
+        // Storing rules leaves no entries in the audit log.
         assert_eq!(state.audit_log().count(), 0);
     }
 }

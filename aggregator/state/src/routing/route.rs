@@ -204,7 +204,8 @@ impl Route {
 
         // Without a matching child, the route itself selects the receiver.
         if !is_taken {
-            results[index].2 = match self.muted_by(now) {
+            let (_, _, result) = &mut results[index];
+            *result = match self.muted_by(now) {
                 Some(interval) => RouteResult::Muted(interval.clone()),
                 None => RouteResult::Selected(self.target(alert)),
             };
@@ -525,6 +526,9 @@ mod tests {
                 route(&[], "rest", false, Vec::new()),
             ],
         );
+
+        // Each line has the receiver of a route, the conditions from the root down to that route,
+        // and what the route did with the alert.
         let alert = alert("A", Priority::Error, "web");
         let results = root.explain(&alert, NOW);
         let results: Vec<_> = results
@@ -538,6 +542,8 @@ mod tests {
             pager ["", "rule = A, priority <= error"] Selected(Target { receiver: "pager", group: None, already_notified: false })
             databases ["", "rule = A, priority <= error", "hostname =~ db.*"] NotMatched("hostname =~ db.*")
             rest ["", ""] NotReached"#]].assert_eq(&results.join("\n"));
+
+        // `all` lists children before their parent. The number is the length of the path.
         let all: Vec<_> = root
             .all()
             .into_iter()
@@ -554,6 +560,8 @@ mod tests {
                 "default 1"
             ]
         );
+
+        // Routing agrees with the explanation: only the pager is selected.
         assert_eq!(
             root.targets(&alert, NOW),
             Targets {
@@ -562,6 +570,8 @@ mod tests {
                 muted_by: None
             }
         );
+
+        // A route is also muted outside its active time intervals.
         let inactive = Route {
             active_time_intervals: vec![never],
             ..root
@@ -608,6 +618,8 @@ mod tests {
     #[test]
     fn label_that_both_alerts_lack_connects_them_only_if_configured() {
         let matchers = |text: &str| vec![Matcher::parse(text).unwrap()];
+
+        // All the ways in which an alert can lack a label.
         let missing = [
             None,
             Some(FieldValue::Missing),
@@ -624,6 +636,8 @@ mod tests {
                     fields,
                     ..alert("A", Priority::Error, "")
                 };
+
+                // The alert matches both sides of the rule, so only the missing label decides.
                 let evaluate = |equal_if_missing| {
                     let (source, target) = (matchers("rule = A"), matchers("priority <= error"));
                     let equal = vec!["rule".into(), label.into()];

@@ -54,9 +54,12 @@ impl RateLimitSummaries {
                 .clone(),
             receiver.clone(),
         );
+
+        // If there are too many summaries, further rules share one.
         if self.open.len() >= SUMMARIES_MAX && !self.open.contains_key(&key) {
             key.0 = OTHER_RULES.into();
         }
+
         let by_end = &mut self.by_end;
         let open_summary = self.open.entry(key).or_insert_with_key(|(rule, receiver)| {
             let ends_at = now.plus_ms(interval_ms);
@@ -66,6 +69,7 @@ impl RateLimitSummaries {
                 ends_at,
             }
         });
+
         let is_notified = limited.is_some_and(|limited| limited.is_notified);
         open_summary
             .summary

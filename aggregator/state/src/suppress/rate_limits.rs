@@ -92,7 +92,11 @@ struct Charges {
 }
 
 impl Charges {
-    /// `token_us` is the time in which a bucket regains one token, and `size_us` all of them.
+    /// Lists what a notification about the alert costs in each token bucket. It is paid either from
+    /// all buckets of `limit` or, failing that, from all buckets of `reserve`.
+    /// Prices are times: `token_us` is the time in which a bucket regains one token, and `size_us`
+    /// the time in which an empty bucket becomes full. A higher price means a smaller share of the
+    /// limit.
     fn new(alert: &StoredAlert, token_us: u64, size_us: u64) -> Self {
         let originator = alert.originator();
         let kind = originator.kind.name();
@@ -249,8 +253,9 @@ mod tests {
                 let granted = u64::from(rate_limits.take(&alert, now, &policy).is_ok());
                 by_sender[sender] += granted;
                 by_resource[sender][resource] += granted;
-                // The limit of the rule, and how often a bucket has been filled, each including its
-                // first tokens.
+                // `limit` is what the rule may have sent so far: its burst, and its rate since the
+                // start at 5 ms. The reserve grants as much again in total, but to one sender only
+                // one notification each time that a bucket has filled up.
                 let limit = u64::from(burst) + (now.0 - 5) * u64::from(rate) / 60_000;
                 let from_reserve = limit / u64::from(burst);
                 prop_assert!(by_sender.iter().sum::<u64>() <= 2 * limit);

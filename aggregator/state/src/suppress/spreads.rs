@@ -60,9 +60,11 @@ impl Spreads {
             .insert(group_key(receiver, alert), ends_at, spread, SPREADS_MAX)
     }
 
-    /// Returns the group of the alert if the receiver was notified about the same on another
-    /// resource, with at least the same priority. The time until the next immediate notification
-    /// restarts. `is_over` gets the finding on the first resource, and can end the spread.
+    /// Returns the group that collects a spread: the same activity on further resources. The alert
+    /// belongs to it if the receiver was already notified about the activity on another resource,
+    /// with at least the same priority. The spread then lasts until `ends_at`.
+    /// `is_over` gets the finding on the first resource, and returns true to keep the alert out of
+    /// the spread.
     pub(crate) fn group(
         &mut self,
         receiver: &Text,
@@ -79,6 +81,7 @@ impl Spreads {
         {
             return None;
         }
+
         self.by_group.insert(key, ends_at, spread, SPREADS_MAX);
         let labels = vec![("rule".into(), alert.rule.clone())];
         // The deduplication window already limits repetitions.

@@ -7,6 +7,9 @@ use crate::delivery::outbox::PendingContent;
 
 #[test]
 fn retransmitted_alerts_are_counted_once() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // The second batch repeats all three alerts and the third repeats `c`, so the counters end with
+    // `accepted 4` and `retransmitted 4`.
     check(
         "
         1s admit web-1 1 1 a b c
@@ -78,6 +81,10 @@ fn gap_is_rejected_with_the_expected_sequence() {
 
 #[test]
 fn copied_spool_is_rejected_and_renamed_agent_is_accepted() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `web-2=a` is the agent web-2 with spool `a`, which web-1 has used first. web-2 gets a
+    // conflict until web-1 has been silent for an hour (3601s), and even then unless it continues
+    // with exactly the next sequence, 2. After that, web-1 gets the conflicts.
     check(
         "
         1s admit web-1=a 1 1 x
@@ -130,6 +137,10 @@ fn copied_spool_is_rejected_and_renamed_agent_is_accepted() {
 
 #[test]
 fn dropped_alerts_are_counted_once_when_an_ack_is_lost() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // The agent misses the first ack, and then reports sequences 1 to 5 as dropped (`skip:5`), 6 as
+    // invalid (`bad`) and 7 as an alert. The cluster already has 1 and 2, so it counts `dropped
+    // (spool full) 3`, also after the batch is repeated.
     check(
         "
         1s admit web-1 1 1 a b
@@ -173,6 +184,9 @@ fn dropped_alerts_are_counted_once_when_an_ack_is_lost() {
 
 #[test]
 fn duplicates_within_the_window_are_only_counted() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // The first alert opens a deduplication window of 300 s. The alerts at 10s and 299s are
+    // duplicates, and the alert at 300s is notified again.
     check(
         "
         0s admit web-1 1 1 shell
@@ -214,6 +228,9 @@ fn duplicates_within_the_window_are_only_counted() {
 
 #[test]
 fn rule_above_its_rate_limit_gets_a_summary() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `burst-1` to `burst-5` are five findings of one rule, of which one host may notify three at
+    // once. The other two go into a summary, which becomes notification 4 after 60 s.
     check(
         "
         0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4 burst-5
@@ -281,6 +298,10 @@ fn rule_above_its_rate_limit_gets_a_summary() {
 
 #[test]
 fn next_summary_is_merged_into_a_pending_one() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // Only three findings of the rule `burst` are notified at once. The summary at 60s counts one
+    // alert and is never delivered. The summary at 121s adds two more to it: notification 4 ends
+    // with `3 alerts`.
     check(
         "
         0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4
@@ -372,6 +393,9 @@ fn noisy_node_does_not_hide_findings_of_others() {
 
 #[test]
 fn alert_without_receiver_is_counted() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // The receivers follow the `@`. No route selects `a`, and a time interval mutes `c`: they are
+    // counted as `no route 1` and `muted 1`. Only `b` is notified.
     check(
         "
         0s admit web-1 1 1 a@none b@hook,mail c@muted
@@ -405,6 +429,8 @@ fn alert_without_receiver_is_counted() {
 
 #[test]
 fn alerts_without_sequence_get_one() {
+    // `direct RULE...` is a batch of alerts without a spool.
+    // The state numbers such alerts itself, and continues across batches: 1 and 2, then 3 and 4.
     check(
         "
         0s direct a b
@@ -444,6 +470,10 @@ fn alerts_without_sequence_get_one() {
 
 #[test]
 fn notification_stays_until_its_delivery_is_recorded() {
+    // `1/2` means notification 1, attempt 2.
+    // Three notifications are pending. A claimed one cannot be claimed again (2s). At 3s, the
+    // delivered notification 1 is gone, while 2 waits for its retry. At 13s, 2 is delivered and 3
+    // is rejected for good, so none is pending.
     check(
         "
         0s admit web-1 1 1 a b c
@@ -518,6 +548,10 @@ fn notification_stays_until_its_delivery_is_recorded() {
 
 #[test]
 fn retry_after_a_leader_failure_is_a_possible_duplicate() {
+    // `1/2` means notification 1, attempt 2.
+    // The claim of the first attempt expires without a result, as when its leader fails. At 10s the
+    // notification is pending again as a `possible duplicate`. Once the second attempt is claimed,
+    // both late commands about the first attempt only count as `stale`.
     check(
         "
         0s admit web-1 1 1 a
@@ -577,6 +611,9 @@ fn retry_after_a_leader_failure_is_a_possible_duplicate() {
 fn attempts_after_an_unknown_result_are_possible_duplicates() {
     let mut state = State::default();
     state.apply(command(UnixMillis(0), "admit", &["web-1", "1", "1", "a"]));
+
+    // One notification gets four attempts. A failure is known not to have arrived. The timeout of
+    // the second attempt may have arrived, so all later attempts are marked.
     let mut marks = Vec::new();
     for (attempt, end) in [
         ("1/1", "failed"),
@@ -605,6 +642,9 @@ fn attempts_after_an_unknown_result_are_possible_duplicates() {
 
 #[test]
 fn late_delivery_result_prevents_a_duplicate() {
+    // `1/2` means notification 1, attempt 2.
+    // The result of the attempt arrives after its claim has expired, but before the next claim. It
+    // still counts: the state ends with `delivered 1` and no pending notification.
     check(
         "
         0s admit web-1 1 1 a
@@ -653,6 +693,8 @@ fn most_severe_notification_is_due_first() {
 
 #[test]
 fn full_outbox_summarises_further_alerts() {
+    // Ten more findings arrive than the outbox of a receiver holds. The large burst keeps the rate
+    // limit out of the way.
     let mut state = State::default();
     let policy = Policy {
         rule_burst: 1_000_000,
@@ -673,6 +715,8 @@ fn full_outbox_summarises_further_alerts() {
     }));
     assert_eq!(state.counters().routed_overflowed, 10);
     assert_eq!(state.imbalance(), 0);
+
+    // After the summary interval, one further notification summarises these ten.
     state.apply(Command::Tick {
         at: UnixMillis(60_000),
     });
@@ -690,6 +734,9 @@ fn notification_is_the_same_on_every_attempt_and_member() {
         format: FORMAT,
         link_key: LinkKey([7; 32]),
     });
+
+    // The agent web-1 sends an alert of the rule `shell` (generation 1, sequence 1), and the leader
+    // claims the first attempt of its notification.
     state.apply(command(
         UnixMillis(0),
         "admit",
@@ -697,6 +744,9 @@ fn notification_is_the_same_on_every_attempt_and_member() {
     ));
     state.apply(command(UnixMillis(1_000), "claim", &["1"]));
     let first = state.notification(NotificationId(1)).unwrap().unwrap();
+
+    // A second member starts from a snapshot. On both members, the claim expires without a result,
+    // web-2 sends a duplicate of the alert, and the second attempt is claimed.
     let mut copy = restored(&state);
     for state in [&mut state, &mut copy] {
         state.apply(command(UnixMillis(9_000), "expire-claim", &["1/1"]));
@@ -707,11 +757,16 @@ fn notification_is_the_same_on_every_attempt_and_member() {
         ));
         state.apply(command(UnixMillis(9_000), "claim", &["1"]));
     }
+
+    // Both members build the same notification.
     let again = copy.notification(NotificationId(1)).unwrap().unwrap();
     assert_eq!(
         state.notification(NotificationId(1)).unwrap().unwrap(),
         again
     );
+
+    // The key stays the same across attempts. Only the attempt, the mark as a possible duplicate
+    // and the number of duplicate alerts are newer.
     assert_eq!(first.key, again.key);
     assert_eq!((first.attempt, first.possible_duplicate), (1, false));
     assert_eq!((again.attempt, again.possible_duplicate), (2, true));
@@ -726,6 +781,10 @@ fn lanes_of_a_spool_are_limited_and_the_least_active_is_evicted() {
     let mut state = State::default();
     let mut output = String::new();
     let lanes = u64::try_from(crate::fleet::producers::LANES_PER_SPOOL_MAX).unwrap();
+
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // Each generation has a lane of its own, so these batches fill the spool to its limit. The
+    // invalid item `bad` uses a sequence without causing a notification.
     for generation in 1..=lanes {
         run(
             &mut state,
@@ -734,6 +793,8 @@ fn lanes_of_a_spool_are_limited_and_the_least_active_is_evicted() {
         );
     }
     assert_eq!(state.counters().producers_expired, 0);
+
+    // Generation 1 is active again, so a further generation evicts generation 2.
     run(
         &mut state,
         &format!("{}s admit web-1 1 2 bad", lanes + 1),
@@ -749,6 +810,8 @@ fn lanes_of_a_spool_are_limited_and_the_least_active_is_evicted() {
         state.render().matches("\nproducer ").count(),
         crate::fleet::producers::LANES_PER_SPOOL_MAX
     );
+
+    // Generation 1 continues, but the evicted generation 2 is expected to start over.
     output.clear();
     run(
         &mut state,
@@ -813,6 +876,9 @@ fn summaries_beyond_the_limit_share_one_notification() {
             }],
         ));
     }
+
+    // Each rule now has a summary. The 50 beyond the limit become one notification about "other
+    // rules", which takes 49 merges.
     run(&mut state, "100s tick", &mut output);
     let summaries: Vec<_> = state
         .outbox
@@ -833,6 +899,10 @@ fn summaries_beyond_the_limit_share_one_notification() {
 
 #[test]
 fn duplicate_with_other_receivers_notifies_them() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // The receivers follow the `@`. At 1s, the repeated `a` goes only to the pager, which has not
+    // had it yet. At 2s it is a plain duplicate. At 3s, `b` reaches the pager although its first
+    // alert had no receiver.
     check(
         "
         0s admit web-1 1 1 a@desk

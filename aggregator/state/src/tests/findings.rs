@@ -6,6 +6,12 @@ use super::*;
 
 #[test]
 fn finding_is_open_until_a_person_or_a_silence_takes_care_of_it() {
+    // `direct RULE...` is a batch of alerts without a spool.
+    // `^` makes an alert critical, and `findings` prints the status of all five findings.
+    // - 2s: `a` and `e` are acknowledged, `b` is resolved, `d` is silenced, and only `c` is open.
+    // - 50s: the critical alert reopens `e`.
+    // - 100s: the silence has ended, so `d` is open.
+    // - 201s: `a` has returned after its idle timeout of 60 s, and a person has reopened `b`.
     check(
         "
         0s direct a b c^ d e
@@ -79,6 +85,9 @@ fn finding_is_open_until_a_person_or_a_silence_takes_care_of_it() {
 
 #[test]
 fn expected_finding_reopens_when_it_is_worse_but_not_when_it_is_more_frequent() {
+    // `direct RULE...` is a batch of alerts without a spool.
+    // Both findings are resolved as harmless. However many alerts follow, they are `expected` and
+    // the findings stay resolved. Only the critical alert `b^` reopens its finding.
     check(
         "
         0s direct a a b
@@ -135,6 +144,8 @@ fn expected_finding_reopens_when_it_is_worse_but_not_when_it_is_more_frequent() 
 fn findings_without_need_for_attention_are_evicted_first() {
     let mut findings = crate::triage::findings::TrackedFindings::default();
     let outcome = AlertOutcome::NoRoute;
+
+    // Counts an alert of this finding, and returns how many findings were evicted for it.
     let count =
         |findings: &mut crate::triage::findings::TrackedFindings, fingerprint: u128, priority| {
             let alert = StoredAlert {
@@ -150,6 +161,8 @@ fn findings_without_need_for_attention_are_evicted_first() {
                 UnixMillis(1_000),
             )
         };
+
+    // Fill the table to its limit. Every tenth finding is a notice, which needs no attention.
     for number in 0..100_000 {
         let priority = if number % 10 == 0 {
             Priority::Notice
@@ -158,11 +171,15 @@ fn findings_without_need_for_attention_are_evicted_first() {
         };
         assert_eq!(count(&mut findings, number, priority), 0);
     }
+
+    // One more finding evicts a sixteenth of the table, all from the 10,000 notices.
     assert_eq!(count(&mut findings, 100_000, Priority::Critical), 6_250);
     let left = findings
         .iter()
         .filter(|(_, finding)| finding.priority == Priority::Notice);
     assert_eq!((left.count(), findings.iter().count()), (3_750, 93_751));
+
+    // The list of changes reaches back only a little, and ends with the new finding.
     assert!(findings.changed_after(1).is_none(), "too many changes");
     assert_eq!(
         findings
@@ -176,6 +193,9 @@ fn findings_without_need_for_attention_are_evicted_first() {
 #[test]
 fn notifications_about_an_alert_are_found_with_their_attempts() {
     let mut state = State::default();
+
+    // Finding `a` causes notification 1 to hook, which fails once and is then delivered, and
+    // notification 2 to mail, which stays pending. At 400s, `a` is notified again.
     let script = "0s direct a@hook,mail b
         1s claim 1
         2s failed 1/1
@@ -185,6 +205,9 @@ fn notifications_about_an_alert_are_found_with_their_attempts() {
     script
         .lines()
         .for_each(|line| run(&mut state, line.trim(), &mut String::new()));
+
+    // Lists the notifications about the alert of `a` at this time in milliseconds, with the results
+    // of their attempts.
     let about = |at| {
         let found = state.notifications_about("a", fingerprint("a"), UnixMillis(at));
         let line = |(id, it): &(NotificationId, LoggedNotification)| {
@@ -228,6 +251,8 @@ fn views_belong_to_their_owner() {
         };
         result
     };
+
+    // The view names "eve" as its owner, which the state must replace with the author.
     let view = |name: String| {
         UserAction::SaveView(View {
             name: name.into(),
@@ -236,6 +261,8 @@ fn views_belong_to_their_owner() {
             is_shared: true,
         })
     };
+
+    // The limit of 100 views applies to each owner separately.
     for number in 0..100 {
         assert_eq!(act("ada", view(number.to_string())), Ok(()));
     }
@@ -244,6 +271,8 @@ fn views_belong_to_their_owner() {
         Err(UserActionError::TooMany)
     );
     assert_eq!(act("bob", view("7".to_owned())), Ok(()));
+
+    // Nobody can remove another user's view, even one with the same name as their own.
     assert_eq!(
         act("bob", UserAction::RemoveView { name: "8".into() }),
         Err(UserActionError::Unknown)
@@ -264,6 +293,8 @@ fn views_belong_to_their_owner() {
 
 #[test]
 fn attack_that_returns_is_open_and_notified_at_once() {
+    // A finding is notified, resolved, and has another alert within its deduplication window. Each
+    // case has the expected status, and how many of the two alerts are notified.
     for (classification, expected) in [
         ("true_positive", (FindingStatus::Open, 2)),
         ("benign", (FindingStatus::Resolved, 1)),

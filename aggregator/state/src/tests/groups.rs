@@ -6,6 +6,10 @@ use super::*;
 
 #[test]
 fn group_respects_group_wait_and_group_interval() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // The group of `chat` has a `group_wait` of 10 s and a `group_interval` of 60 s. So `a` and `b`
+    // are enqueued at 10s, and `c` follows at 70s. Nothing is delivered here, so `c` is merged into
+    // the pending notification (`3 findings`, `coalesced 1`). At 130s the group is idle.
     check(
         "
         0s admit web-1 1 1 a@chat b@chat
@@ -72,6 +76,9 @@ fn group_respects_group_wait_and_group_interval() {
 
 #[test]
 fn first_finding_is_sent_immediately_without_group_wait() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // The group of `desk` has no `group_wait`, so `a` is enqueued at once. `b` and `c` wait for the
+    // `group_interval` of 60 s, and are then merged into the still pending notification.
     check(
         "
         0s admit web-1 1 1 a@desk b@desk c@desk
@@ -109,6 +116,13 @@ fn first_finding_is_sent_immediately_without_group_wait() {
 
 #[test]
 fn group_contains_a_finding_again_after_repeat_interval() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // All four alerts are the finding `a` for the receiver `desk`, whose group has a
+    // `repeat_interval` of 600 s. The deduplication window lasts 300 s.
+    // - 301s: the window has ended, but the group still knows the finding, so alert 2 is a
+    // duplicate.
+    // - 302s: alert 3 is a duplicate in the window that alert 2 has opened.
+    // - 650s: the window and the repeat interval have ended: `4 a notified desk`.
     check(
         "
         0s admit web-1 1 1 a@desk
@@ -152,6 +166,11 @@ fn group_contains_a_finding_again_after_repeat_interval() {
 
 #[test]
 fn silence_removes_findings_from_groups() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
+    // The first silence removes `a` while the group of `chat` waits (`routed cancelled 1`). The
+    // second cancels the pending notification with `b` (`cancelled 1`). The group has forgotten
+    // `a`, so it reports `a` at 320s, within its repeat interval of 600 s.
     check(
         "
         0s admit web-1 1 1 a@chat b@chat
@@ -227,6 +246,9 @@ fn notification_shows_the_first_findings_and_counts_the_rest() {
 fn noisy_host_does_not_hide_others_in_a_group() {
     let mut state = State::default();
     let mut output = String::new();
+
+    // web-1 sends more findings than a notification can name. Then pay-1 sends one finding, and
+    // db-1 a critical one. All go to the group of `chat`.
     let noise: Vec<String> = (0..1_500)
         .map(|number| format!("a-{number}@chat"))
         .collect();
@@ -248,6 +270,8 @@ fn noisy_host_does_not_hide_others_in_a_group() {
     else {
         panic!("a group")
     };
+
+    // Some findings are omitted, but the critical one is shown first and all hosts are named.
     assert!(group.omitted > 0);
     assert_eq!(
         (&*group.spreads[0].rule, group.spreads[0].example.is_some()),
@@ -264,6 +288,10 @@ fn noisy_host_does_not_hide_others_in_a_group() {
 
 #[test]
 fn target_is_suppressed_while_its_source_is_active() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // The rule `cause` inhibits the rule `effect` for 60 s, and `both` is source and target at
+    // once. `effect` is notified before the cause and again at 62s. In between, all targets are
+    // `inhibited by 2`, the alert of `cause`.
     check(
         "
         0s admit web-1 1 1 effect cause effect-2 both
@@ -309,6 +337,10 @@ fn target_is_suppressed_while_its_source_is_active() {
 
 #[test]
 fn acknowledged_finding_is_suppressed_until_the_idle_timeout() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `a` is acknowledged with an idle timeout of 60 s, which its alerts at 50s and 100s restart.
+    // So the alert at 160s is the first to be notified again. Reopening ends the second
+    // acknowledgement at once, and cannot be repeated.
     check(
         "
         0s admit web-1 1 1 a
@@ -365,6 +397,11 @@ fn acknowledged_finding_is_suppressed_until_the_idle_timeout() {
 
 #[test]
 fn finding_on_further_resources_is_collected() {
+    // `direct RULE...` is a batch of alerts without a spool.
+    // `a+web-2` is rule `a` on the host web-2, and `^` makes it critical. The first host is
+    // enqueued at once. web-2 and web-3 are collected for 30 s, until 31s, but the critical alert
+    // does not wait. web-5 waits for the next interval, until 331s, and joins the pending
+    // notification. At 700s the spread has ended, so web-6 is enqueued at once.
     check(
         "
         0s direct a+web-1 b+web-1
@@ -413,6 +450,9 @@ fn finding_on_further_resources_is_collected() {
 fn rollout_to_a_thousand_nodes_triggers_three_notifications() {
     let mut state = State::default();
     let mut output = String::new();
+
+    // Five further nodes report the same rule each second. Each notification is claimed as soon as
+    // it is due, so that no later one is merged into it.
     for second in 0..200 {
         let names: Vec<String> = (0..5)
             .map(|node| format!("shell+node-{}", second * 5 + node))
@@ -431,8 +471,12 @@ fn rollout_to_a_thousand_nodes_triggers_three_notifications() {
         );
         assert_eq!(state.imbalance(), 0);
     }
+
+    // There is one notification for the first node, one after 30 s, and one for the rest.
     run(&mut state, "400s tick", &mut output);
     assert_eq!(state.counters().notifications, 3);
+
+    // Together, the three notifications name every node.
     let mut resources = std::collections::BTreeSet::new();
     for id in 1..=3 {
         match state
@@ -457,7 +501,10 @@ fn rollout_to_a_thousand_nodes_triggers_three_notifications() {
 
 #[test]
 fn pending_finding_keeps_its_highest_priority() {
+    // In both scripts, web-1 and web-2 have a critical alert (`^`), and web-1 is silenced. The
+    // pending notification must stay critical, although a later alert is only a warning.
     for commands in [
+        // The later alert repeats the finding of web-2.
         [
             "0s direct shell+web-1^@chat shell+web-2^@chat",
             "10s tick",
@@ -493,6 +540,10 @@ fn pending_finding_keeps_its_highest_priority() {
 
 #[test]
 fn higher_priority_is_news() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `^` makes an alert critical. The first critical alert of each finding is notified although
+    // the finding is known (alerts 4 to 6), with a group (`desk`, `chat`) and without (`hook`).
+    // After that, critical is nothing new: further alerts are duplicates or acknowledged.
     check(
         "
         0s admit web-1 1 1 a@hook b@desk c@chat c^@chat
@@ -535,6 +586,10 @@ fn higher_priority_is_news() {
 
 #[test]
 fn second_node_with_a_finding_is_named_later() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `shell+=HOST` is the same finding on each host. Another spool of the first node is a plain
+    // duplicate (2s). The duplicates from web-1 and web-2 cause one more notification, 30 s after
+    // the first of them (33s). web-3 causes none within the hour after that.
     check(
         "
         0s admit lab-7 1 1 shell+=lab-7

@@ -15,9 +15,9 @@ fn new_state() -> State {
     state
 }
 
-/// Runs a script as [`super::check`] does, and delivers all notifications after each line, unless
-/// it ends with `!`. Each command is encoded, and the state is restored from a snapshot, as after a
-/// change of the leader. `incidents` prints them.
+/// Runs a script as [`super::check`] does, and compares the notifications that it causes. All
+/// pending notifications are delivered after each line, unless the line ends with `!`. The command
+/// `incidents` prints all incidents.
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let (mut state, mut output) = (new_state(), String::new());
@@ -43,6 +43,9 @@ fn check(script: &str, expected: Expect) {
             }
             continue;
         }
+
+        // Encode and decode the command, and restore the state from a snapshot, as after a change
+        // of the leader.
         state.apply(
             Command::from_format(
                 FORMAT,
@@ -53,6 +56,7 @@ fn check(script: &str, expected: Expect) {
             .unwrap(),
         );
         state = restored(&state);
+
         let next = |state: &State| {
             state
                 .notifications()
@@ -74,6 +78,8 @@ fn check(script: &str, expected: Expect) {
     expected.assert_eq(&output);
 }
 
+/// Describes a notification in one line: its receiver, whether it is a new message, a reply or an
+/// update, and its rules.
 fn describe(notification: &Notification) -> String {
     let rules = match &notification.content {
         Content::Finding(finding) => format!("{} on {}", finding.alert.rule, finding.resource),
@@ -89,6 +95,7 @@ fn describe(notification: &Notification) -> String {
                 ..
             }),
         ) => {
+            // In these tests, the bytes of a fingerprint spell the name of its finding.
             let root = String::from_utf8_lossy(&root.0.to_be_bytes())
                 .trim_start_matches('\0')
                 .to_owned();
@@ -344,7 +351,11 @@ fn open_finding_beyond_those_that_a_reply_shows_wakes_somebody_too() {
 #[test]
 fn flood_in_one_thread_does_not_evict_what_spreads_elsewhere() {
     let mut state = new_state();
+
+    // An item is `SCOPE/RULE+HOST@RECEIVER`. Rule `a` on h1 is notified, and begins a spread.
     state.apply(command(UnixMillis(0), "direct", &["h1/a+h1@pager"]));
+
+    // Another scope gets more different findings than the table of spreads holds (65,536).
     let flooded = alert("s/x", "pager");
     let items = (1 << 64..).take(70_000).map(|key| StoredAlert {
         fingerprint: Fingerprint(key),
@@ -358,6 +369,9 @@ fn flood_in_one_thread_does_not_evict_what_spreads_elsewhere() {
             items: items.map(Item::Alert).collect(),
         }],
     ));
+
+    // Rule `a` on h2 still joins its spread and waits. So only the first alert of `a` and the first
+    // of the flood are in the outbox, and nothing was evicted.
     state.apply(command(UnixMillis(2), "direct", &["h2/a+h2@pager"]));
     assert_eq!(
         (
@@ -376,6 +390,8 @@ fn message_whose_own_finding_was_evicted_is_resolved_with_its_replies() {
         let words = Vec::from_iter(line.split(' '));
         state.apply(command(UnixMillis(seconds * 1000), words[0], &words[1..]));
     };
+
+    // `a` gets a message, and `b` a reply to it. Then only `a` is resolved.
     run(&mut state, 0, "direct s/a@pager s/b@pager");
     for line in [
         "claim 1 2",
@@ -387,6 +403,8 @@ fn message_whose_own_finding_was_evicted_is_resolved_with_its_replies() {
     ] {
         run(&mut state, 30, line);
     }
+
+    // A flood fills the table of findings and evicts `a`. `b` stays, because it becomes critical.
     let noise = alert("n_", "none");
     let items = (1 << 64..)
         .take(100_000)
@@ -407,6 +425,8 @@ fn message_whose_own_finding_was_evicted_is_resolved_with_its_replies() {
         }],
     ));
     assert!(state.tracked_finding(fingerprint("a")).is_none());
+
+    // Resolving the last reply must still resolve the message about `a`.
     run(&mut state, 33, "resolve b true_positive");
     assert_eq!(
         describe(&state.notification(NotificationId(4)).unwrap().unwrap()),
@@ -516,12 +536,16 @@ fn attack_returns_even_with_a_notice() {
 fn silence_for_one_host_does_not_hide_the_findings_of_another() {
     let mut state = new_state();
     let at = UnixMillis(0);
+
+    // Finding `a` occurs on web-1 and web-2, finding `b` only on web-2. Then web-2 is silenced.
     state.apply(command(
         at,
         "direct",
         &["s/a@none", "s/a+=web-2@none", "s/b+=web-2@none"],
     ));
     state.apply(command(at, "silence", &["1", "0", "99", "hostname=web-2"]));
+
+    // Neither marking both findings as silenced nor further silenced alerts may hide `a`.
     let silence = state.silences().next().unwrap().id;
     let action = UserAction::SilenceFindings {
         silence,
@@ -684,6 +708,8 @@ fn incident_keeps_its_most_severe_findings() {
 
 #[test]
 fn sender_that_floods_scopes_loses_its_own_records() {
+    // db-1 has one finding in the scope `quiet`. Then web-1 opens records in 70,000 scopes, more
+    // than the limit of 65,536.
     let mut state = new_state();
     state.apply(command(UnixMillis(0), "direct", &["quiet/a+db-1@none"]));
     let flooded = alert("s/x", "none");
@@ -702,11 +728,15 @@ fn sender_that_floods_scopes_loses_its_own_records() {
             items: items.collect(),
         }],
     ));
+
+    // The record of db-1 has survived, so its second finding makes it an incident.
     state.apply(command(UnixMillis(2), "direct", &["quiet/b+db-1@none"]));
     assert_eq!(
         Vec::from_iter(state.incidents().map(|it| &*it.name)),
         ["quiet"]
     );
+
+    // Every record is either kept or counted as evicted.
     assert_eq!(
         state.incidents.iter().count() as u64 + state.counters().incidents_evicted,
         70_001
@@ -717,6 +747,8 @@ fn sender_that_floods_scopes_loses_its_own_records() {
 #[test]
 fn recurring_silence_is_active_only_in_its_periods() {
     let mut state = new_state();
+
+    // The silence runs from 5 s to 300 s, and is active for the first 10 s of every 100 s.
     let recurrence = Some(Recurrence {
         every_ms: 100_000.try_into().unwrap(),
         duration_ms: 10_000,
@@ -732,6 +764,9 @@ fn recurring_silence_is_active_only_in_its_periods() {
     };
     state.apply(Command::from_format(FORMAT, &set.to_format(FORMAT).unwrap()).unwrap());
     let state = restored(&state);
+
+    // The times are seconds around the period from 105 to 115, then in the next period, and after
+    // the end.
     let states = [104, 105, 114, 115, 205, 305].map(|at| {
         state
             .silences()

@@ -65,6 +65,7 @@ fn check(script: &str, expected: Expect) {
     expected.assert_eq(&output);
 }
 
+/// Runs one line of a script (see [`check`]), and appends the line and its results to `output`.
 fn run(state: &mut State, line: &str, output: &mut String) {
     let mut words = line.split_whitespace();
     let at = UnixMillis(
@@ -106,6 +107,7 @@ pub(crate) fn ada() -> Author {
     Author::new(AuthorKind::Certificate, "ada")
 }
 
+/// Builds the command for a line of a script. [`check`] lists the verbs and their arguments.
 pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
     let completion = |result: AttemptResult| {
         let completions = rest
@@ -388,9 +390,10 @@ fn item(word: &str) -> Item {
     }
 }
 
-/// An alert whose fingerprint is derived from `rule` and the host name after `+`. A final `^` makes
-/// it critical, a final `_` a notice. With `SCOPE/` before it, it has a scope, and the receiver
-/// `pager` gets incidents.
+/// Builds an alert from the notation `[SCOPE/]RULE[+HOSTNAME][^|_]`. Rule and host name make up the
+/// fingerprint. A final `^` makes the alert critical, and a final `_` a notice. With a scope, the
+/// alert belongs to an incident, about which the receiver `pager` gets a thread.
+/// `receivers` are separated by commas. `none` stands for no route, and `muted` for a muted one.
 fn alert(rule: &str, receivers: &str) -> StoredAlert {
     let (scope, rule) = rule
         .split_once('/')
@@ -404,12 +407,14 @@ fn alert(rule: &str, receivers: &str) -> StoredAlert {
         tactics: Tactics::default(),
         receivers: vec!["pager".into()],
     });
+
     let finding = rule.trim_end_matches(['^', '_']);
     let (spread, hostname) = finding.split_once('+').unwrap_or((finding, "web-1"));
     // `shell+=web-2` is the same finding as `shell`, from a replica of its workload.
     let (finding, hostname) = hostname
         .strip_prefix('=')
         .map_or((finding, hostname), |hostname| (spread, hostname));
+
     let alert = Alert {
         time: Timestamp(0),
         rule: rule.into(),
@@ -467,11 +472,11 @@ pub(crate) fn alert_from(node: &str, rule: &str) -> StoredAlert {
     }
 }
 
-/// A receiver with `!` was already notified by a member without quorum.
-///
+/// Returns the target for the name of a receiver in a script.
 /// `chat` gets one group with a `group_wait` of ten seconds, a `group_interval` of a minute and a
 /// `repeat_interval` of ten minutes; `desk` is the same without `group_wait`. All other receivers
-/// get each finding separately.
+/// get each finding separately. A final `!` says that a member without quorum has already notified
+/// the receiver.
 fn target(receiver: &str) -> Target {
     if let Some(receiver) = receiver.strip_suffix('!') {
         return Target {
@@ -525,6 +530,8 @@ fn attempt(text: &str) -> (NotificationId, u32) {
     )
 }
 
+/// Appends the reply and the effects of a command to the output of a script. The line of an alert
+/// has its sequence, its rule and its outcome.
 fn describe(applied: &Applied, output: &mut String) {
     match &applied.reply {
         Reply::Admitted(replies) => {

@@ -6,6 +6,10 @@ use super::*;
 
 #[test]
 fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // Each deduplication window of 300 s would notify about `a` again. While notification 1 is
+    // pending after a failure, these alerts are merged into it (`coalesced 2`). After a timeout it
+    // may have arrived and must not change, so the alert at 903s gets notification 2.
     check(
         "
         0s admit web-1 1 1 a
@@ -79,6 +83,9 @@ fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
 #[test]
 fn requested_retry_does_not_wait_and_deliveries_are_counted() {
     let (mut state, mut output) = (State::default(), String::new());
+
+    // The first attempt fails, and a user asks for a retry, which makes the notification due at
+    // once. A retry for a receiver without pending notifications is rejected.
     for line in [
         "0s admit web-1 1 1 a",
         "1s claim 1",
@@ -95,6 +102,9 @@ fn requested_retry_does_not_wait_and_deliveries_are_counted() {
     let now = UnixMillis(2_000);
     assert_eq!(state.backlogs()[0].next_attempt_at, Some(now));
     assert_eq!(state.last_errors()["hook"].retry_requested_at, Some(now));
+
+    // The notification is delivered 5 s after its creation. An hour later, it is counted in the
+    // second to last of the 24 hours of the trend.
     for line in ["3s claim 1", "5s delivered 1/2"] {
         run(&mut state, line, &mut output);
     }
@@ -129,6 +139,10 @@ fn restored_replica_merges_into_the_same_notification() {
 
 #[test]
 fn dead_letters_can_be_resent() {
+    // `1/2` means notification 1, attempt 2.
+    // Both notifications fail for good: the receiver rejects 1, and the result of 2 is unknown.
+    // `resend` makes both pending again and ignores the unknown ID 3. It is rejected if none of its
+    // IDs is a dead letter (5s). Only notification 2 is then a `possible duplicate`.
     check(
         "
         0s admit web-1 1 1 a b
@@ -202,6 +216,8 @@ fn dead_letters_can_be_resent() {
 
 #[test]
 fn at_most_one_watchdog_is_pending_and_it_is_no_alert() {
+    // The second watchdog is merged into the pending first one (`coalesced 1`). Only after that is
+    // claimed does the third get a notification of its own. No alert is counted as `accepted`.
     check(
         "
         1s watchdog hook
@@ -231,6 +247,9 @@ fn at_most_one_watchdog_is_pending_and_it_is_no_alert() {
 
 #[test]
 fn receiver_notified_without_quorum_is_not_notified_again() {
+    // `direct RULE...` is a batch of alerts without a spool.
+    // `!` marks a receiver that a member without quorum has already notified. Such a receiver
+    // counts as notified, also for later duplicates, but only `hook` gets a notification.
     check(
         "
         1s direct a@pager!,hook
@@ -301,6 +320,9 @@ fn dead_letters_are_limited() {
 #[test]
 fn pending_bytes_of_a_receiver_are_limited() {
     let mut state = State::default();
+
+    // Admits the same 100 findings with bodies of `body` bytes at `at` milliseconds, and returns
+    // the number and the bytes of the pending notifications.
     let mut admit = |at: u64, body: usize| {
         let items = (0..100).map(|number| {
             let body = Bytes::from(vec![0; body]);
@@ -324,6 +346,8 @@ fn pending_bytes_of_a_receiver_are_limited() {
     let (_, bytes) = admit(400_000, 1 << 20);
     assert!((bound..bound + (1 << 20)).contains(&bytes), "{bytes} bytes");
     assert_eq!(state.imbalance(), 0);
+
+    // The limit of 64 MiB has room for 64 of the alerts of 1 MiB.
     let open: u64 = state
         .open_summaries()
         .map(|summary| summary.summary.alerts)
@@ -348,7 +372,8 @@ fn pending_notifications_of_previous_cluster_are_possible_duplicates() {
     ] {
         let mut state = State::default();
         let mut output = String::new();
-        // One is pending, one is in a group, and the last of four is rate-limited.
+        // These alerts cause six notifications: one for `a`, one for the group with `b`, three for
+        // the rule `s`, and a summary for its rate-limited fourth alert.
         run(
             &mut state,
             "0s direct a b@chat s-1 s-2 s-3 s-4",
@@ -358,6 +383,9 @@ fn pending_notifications_of_previous_cluster_are_possible_duplicates() {
         state.start_new_cluster(&new_cluster);
         run(&mut state, "100s tick", &mut output);
         assert_eq!(state.imbalance(), 0);
+
+        // All notifications that are left are marked. `Hold` holds all six, and `Discard` leaves
+        // none.
         let rows: Vec<_> = state.outbox.iter().map(|(_, row)| row).collect();
         assert!(
             rows.iter().all(|row| row.result_unknown),

@@ -59,6 +59,8 @@ fn name(rule: u8) -> String {
     format!("r{}-{rule}", rule % 3)
 }
 
+/// Generates random steps, each with the milliseconds that pass before it. Alerts have the notation
+/// of the scripts (see [`super::check`]), and the numbers before `=>` are weights.
 fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
     let finding = prop::sample::select(vec!["", "^", "+web-2", "+web-2^", "+db-7"]);
     let word = prop_oneof![
@@ -110,6 +112,7 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
         let text = |id: &u64, attempt: &u32| format!("{id}/{attempt}");
         commands.push(match step {
             Step::Send { node, back, items } => {
+                // The batch repeats the last `back` items of its node, as after a lost ack.
                 let sent = sent.entry(*node).or_default();
                 let from = sent.len().saturating_sub(usize::try_from(*back).unwrap());
                 sent.extend(items.iter().cloned());
@@ -177,6 +180,7 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
             Step::Tick => command(now, "tick", &[]),
         });
     }
+
     let (mut alerts, mut skipped) = (0, 0);
     for word in sent.values().flatten().chain(&direct) {
         match item(word) {
@@ -219,6 +223,7 @@ proptest! {
     /// it at the predicted time and not earlier.
     #[test]
     fn predictions_come_true(steps in steps(), rule in 0_u8..12, end in "[+^]?", receivers in "(hook|chat|desk)(,mail)?") {
+        // Predict the outcome of one more alert in a random state, and then really admit the alert.
         let mut state = State::default();
         commands(&steps).0.into_iter().for_each(|command| drop(state.apply(command)));
         let alert = alert(&format!("{}{}", name(rule), end.replace('+', "+web-9")), &receivers);
@@ -231,6 +236,9 @@ proptest! {
         });
         let (id, outcome) = (record.unwrap().id, &record.unwrap().outcome);
         prop_assert_eq!(&predicted.outcome, outcome);
+
+        // Each receiver must have nothing a millisecond before its predicted time, and a
+        // notification at that time.
         for (receiver, at) in predicted.notified_at {
             let is_pending = |state: &State| state.outbox.iter().any(|(_, row)| {
                 row.receiver == receiver && match &row.content {

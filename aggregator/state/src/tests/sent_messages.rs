@@ -2,7 +2,9 @@
 
 use super::*;
 
-/// Runs a script in which `web-1` is the only host, and returns what the next notification says.
+/// Runs a script, and compares the notifications that are then due for `hook`.
+/// Each is written as `ID EVENT REFERENCE xALERTS [in THREAD]`. The reference is the message that
+/// the notification edits, and the thread is the message to which it replies.
 #[track_caller]
 fn check(script: &str, expected: &str) {
     let (mut leader, mut output) = (State::default(), String::new());
@@ -54,17 +56,26 @@ fn check(script: &str, expected: &str) {
 
 #[test]
 fn repeated_finding_updates_its_message() {
+    // Finding `a` was sent as message C1. Each expectation has the ID and event of the next
+    // notification, the message that it edits, its number of alerts, and the message to which it
+    // replies.
     let first = "0s admit web-1 1 1 a
         1s claim 1
         2s sent 1/1 C1";
+
+    // After the deduplication window of 300 s, the same finding edits its message.
     check(
         &format!("{first}\n301s admit web-1 1 2 a"),
         "2 Alert Some(\"C1\") x2",
     );
+
+    // Another finding gets a new message.
     check(
         &format!("{first}\n301s admit web-1 1 2 b"),
         "2 Alert None x1",
     );
+
+    // A higher priority (`^`), or a repetition after more than a day, becomes a reply.
     check(
         &format!("{first}\n301s admit web-1 1 2 a^"),
         "2 Alert None x1 in C1",
@@ -88,22 +99,30 @@ fn repeated_finding_updates_its_message() {
 
 #[test]
 fn status_is_sent_to_receivers_that_can_update_their_message() {
+    // Each expectation has the ID and event of the next notification, the message that it edits,
+    // its number of alerts, and the message to which it replies. "" means that nothing is due.
     let acknowledged = "Acknowledged { by: \"ada\", note: \"mine\" }";
     let first = "0s admit web-1 1 1 a
         1s claim 1";
+
+    // A receiver that returned no reference to its message gets no status.
     check(
         &format!("{first}\n2s delivered 1/1\n3s acknowledge a 600"),
         "",
     );
+
+    // With the reference C1, the status edits the message and replies to it.
     let sent = format!("{first}\n2s sent 1/1 C1\n3s acknowledge a 600");
     check(&sent, &format!("2 {acknowledged} Some(\"C1\") x1 in C1"));
     // An update that is still pending contains the latest status.
     check(&format!("{sent}\n4s reopen a"), "2 Open Some(\"C1\") x1");
-    // It expires when the finding was inactive for ten minutes, which is noticed once an hour.
+    // The acknowledgement expires after ten minutes without alerts, which is noticed once an hour.
     check(
         &format!("{sent}\n4s claim 2\n5s sent 2/1 C1\n3601s tick"),
         "3 Open Some(\"C1\") x1",
     );
+
+    // A resolution is sent too. Later alerts of a benign finding send nothing.
     let resolved = format!("{sent}\n4s resolve a benign");
     check(
         &resolved,
@@ -118,12 +137,12 @@ fn status_is_sent_to_receivers_that_can_update_their_message() {
         "{sent}\n4s resolve a true_positive\n5s claim 2\n6s sent 2/1 C1\n7s admit web-1 1 2 a"
     );
     check(&recurred, "3 Alert None x1 in C1");
-    // People have noticed it, so the thread gets no second reply when the first message is updated.
+    // The new alert was already a reply, so the update of the first message adds no second reply.
     check(
         &format!("{recurred}\n8s claim 3\n9s sent 3/1 C1"),
         "4 Open Some(\"C1\") x1",
     );
-    // The next one waits until the first is delivered, so that they arrive in order.
+    // An update waits until the update before it is delivered, so that both arrive in order.
     let sending = format!("{sent}\n4s claim 2\n5s reopen a");
     check(&sending, "");
     check(
@@ -151,8 +170,9 @@ fn status_that_changed_before_the_delivery_follows_it() {
     );
 }
 
-/// Runs a script, and delivers what is due after each line. Returns these notifications, with
-/// letters for their keys.
+/// Runs a script with commands separated by `;`, and delivers what is due for `chat` after each.
+/// Returns these notifications as `TIME EVENT KEY`. The keys, by which a receiver connects the
+/// notifications of one incident, are written X, Y and Z in the order of their first use.
 #[track_caller]
 fn group_events(script: &str) -> String {
     let mut state = State::default();
@@ -175,16 +195,20 @@ fn group_events(script: &str) -> String {
             else {
                 panic!("{}", state.render())
             };
+
+            // Only a status update refers to the earlier message, which is always delivered as "G".
             assert_eq!(
                 reference.as_deref(),
                 (event != NotificationEvent::Alert).then_some("G")
             );
+
             keys.extend((!keys.contains(&group.key)).then_some(group.key));
             let key = ["X", "Y", "Z"][keys.iter().position(|key| *key == group.key).unwrap()];
             events.push(format!(
                 "{at} {} {key}",
                 format!("{event:?}").split(' ').next().unwrap()
             ));
+
             run(&mut state, &format!("{at} claim {id}"), &mut String::new());
             run(
                 &mut state,
@@ -205,8 +229,11 @@ fn group_events(script: &str) -> String {
 
 #[test]
 fn incident_of_a_group_ends_with_its_last_finding_and_hides_no_later_one() {
+    // Every script begins with a notification about `a` and `b` at 10s, which opens incident X at
+    // the receiver. The expectation lists the later notifications as `TIME EVENT INCIDENT`.
     let first = "0s direct a@chat b@chat; 10s tick";
     for (script, expected) in [
+        // An incident has the least advanced status of its findings.
         ("11s resolve a benign", ""),
         (
             "11s resolve a benign; 12s resolve b true_positive",
@@ -216,6 +243,7 @@ fn incident_of_a_group_ends_with_its_last_finding_and_hides_no_later_one() {
             "11s acknowledge a 600; 12s resolve b benign; 13s reopen a",
             "; 12s Acknowledged X; 13s Open X",
         ),
+        // Other findings open another incident.
         (
             "20s direct c@chat d@chat; 70s tick; 71s resolve c benign; 72s resolve d benign",
             "; 70s Alert Y; 72s Resolved Y",
@@ -235,6 +263,7 @@ fn incident_of_a_group_ends_with_its_last_finding_and_hides_no_later_one() {
             "20s direct c@chat d@chat; 21s resolve c benign; 22s resolve d benign; 70s tick",
             "; 70s Alert Y; 70s Resolved Y",
         ),
+        // If the same attacks return, they open their resolved incident again.
         (
             "11s resolve a true_positive; 12s resolve b true_positive; 13s direct a@chat b@chat; 70s tick; 71s resolve a benign; 72s resolve b benign",
             "; 12s Resolved X; 70s Alert X; 72s Resolved X",

@@ -6,6 +6,10 @@ use super::*;
 
 #[test]
 fn silence_counts_its_alerts_and_expires() {
+    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
+    // Silence 1 counts two alerts of `a`, and no longer applies at 60s. Silence 2 starts only at
+    // 30s: it lets the first alert of `b` pass, then cancels its pending notification and counts
+    // the second alert.
     check(
         "
         0s silence 1 0 60 rule=a
@@ -52,6 +56,10 @@ fn silence_counts_its_alerts_and_expires() {
 
 #[test]
 fn silence_cancels_pending_notifications_but_no_running_attempts() {
+    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
+    // The silence cancels the pending notification 2 at once. Notification 1 is being sent, so it
+    // is cancelled only when it is claimed again after its failure. Only notification 3, about
+    // another rule, is granted at 14s.
     check(
         "
         0s admit web-1 1 1 a a-2 b
@@ -100,6 +108,9 @@ fn silence_cancels_pending_notifications_but_no_running_attempts() {
 
 #[test]
 fn future_silence_cancels_notifications_when_it_starts() {
+    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
+    // The notification is still pending at 9s. At 10s the silence starts, and the notification is
+    // gone (`cancelled 1`).
     check(
         "
         0s silence 1 10 60 rule=a
@@ -145,6 +156,9 @@ fn future_silence_cancels_notifications_when_it_starts() {
 
 #[test]
 fn silence_cancels_rate_limit_summaries_of_its_rule() {
+    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
+    // Three findings of `burst` are notified, and two are rate-limited. Their summary becomes
+    // notification 4 at 60s, but the silence cancels it: its claim gets `granted []`.
     check(
         "
         0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4 burst-5
@@ -200,6 +214,9 @@ fn silence_cancels_rate_limit_summaries_of_its_rule() {
 
 #[test]
 fn matchers_and_expired_silences_cannot_be_changed() {
+    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
+    // Silence 1 may be prolonged (6s) and ended (10s). Everything else is rejected: other matchers
+    // (7s), an end that is not in the future (8s), an unknown ID (9s), and changes after the end.
     check(
         "
         5s silence 1 0 60 rule=a
@@ -238,6 +255,8 @@ fn silences_are_limited_and_expired_ones_are_removed() {
     let mut state = State::default();
     let mut output = String::new();
     let bound = crate::suppress::silences::SILENCES_MAX;
+
+    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
     for number in 0..bound {
         run(
             &mut state,
@@ -251,9 +270,13 @@ fn silences_are_limited_and_expired_ones_are_removed() {
         output.ends_with("rejected: limit reached; remove or expire some first\n"),
         "{output}"
     );
+
+    // One silence counts an alert. At 60s all have expired, which makes room for a new one.
     run(&mut state, "1s direct r7", &mut output);
     run(&mut state, "60s silence 999999 0 120 rule=a", &mut output);
     assert_eq!(state.silences().count(), bound + 1);
+
+    // Five days after their end, the silences are removed, but the alert stays counted.
     run(
         &mut state,
         &format!("{}s tick", 5 * 24 * 3_600 + 60),
@@ -271,6 +294,10 @@ fn silences_are_limited_and_expired_ones_are_removed() {
 
 #[test]
 fn cancelled_findings_trigger_notifications_after_the_silence() {
+    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
+    // The silence cancels all notifications except the claimed one to the pager. After the silence,
+    // the same findings are notified again within their deduplication window, to all receivers but
+    // the pager.
     check(
         "
         0s admit web-1 1 1 a@hook,pager b@chat c@desk
@@ -302,15 +329,18 @@ fn cancelled_findings_trigger_notifications_after_the_silence() {
 
 #[test]
 fn silence_for_one_host_keeps_a_finding_that_others_have() {
+    // A finding has an alert from web-1 and a second alert, and then a silence is set. `left` is
+    // the number of notifications that stay pending if the second alert came from web-2. If both
+    // came from web-1, every silence cancels the notification.
     for (matcher, left) in [
         ("hostname=web-1", 1),
         ("hostname=~web-.*", 1),
         ("rule=a", 0),
     ] {
-        // The later alert opens a new deduplication window.
-        for (second, seconds) in [("web-1", 1), ("web-1", 700), ("web-2", 1), ("web-2", 700)] {
+        // A second alert after 700 s opens a new deduplication window, and one after 1 s does not.
+        for (second_host, seconds) in [("web-1", 1), ("web-1", 700), ("web-2", 1), ("web-2", 700)] {
             let mut state = State::default();
-            for (hostname, at) in [("web-1", 0), (second, seconds)] {
+            for (hostname, at) in [("web-1", 0), (second_host, seconds)] {
                 let items = vec![Item::Alert(StoredAlert {
                     hostname: hostname.into(),
                     ..alert("a", "hook")
@@ -328,11 +358,11 @@ fn silence_for_one_host_keeps_a_finding_that_others_have() {
                 &format!("701s silence 1 0 800 {matcher}"),
                 &mut String::new(),
             );
-            let left = if second == "web-1" { 0 } else { left };
+            let left = if second_host == "web-1" { 0 } else { left };
             assert_eq!(
                 state.outbox_len(),
                 left,
-                "{matcher}, then {second} at {seconds}:\n{}",
+                "{matcher}, then {second_host} at {seconds}:\n{}",
                 state.render()
             );
         }
@@ -341,10 +371,15 @@ fn silence_for_one_host_keeps_a_finding_that_others_have() {
 
 #[test]
 fn silence_of_shown_findings_keeps_other_counted_ones() {
+    // Twenty findings of the rule `loud` are all that a notification shows, so it only counts the
+    // finding `rest`. A silence for `loud` must leave the notification pending (`left`) unless it
+    // covers `rest` too.
     for (rest, silenced, left) in [
         ("loud-21@chat", "rule=loud", 0),
         ("quiet@chat", "rule=loud", 1),
     ] {
+        // The group waits until 10s, so the silence finds the findings in the group or in the
+        // outbox.
         for silenced_at in ["5s", "11s"] {
             let mut state = State::default();
             let mut output = String::new();
@@ -396,15 +431,19 @@ fn is_notified(commands: &[String], alert: &str) -> bool {
 
 #[test]
 fn findings_in_a_cancelled_summary_are_notified_after_the_silence() {
+    // `burst-4` and `burst-5` are rate-limited and go into a summary. If a silence cancels that
+    // summary, the next alert of `burst-5` must be notified. Otherwise it is a duplicate.
     for (matchers, is_cancelled) in [
         ("rule=burst", true),
         ("hostname=web-1", true),
         ("rule=~bu.* hostname!=web-2", true),
-        // The summary does not contain all priorities, and no other fields.
+        // A summary does not know all priorities or any other fields of its alerts, so matchers for
+        // these cannot cancel it.
         ("rule=burst priority=warning", false),
         ("rule=burst source=syscall", false),
         ("hostname=web-2", false),
     ] {
+        // The silence is set before or after the summary ends at 60s, and lasts until 70s.
         for cancelled_at in ["59s silence 1 0 70", "62s silence 1 0 70"] {
             let commands = [
                 "0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4 burst-5",
@@ -448,6 +487,8 @@ fn findings_only_counted_in_a_cancelled_group_are_notified_after_the_silence() {
 fn author_is_the_one_who_sent_the_request() {
     let mut state = State::default();
     run(&mut state, "0s admit web-1 1 1 a", &mut String::new());
+
+    // The silence claims to be by "mallory", but ada sends both actions.
     for action in [
         UserAction::SetSilence(silence(&["1", "0", "60", "rule = a"])),
         UserAction::SetStatus {

@@ -344,7 +344,9 @@ impl TrackedFinding {
         }
     }
 
-    /// Counts an alert. Returns whether the status may have changed.
+    /// Adds an alert to the statistics of this finding, and reopens the finding if the alert
+    /// overrides its acknowledgement or resolution. Returns whether the status may have changed.
+    /// `is_partial` says that the alert was suppressed by a silence that covers only some hosts.
     fn count(
         &mut self,
         id: AlertId,
@@ -354,14 +356,18 @@ impl TrackedFinding {
         now: UnixMillis,
     ) -> bool {
         let is_worse = alert.priority < self.priority;
+
+        // The trend counts alerts per hour, with the current hour first.
         shift(&mut self.trend, self.last_at, now);
         self.trend[0] = self.trend[0].saturating_add(1);
         self.priority = self.priority.min(alert.priority);
-        (self.latest, self.last_at) = (id, now);
+        self.latest = id;
+        self.last_at = now;
         self.alerts += 1;
         if self.hostnames.len() < HOSTNAMES_MAX && !self.hostnames.contains(&alert.hostname) {
             self.hostnames.push(alert.hostname.clone());
         }
+
         let silence = match outcome {
             AlertOutcome::Silenced { by, .. } => Some(*by),
             AlertOutcome::Notified { receivers } => {
@@ -376,13 +382,16 @@ impl TrackedFinding {
             | AlertOutcome::Expected { .. }
             | AlertOutcome::Muted { .. } => None,
         };
+
         let reopens = match &self.decision {
-            // It has expired, or the alert has a higher priority.
+            // The acknowledgement did not suppress the alert, so the acknowledgement has expired or
+            // the alert has a higher priority.
             Some(Decision::Acknowledged(_)) => {
                 silence.is_none() && !matches!(outcome, AlertOutcome::Acknowledged { .. })
             }
             Some(Decision::Resolved(resolution)) => {
-                // The clean-up has failed.
+                // The finding was resolved as a real attack, so another alert means that the attack
+                // has returned.
                 let has_returned = resolution.classification == Classification::TruePositive;
                 has_returned || is_worse
             }
@@ -391,6 +400,8 @@ impl TrackedFinding {
         if reopens {
             self.decision = None;
         }
+
+        // A silence for some hosts must not change the status of a finding that several hosts have.
         let silence = if is_partial && self.hostnames.len() > 1 {
             self.silence
         } else {

@@ -171,8 +171,9 @@ impl Incidents {
         self.running.len() >= RUNNING_MAX
     }
 
-    /// Adds an alert to the running record of its scope. Only an alert that `counts` opens or
-    /// prolongs one.
+    /// Adds an alert to the running record of its scope. A record is an incident or a candidate for
+    /// one. `counts` says whether the alert matters enough to open a record or to prolong one.
+    /// `incidents_total` is increased if the record becomes an incident.
     pub(crate) fn add(
         &mut self,
         (id, alert): (AlertId, &StoredAlert),
@@ -198,6 +199,7 @@ impl Incidents {
             }
             None => return None,
         };
+
         let record = Arc::make_mut(self.by_id.get_mut(id)?);
         let was_incident = record.is_incident();
         record.alerts += 1;
@@ -246,16 +248,21 @@ impl Incidents {
         }
     }
 
-    /// Returns how many were removed because of the limit.
+    /// Removes ended records that are older than `KEPT_MS`, and the least important ones beyond
+    /// `ENDED_MAX`. Returns how many were removed because of `ENDED_MAX`.
     fn remove_ended(&mut self, now: UnixMillis, findings: &TrackedFindings) -> u64 {
         let mut running: Vec<AlertId> = self.running.iter().map(|(_, id)| *id).collect();
         running.sort_unstable();
+
         let needs_attention = |finding: &IncidentFinding| {
             let tracked = findings
                 .get(finding.fingerprint)
                 .filter(|it| it.priority <= Priority::Warning);
             tracked.is_some_and(|it| !matches!(it.decision, Some(Decision::Resolved(_))))
         };
+
+        // Records that sort first are removed first: expired ones, then those that need no
+        // attention, then those with the lowest priority, then the oldest.
         let order = |it: &Arc<Incident>| {
             let is_kept = now.since_ms(it.last_at) < KEPT_MS;
             (
@@ -272,6 +279,7 @@ impl Incidents {
             .map(order)
             .collect();
         ended.sort_unstable();
+
         let expired = ended.partition_point(|(is_kept, ..)| !is_kept);
         let removed = expired.max(ended.len().saturating_sub(ENDED_MAX));
         for (.., id) in &ended[..removed] {

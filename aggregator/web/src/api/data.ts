@@ -44,6 +44,7 @@ export function useData<T>(path: string | null, interval?: number): Data<T> {
     } catch (error) {
       if (controller.signal.aborted) return;
       const reason = error instanceof RequestError ? error : new RequestError(0, String(error), "");
+      // After an error the old value stays visible, unless the object no longer exists.
       setState((old) => ({ path, value: reason.status === 404 ? null : old.value, error: reason }));
     } finally {
       clearTimeout(slow);
@@ -55,6 +56,7 @@ export function useData<T>(path: string | null, interval?: number): Data<T> {
   }, [path]);
 
   // A layout effect sends the request early, so the server works while the browser draws the page.
+  // A new `revision` means that all data must be loaded again, as after a change by the user.
   useLayoutEffect(() => {
     load();
     return () => running.current?.abort();

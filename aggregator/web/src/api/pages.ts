@@ -47,7 +47,7 @@ export function usePages<T, P extends Page>(
   const [list, setList] = useState<List<T>>({ path: "", rows: [], cursor: null });
   const isLoading = useRef(false);
 
-  // The refreshing begins once the first page of this path is in the list.
+  // A second request polls the newest rows, once the first page of this path is in the list.
   const recentPath = list.path === path ? `${path}&limit=${RECENT_ROWS}` : null;
   const recent = useData<P>(recentPath, isFollowed ? FOLLOW_MS : REFRESH_MS);
   const latest =
@@ -64,6 +64,7 @@ export function usePages<T, P extends Page>(
   }, [first.value, path]);
   useEffect(() => setList((old) => update(old, latest, keyOf)), [recent.value]);
 
+  // Fresh rows are the newest rows that are not in the list yet. `showNew` adds them at the top.
   const known = new Set(list.rows.map(keyOf));
   const fresh = latest.filter((row) => !known.has(keyOf(row)));
   const showNew = () => {
@@ -72,11 +73,14 @@ export function usePages<T, P extends Page>(
     // There may be a gap between the fresh rows and the old rows, or the list is full: start again.
     setList({ path, rows: fresh, cursor: recent.value?.next_cursor ?? null });
   };
+
+  // Fresh rows are shown without being asked for if the list is followed or empty.
   const isDue = recentPath !== null && (isFollowed || list.rows.length === 0) && fresh.length > 0;
   useEffect(() => {
     if (isDue) showNew();
   }, [isDue]);
 
+  // Appends the next page. The page is discarded if the cursor has changed during the request.
   const more = async () => {
     const { cursor } = list;
     if (isLoading.current || !cursor || list.path !== path || list.rows.length >= ROWS_MAX) return;

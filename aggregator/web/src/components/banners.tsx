@@ -5,6 +5,7 @@ import { clock } from "../format";
 import { href } from "../url";
 import { Notice } from "./states";
 
+/** Shows notices about an unavailable aggregator or leader, and about a change that failed. */
 export function Banners() {
   const status = clusterStatus.value;
   return (

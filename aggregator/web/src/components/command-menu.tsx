@@ -33,6 +33,7 @@ export function CommandMenu() {
   return isCommandMenuOpen.value ? <Palette /> : null;
 }
 
+/** The "Go to" dialog: lists the commands that contain all typed words, and runs the chosen one. */
 function Palette() {
   const dialog = useRef<HTMLDialogElement>(null);
   const [text, setText] = useState("");

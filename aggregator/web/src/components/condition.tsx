@@ -36,11 +36,13 @@ interface Suggestion {
 export function ConditionField({ hint, error: requestError }: { hint?: string; error?: string }) {
   const input = useRef<HTMLInputElement>(null);
   const highlighted = useRef<HTMLDivElement>(null);
+  // `applied` is the condition in the URL, and `text` is what the input contains now.
   const applied = param("q");
   const [text, setText] = useState(applied);
   const [errors, setErrors] = useState<ConditionError[]>([]);
   // The list of suggestions is closed while `caret` is null.
   const [caret, setCaret] = useState<number | null>(null);
+  // The index of the highlighted suggestion, or -1 if none is highlighted.
   const [selected, select] = useState(-1);
   // The names of the fields are loaded only after the input has had the focus.
   const [isUsed, setUsed] = useState(false);
@@ -49,6 +51,7 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
   const isOpen = suggestions.length > 0;
 
   useEffect(() => setText(applied), [applied]);
+  // A changed text is applied when the user pauses in typing.
   useEffect(() => {
     if (text === applied) return setErrors([]);
     const timer = setTimeout(() => apply(false), TYPING_MS);
@@ -95,6 +98,7 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
       if (isOpen) setCaret(null);
       else input.current?.blur();
     } else if ((event.key === " " && event.ctrlKey) || (event.key === "ArrowUp" && !text)) {
+      // These keys open the list of suggestions.
       setCaret(input.current?.selectionStart ?? 0);
     } else {
       return;

@@ -21,9 +21,14 @@ interface Props {
   proposals: Proposals;
 }
 
+/**
+ * Shows the fields of a proposed exception, and what the exception would match in the history.
+ * Keeps the proposal in `proposals`, from where the surrounding dialog submits it.
+ */
 export function ExceptionOffer({ rule, findings, proposals }: Props) {
   // The fields that the user has removed from the exception, which makes it wider.
   const [without, setWithout] = useState<string[]>([]);
+  // The latest preview, and the value of `without` for which it was made.
   const [tested, setTested] = useState<{ without: string[]; preview: ExceptionPreview } | null>(
     null,
   );
@@ -91,6 +96,7 @@ export function ExceptionOffer({ rule, findings, proposals }: Props) {
   );
 }
 
+/** Shows what an exception would remove, and why it is rejected if it is. */
 function Result({ condition, alerts, findings, conflicts, rejection }: ExceptionPreview) {
   return (
     <>

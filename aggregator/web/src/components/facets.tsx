@@ -51,6 +51,7 @@ function mostUseful({ facets, alerts }: FacetsType): Facet[] {
     .slice(0, SHOWN_MAX);
 }
 
+/** Lists the values of one field with their counts. A click filters by a value or excludes it. */
 function Values({ facet, total }: { facet: Facet; total: number }) {
   const apply = (term: string) => setParams({ q: withTerm(param("q"), term), open: null });
 

@@ -49,10 +49,12 @@ async function fingerprintsOf({ findings, largeIncidents = [] }: Subject) {
     const search = {
       condition: withTerm(condition, `incident = ${id}`),
       priority: "notice",
+      // One millisecond is added so that the last alert of the incident is included.
       until: new Date(Date.parse(last_seen) + 1).toISOString(),
       limit: CHANGED_MAX,
     };
 
+    // The cursor is empty for the first page, and null after the last page.
     for (let cursor: string | null = ""; cursor !== null; ) {
       const page: Findings = await get(query("/v1/findings", { ...search, cursor }));
       all.push(
@@ -250,6 +252,10 @@ const RESOLUTIONS = [
   ],
 ] as const;
 
+/**
+ * Resolves the findings of a subject. For expected activity, the user can also propose an exception
+ * from each rule.
+ */
 function ResolveDialog({ subject }: { subject: Subject }) {
   const [resolution, choose] = useState("");
   // The rules for which the user has ticked "Propose an exception".

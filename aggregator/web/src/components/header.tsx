@@ -45,7 +45,8 @@ export function Header() {
   const components = status?.components ?? [];
   const offline = agents?.counts.offline ?? 0;
   const active = silences?.filter(({ status }) => status.state === "active").length ?? 0;
-  const numbers: Record<string, preact.ComponentChild> = {
+  // The badges next to the links, by the name of the page.
+  const badges: Record<string, preact.ComponentChild> = {
     Silences: active > 0 && <span class="n">{active}</span>,
     Agents: offline > 0 && <span class="n bad">{offline} offline</span>,
     // The components that belong to no node are receivers.
@@ -76,7 +77,7 @@ export function Header() {
             href={href(pageLink(page))}
             aria-current={page.path === current ? "page" : undefined}
           >
-            {page.name} {numbers[page.name]}
+            {page.name} {badges[page.name]}
           </a>
         ))}
       </nav>

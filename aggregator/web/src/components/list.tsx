@@ -44,6 +44,7 @@ type Item<T> = { row: T; index: number } | { heading: string };
 /** Rows that are rendered above and below the visible ones. */
 const OVERSCAN = 12;
 
+/** A table for long lists, with keyboard navigation. Only the rows near the view are rendered. */
 export function List<T>(props: Props<T>) {
   const { rows, columns, keyOf, opened, onOpen, selected, onSelect } = props;
   const box = useRef<HTMLDivElement>(null);
@@ -62,11 +63,12 @@ export function List<T>(props: Props<T>) {
     const element = box.current;
     if (!element) return;
     setView({ top: element.scrollTop, height: element.clientHeight });
-    if (element.scrollHeight - element.scrollTop - element.clientHeight < 40 * rowHeight)
-      props.onEnd();
+    const pixelsBelowView = element.scrollHeight - element.scrollTop - element.clientHeight;
+    if (pixelsBelowView < 40 * rowHeight) props.onEnd();
   };
   useEffect(measure, [rows.length]);
 
+  // After each render, tells the page if new rows can be added without disturbing the user.
   useEffect(() => {
     // The parent is tested because it includes the button for new rows, which can cover a row.
     const isUsed = box.current?.parentElement?.matches(":hover, :focus-within");
@@ -82,8 +84,11 @@ export function List<T>(props: Props<T>) {
     setCursor(keyOf(row));
 
     const item = items.findIndex((candidate) => "row" in candidate && candidate.index === target);
+    // At the scroll position `top` the row is the first visible row. At `bottom` it is the last
+    // visible row but one.
+    const headerHeight = 26;
     const top = item * rowHeight;
-    const bottom = top + 2 * rowHeight - box.current.clientHeight + 26;
+    const bottom = top + 2 * rowHeight - box.current.clientHeight + headerHeight;
     if (box.current.scrollTop > top) box.current.scrollTop = top;
     else if (box.current.scrollTop < bottom) box.current.scrollTop = bottom;
 
@@ -101,6 +106,7 @@ export function List<T>(props: Props<T>) {
     onSelect(next);
   };
 
+  // The index of the opened row, or else of the row with the cursor, or else 0.
   const current = Math.max(
     0,
     rows.findIndex((row) => keyOf(row) === (opened || cursor)),

@@ -67,6 +67,9 @@ function outcomeText({ outcome }: Alert): string {
     : "The aggregator sent no notification for this alert.";
 }
 
+/**
+ * Lists the checks that an alert passed, the checks that decided about it, and its notifications.
+ */
 function Steps({
   history,
   alert,

@@ -57,39 +57,43 @@ function railClass(continues: boolean, isInnermost: boolean): string {
   return continues ? "v" : "";
 }
 
+/** Draws processes as a tree with their alerts. Chains without alerts are collapsed at first. */
 export function ProcessTree({ tree, marked, onOpen }: Props) {
   const [isFull, setFull] = useState(false);
   const rails = railsOf(tree);
   const kept = keptOf(tree, marked).map((isKept) => isKept || isFull);
   const hasSeveralHosts = new Set(tree.processes.map(({ agent }) => agent)).size > 1;
 
-  // A user is named only if it differs from the user of the previous row or of the parent.
-  let user = "";
+  let previousUser = "";
   return (
     <ol class="tree" tabIndex={0} aria-label="Processes">
       {tree.processes.map((process, index) => {
-        // The first of several hidden processes is rendered as a button that stands for all of them.
-        if (!kept[index] && !kept[index - 1]) return null;
+        // Of consecutive hidden processes only the first gets a row: a button that stands for all.
+        const isHidden = !kept[index];
+        const isFirstHidden = isHidden && kept[index - 1];
+        if (isHidden && !isFirstHidden) return null;
 
         const indentation = rails[index]?.map((continues, level, { length }) => (
           <i key={level} class={railClass(continues, level === length - 1)} />
         ));
 
-        if (!kept[index]) {
-          const nextKept = [...kept, true].indexOf(true, index);
+        if (isFirstHidden) {
+          const nextKept = kept.indexOf(true, index);
+          const hiddenCount = (nextKept === -1 ? kept.length : nextKept) - index;
           return (
             <li key={index}>
               {indentation}
               <button type="button" class="link" onClick={() => setFull(true)}>
-                {nextKept - index} processes without alerts
+                {hiddenCount} processes without alerts
               </button>
             </li>
           );
         }
 
-        const isOtherUser =
-          process.user !== user || process.user !== tree.processes[process.parent ?? -1]?.user;
-        user = process.user;
+        // A user is named only if it differs from the user of the previous row or of the parent.
+        const parent = process.parent === null ? undefined : tree.processes[process.parent];
+        const isOtherUser = process.user !== previousUser || process.user !== parent?.user;
+        previousUser = process.user;
 
         return (
           <li key={index} class={index === marked ? "alerted" : ""}>

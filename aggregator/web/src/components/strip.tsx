@@ -15,6 +15,7 @@ export function Strip({
 }: Props) {
   const step = width / Math.max(1, values.length);
   const bars = values.map((value, index) => {
+    // The bar of a small value is at least 1.5 pixels high, so that it can be seen.
     const size = value > 0 ? Math.max(1.5, (value / highest) * (height - 1)) : 0;
     if (!size) return "";
 

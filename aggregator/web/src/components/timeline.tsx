@@ -52,6 +52,10 @@ interface Props {
   onSelect?: (from: number, to: number) => void;
 }
 
+/**
+ * A stacked bar chart of alerts over time, in which the user can select a time range. A "step" is
+ * one bar.
+ */
 export function Timeline({ histogram, height, onSelect }: Props) {
   const box = useRef<HTMLDivElement>(null);
   const width = useWidth(box);
@@ -121,6 +125,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
           if (range && event.buttons) setRange([range[0], stepAt(event)]);
         }}
         onPointerLeave={() => setHovered(null)}
+        // A click without a drag selects nothing.
         onPointerUp={() => (range && range[0] !== range[1] ? apply(range) : setRange(null))}
       >
         <svg width={width} height={height} aria-hidden="true">

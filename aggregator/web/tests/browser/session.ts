@@ -65,6 +65,9 @@ export async function openPage(
   });
   context.setDefaultTimeout(STEP_MS);
   const page = await context.newPage();
+
+  // Script errors, dialogs, violations of the Content Security Policy and requests to other servers
+  // are recorded as problems.
   page.on("pageerror", (error) => problems.push(`${page.url()}: ${error}`));
   page.on("dialog", (dialog) =>
     problems.push(`${page.url()}: a script in an alert was executed: ${dialog.message()}`),

@@ -62,6 +62,7 @@ async fn list(
     arguments: &ListArguments,
     output: &mut Output,
 ) -> anyhow::Result<()> {
+    // Column 0 is the ID, which is shown only on request.
     let first_column = if arguments.ids || output.is_wide() {
         0
     } else {

@@ -43,6 +43,7 @@ pub(super) async fn tail(
     let mut missing = None;
     warn_of_gap(first.missing, &mut missing);
 
+    // `head` marks how far the alerts have been read. Each poll asks for the alerts after it.
     let mut head = first.head;
     let mut is_reachable = true;
     loop {

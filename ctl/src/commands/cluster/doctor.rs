@@ -106,6 +106,9 @@ mod tests {
             "voters": 2, "majority": 2, "warnings": ["node 2 is unreachable: connection refused"],
         }))
         .unwrap();
+
+        // Line 0 is the heading. The columns are ID, name, voter, round trip, clock skew, fsync
+        // times, end of the certificate, and version.
         let lines = details(&report);
         assert_eq!(
             lines[1],

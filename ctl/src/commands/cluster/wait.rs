@@ -100,32 +100,40 @@ mod tests {
 
     #[test]
     fn every_member_must_be_reachable_and_up_to_date() {
-        let node = |id, reachable, applied| NodeHealth {
+        let node = |id, applied| NodeHealth {
             id,
-            reachable,
+            reachable: true,
             applied_index: Some(applied),
             ..Default::default()
         };
+        // Node 1 has applied 5,000 log entries. The cases differ in the state of node 3.
         let report = |third| HealthReport {
-            nodes: vec![node(1, true, 5_000), third],
+            nodes: vec![node(1, 5_000), third],
             ..Default::default()
         };
+        let up_to_date = report(node(3, 5_000));
+        let lagging = report(node(3, 5_000 - LAG_ENTRIES_MAX - 1));
+        let unreachable = report(NodeHealth {
+            reachable: false,
+            ..node(3, 0)
+        });
         let leader = Status {
             leader: Some(1),
             ..Default::default()
         };
+
         assert_eq!(
-            not_ready(&Status::default(), &report(node(3, true, 5_000))).unwrap(),
+            not_ready(&Status::default(), &up_to_date).unwrap(),
             "no leader"
         );
         assert_eq!(
-            not_ready(&leader, &report(node(3, false, 0))).unwrap(),
+            not_ready(&leader, &unreachable).unwrap(),
             "node 3 is unreachable"
         );
         assert_eq!(
-            not_ready(&leader, &report(node(3, true, 3_999))).unwrap(),
+            not_ready(&leader, &lagging).unwrap(),
             "node 3 is 1001 log entries behind"
         );
-        assert_eq!(not_ready(&leader, &report(node(3, true, 5_000))), None);
+        assert_eq!(not_ready(&leader, &up_to_date), None);
     }
 }

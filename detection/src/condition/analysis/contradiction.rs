@@ -77,6 +77,7 @@ pub(crate) fn contradiction(
         Some((one, other))
     })?;
 
+    // The position is that of a requirement in the condition itself, not in a macro.
     let offset = [other.requirement, one.requirement]
         .into_iter()
         .find(|requirement| !requirement.in_macro)

@@ -87,6 +87,7 @@ impl Walk {
         }
     }
 
+    /// Records the fields that one test reads, and the event types that it asks for.
     fn check(&mut self, check: &Check, negated: bool) {
         match &check.left {
             Operand::Field(field) => self.field(field),

@@ -38,6 +38,7 @@ fn kinds(expression: &Expression, negated: bool) -> Result<KindSet, CompileError
 
 /// Returns the kinds that can match one test, or its negation.
 fn leaf(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
+    // Only a plain field that is compared with constants can exclude kinds.
     let field = match &check.left {
         Operand::Transformer(transformer) if mentions_event_type(transformer) => {
             return Err(not_indexable(check));

@@ -62,6 +62,8 @@ fn of_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms 
 
     match &predicate.check {
         Check::Single(quantified) => of_one(quantified),
+        // `Terms::all()` lets every event pass, which is the answer if the kernel cannot decide. A
+        // negation turns "any of" into "all of", and the reverse.
         Check::Each(modifier, list) => match (modifier, negated) {
             (Modifier::AnyOf | Modifier::OneOf, false) | (Modifier::AllOf, true)
                 if !list.is_empty() =>
@@ -107,6 +109,9 @@ fn of_comparison(
     negated: bool,
 ) -> Terms {
     let holds = |value: &Value<'_>| comparison.holds(value) != negated;
+    // For a quantity that is true or false, the kernel uses 1 and 0.
+    let only_true = || Ranges::new([(1, 1)]);
+
     match field.id {
         FieldId::EvtRawres => of_numbers(Quantity::Result, comparison, negated),
         FieldId::EvtRes => number(
@@ -140,12 +145,12 @@ fn of_comparison(
             of_numbers(Quantity::Port, comparison, negated)
         }
         FieldId::FdNameChanged if !negated && !holds(&Value::Bool(false)) => {
-            number(Quantity::Renamed, Ranges::new([(1, 1)]))
+            number(Quantity::Renamed, only_true())
         }
         FieldId::UserUid => of_numbers(Quantity::User, comparison, negated),
         // Container metadata is unknown in the kernel, only whether a process is in a container.
         FieldId::ContainerId if !holds(&Value::text("host")) => {
-            number(Quantity::Contained, Ranges::new([(1, 1)]))
+            number(Quantity::Contained, only_true())
         }
         FieldId::EvtIsOpenRead
         | FieldId::EvtIsOpenWrite

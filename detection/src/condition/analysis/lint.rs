@@ -43,6 +43,7 @@ fn expression_warnings(expression: &Expression, found: &mut Vec<LintWarning>) {
     }
 }
 
+/// Adds the warnings about one test: deprecated fields, `<NA>`, and suspicious constants.
 fn check_warnings(check: &Check, found: &mut Vec<LintWarning>) {
     match &check.left {
         Operand::Field(field) => deprecated(&field.name, field.offset, found),
@@ -158,6 +159,8 @@ fn deprecated(name: &str, offset: usize, found: &mut Vec<LintWarning>) {
     }
 }
 
+/// Warns about a constant that looks like a field or a transformer, and about a regular expression
+/// that a faster operator can replace.
 fn literal_warnings(operator: Operator, literal: &Literal, found: &mut Vec<LintWarning>) {
     let text = literal.text();
     let mut messages = Vec::new();

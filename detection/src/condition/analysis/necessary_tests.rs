@@ -34,6 +34,8 @@ impl NecessaryTestsCache {
             .filter(|necessary| necessary.probability <= PROBABILITY_MAX)
     }
 
+    /// Returns tests of which at least one is true whenever the condition `link` is true, or `None`
+    /// if the index can look up no such tests.
     fn find(&mut self, compiler: &Compiler, link: Link) -> Option<Rc<NecessaryTests>> {
         if let Some(known) = self.0.get(&link) {
             return known.clone();

@@ -411,8 +411,13 @@ mod tests {
                 "{pattern} {text}"
             );
         }
+
+        // A byte that is not valid UTF-8 is one character, and differs from the replacement
+        // character.
         assert!(Glob::new(b"/p\xff*q?", false).is_match(b"/p\xff/q\xfe"));
         assert!(!Glob::new(b"/p\xff*", false).is_match("/p\u{fffd}".as_bytes()));
+
+        // With `true`, the case of letters is ignored.
         assert!(Glob::new("MY*", true).is_match(b"myexe"));
         assert!(Glob::new("my*[x]E", true).is_match(b"MYEXE"));
     }

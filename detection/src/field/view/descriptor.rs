@@ -10,6 +10,7 @@ use crate::event::{Endpoint, EventKind, FdKind, FileDescriptor, L4Protocol, Role
 /// The descriptor that stands for the current directory.
 const AT_FDCWD: i64 = -100;
 
+/// Returns the value of a field `fd.*`, or `None` if the event does not have it.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields of the class are never set"

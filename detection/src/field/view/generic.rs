@@ -19,6 +19,7 @@ pub(crate) const CREATED: u64 = 0x4000;
 /// Execute permission for any user.
 pub(crate) const MODE_EXECUTE: u64 = 0o111;
 
+/// Returns the value of a field `evt.*`, or `None` if the event does not have it.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields of the class are never set"

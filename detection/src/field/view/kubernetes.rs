@@ -17,6 +17,7 @@ const KINDS: [(&str, &str); 9] = [
     ("statefulset", "StatefulSet"),
 ];
 
+/// Returns the value of a field `k8smeta.OBJECT.ATTRIBUTE`, such as `k8smeta.pod.name`.
 pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     let (short, attribute) = field
         .field()
@@ -24,6 +25,7 @@ pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Va
         .strip_prefix("k8smeta.")?
         .split_once('.')?;
 
+    // `short` is the kind of object as the field spells it, such as `ns`.
     let found = container.pod_objects.iter().find(|object| match short {
         "workload" => object.is_workload,
         _ => KINDS.contains(&(short, &object.kind)),
@@ -43,6 +45,7 @@ pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Va
         (_, "name") => &found?.name,
         (_, "uid") => &found?.uid,
         (_, "label") => return label(labels()?, &field.argument),
+        // The remaining attribute is `labels`.
         _ => {
             let pairs = labels()?
                 .iter()

@@ -14,6 +14,7 @@ use crate::event::{Descriptors, Event, FdKind, HostState, kinds};
 pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let event = view.event;
     let resources = || host(event)?.resources(event);
+    // `memory_kib` has the virtual, the resident and the swapped size, in this order.
     let memory = |which: usize| Some(Value::Unsigned(resources()?.memory_kib?[which]));
     let cpu = |share: fn([f64; 2]) -> f64| Some(Value::Float(share(resources()?.cpu_percent)));
 

@@ -5,6 +5,7 @@ use super::event_view::EventView;
 use super::{descriptor, generic};
 use crate::event::{Event, EventKind, ParameterValue, kinds};
 
+/// Returns the value of a field `fs.*`, or `None` if the event does not have it.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the class has no other fields"
@@ -22,12 +23,14 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     }
 
     let kind = view.event.kind;
+    // These two calls take a descriptor instead of a path.
     if matches!(kind, kinds::FCHMOD | kinds::FCHOWN)
         && matches!(id, FieldId::FsPathName | FieldId::FsPathNameraw)
     {
         return descriptor::name(view).map(Value::text);
     }
 
+    // Find the parameter with the path. `pair` returns the source and the target parameter.
     let (parameter, is_raw) = match id {
         FieldId::FsPathName => (single(kind)?, false),
         FieldId::FsPathNameraw => (single(kind)?, true),

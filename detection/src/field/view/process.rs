@@ -14,6 +14,7 @@ const ARGUMENT_BYTES: usize = 4096;
 /// Maximum size of the stored environment.
 const ENVIRONMENT_BYTES: usize = 4096;
 
+/// Returns the value of a field `proc.*` or `thread.*`, or `None` if it is unknown.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields of the class are never set"

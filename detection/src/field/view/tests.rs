@@ -147,6 +147,7 @@ fn evt_around_compares_the_distance_in_milliseconds() {
 
 #[test]
 fn resources_and_descriptors_are_read_from_the_host() {
+    // All expected values are the constants that `FakeHost` returns.
     let event = connect(FakeHost::default());
     let numbers = "%proc.nthreads %proc.nchilds %proc.vmsize %proc.vmrss %proc.vmswap %thread.pfmajor %thread.pfminor";
     assert_eq!(print(&event, numbers), "4 3 3000 200 10 1 70");
@@ -171,6 +172,8 @@ fn resources_and_descriptors_are_read_from_the_host() {
         "fd.types intersects (ipv4) and fd.types[0] intersects (pipe)",
         true,
     );
+
+    // Only the main thread reports the memory of the process. Thread 10 is another thread.
     check(&event, "thread.vmsize = 3000", true);
     let worker = Event {
         thread_id: 10,
@@ -181,6 +184,8 @@ fn resources_and_descriptors_are_read_from_the_host() {
         "thread.vmsize = 0 and thread.vmrss = 0 and proc.vmsize = 3000",
         true,
     );
+
+    // An event without access to a host has none of these fields.
     let recorded = Event {
         context: EventContext::default(),
         ..connect(FakeHost::default())
@@ -209,6 +214,8 @@ fn host_is_queried_only_after_all_other_tests_have_matched() {
 
 #[test]
 fn each_name_of_an_address_is_compared() {
+    // The server of the connection has two names, and the client has none. `=` needs one name to
+    // match, `!=` needs all names to differ, and an output prints the first name.
     let names = vec![(
         "192.0.2.7".parse().unwrap(),
         vec!["db.example".into(), "www.example".into()],

@@ -146,6 +146,7 @@ impl MergedItems {
         Ok(())
     }
 
+    /// Decodes a complete rule or correlation. `key` is `rule` or `correlation`.
     fn define_rule(
         &mut self,
         subject: &Subject<'_>,
@@ -571,6 +572,7 @@ fn example(node: &Node, is_correlation: bool) -> Result<Example, ItemError> {
         .map(Example)
 }
 
+/// Decodes one event of an example, and checks that its fields and values are valid.
 fn example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, ItemError> {
     let error = |message: String| ItemError::new(Code::YamlValidate, node, message);
     let serde_json::Value::Object(mut fields) = node.to_json() else {

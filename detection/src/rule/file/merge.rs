@@ -62,6 +62,7 @@ impl MergedItems {
         }
     }
 
+    /// Adds the items and the Sigma documents of one file. Problems go to the report of the file.
     pub(crate) fn add_file(&mut self, name: &str, text: &str) {
         self.file_lacks_plugins = self.lacks_plugins;
         let file = Arc::new(File::new(name, text, self.reports.len()));
@@ -272,6 +273,7 @@ impl MergedItems {
         }
     }
 
+    /// Defines a list, or replaces or extends the existing list of that name.
     fn add_list(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
         let item = subject.node;
         let order = self.next_order();
@@ -329,6 +331,7 @@ impl MergedItems {
         Ok(())
     }
 
+    /// Defines a macro, or replaces or extends the existing macro of that name.
     fn add_macro(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
         let item = subject.node;
         let order = self.next_order();

@@ -260,6 +260,8 @@ impl SourceText {
             return;
         }
 
+        // Each piece records the origin of a part of the text. The pieces that overlap the range
+        // are cut to it, and moved to where the range will be in this text.
         let shift = |start: usize| self.text.len() + start.max(range.start) - range.start;
         let first = other
             .pieces

@@ -10,6 +10,9 @@ fn compat_exceptions_are_added_to_the_condition() {
             "fields: [proc.name], comps: [=], values: [[{values}]]"
         ))
     };
+
+    // Each case has a name, a rule file, and texts that the result of loading must contain. A text
+    // after `!` must be absent. In the result, `cond =>` precedes the final condition of a rule.
     check(&[
         (
             "a value with a blank",

@@ -100,6 +100,9 @@ fn compat_overrides_of_lists_and_macros() {
     let mac = |text: &str, keys: &str| format!("- macro: m\n  condition: {text}\n{keys}");
     let append = "  override: {condition: append}\n";
     let replace = "  override: {condition: replace}\n";
+
+    // Each case has a name, a rule file, and texts that the result of loading must contain. A text
+    // after `!` must be absent. In the result, `cond =>` precedes the final condition of a rule.
     check(&[
         (
             "append after use",

@@ -12,6 +12,11 @@ fn compat_overrides_of_rules() {
             "%ka.user.name",
         )
     };
+
+    // Each case has a name, a rule file, and texts that the result of loading must contain. A text
+    // after `!` must be absent. In the result, `cond =>` precedes the final condition of a rule,
+    // `enabled N` counts the enabled rules, and each rule has a line `description / output /
+    // priority`.
     check(&[
         (
             "append to three keys",

@@ -44,6 +44,9 @@ fn tagged(enabled: bool, tag: &str) -> Switch {
 
 #[test]
 fn compat_last_matching_switch_applies() {
+    // The file has `rule_A`, `rule_B` and the disabled `rule_C`. A and B have the tag `common`, and
+    // A also has `a tag`. Each case lists switches, and the letters of the rules that end up
+    // enabled.
     let (on, off) = (true, false);
     let cases: [(&[Switch], &str); 13] = [
         (&[], "AB"),
@@ -93,6 +96,8 @@ fn compat_rules_below_the_minimum_priority_are_not_loaded() {
 
 #[test]
 fn compat_additions_to_outputs() {
+    // An addition applies to the rules that have its name, its source and all its tags. The rules A
+    // and B have the tag `common`, only A has `a tag`, and no rule has the source `k8s_audit`.
     let add = |text: &str| Addition {
         text: text.into(),
         ..Addition::default()

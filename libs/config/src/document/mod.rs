@@ -181,6 +181,7 @@ impl Document {
         key: &str,
         message: &str,
     ) -> Option<String> {
+        // Only an error of the form "expected ..., found ..." at an existing key is examined.
         let found = self.find(key);
         if found.key != key || !message.contains(", found ") {
             return None;

@@ -84,6 +84,8 @@ fn values_are_read_from_the_file_and_the_environment() {
 
 #[test]
 fn all_errors_are_reported_at_once() {
+    // The file and the two environment variables have 16 mistakes, and one report must show them
+    // all. "a blank" is the error that `check` itself adds for a name with a space.
     check(
         "\
 mode: frist

@@ -91,6 +91,8 @@ impl Blocks {
         let unreadable = |source| ScapError::Read { offset, source };
         let malformed = |what| ScapError::Malformed { offset, what };
 
+        // A block is its type, its total length, its body, and the length again. The three numbers
+        // have four bytes each.
         let head = self.0.peek(8).map_err(unreadable)?;
         if head.is_empty() {
             return Ok(None);

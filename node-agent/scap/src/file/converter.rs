@@ -35,10 +35,14 @@ struct Entry {
 impl Converter {
     /// Converts the event to its current form. Returns false if it is only part of another event.
     pub(super) fn convert(&mut self, event: &mut CapturedEvent) -> bool {
+        // Each round applies one conversion, because an old event may need several.
         for _ in 0..CONVERSIONS_MAX {
             let Some(row) = tables::event(event.code).filter(|row| !row.is_unused()) else {
                 return false;
             };
+
+            // Enter events have even codes. Of the types without conversions, only old enter events
+            // are dropped.
             let is_enter = event.code.is_multiple_of(2);
             if !row.is_managed() {
                 return !(is_enter && row.is_old());

@@ -90,6 +90,8 @@ pub(super) fn descriptors(
     Ok((tid, found))
 }
 
+/// Reads one file descriptor of a process. `sized` says whether the entry has a length, as in newer
+/// files.
 fn descriptor(entry: &mut Cursor<'_>, sized: bool) -> Result<DescriptorEntry, ScapError> {
     let fd = entry.i64()?;
     let inode = entry.u64()?;

@@ -64,6 +64,8 @@ pub(super) fn read(
     event.tid = cursor.i64()?;
     let length = cursor.u32()? as usize;
     event.code = cursor.u16()?;
+
+    // A bug of old programs stored too large a length for a few types of events.
     let is_miscounted = MISCOUNTED.contains(&event.code);
     let length = if is_miscounted {
         length.saturating_sub(EXCESS)
@@ -84,6 +86,8 @@ pub(super) fn read(
     let Some(row) = tables::event(event.code) else {
         return Ok(false);
     };
+
+    // `width` is the number of bytes in which the length of a parameter is stored.
     let width = if layout.large && row.has_large_payload() {
         4
     } else {

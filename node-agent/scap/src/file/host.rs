@@ -135,6 +135,7 @@ pub(super) fn interfaces(mut cursor: Cursor<'_>, sized: bool) -> Result<Vec<Inte
     Ok(found)
 }
 
+/// Reads one network interface of the captured host.
 fn interface(entry: &mut Cursor<'_>) -> Result<Interface, ScapError> {
     let kind = entry.u16()?;
     let name_length = entry.u16()?;

@@ -208,6 +208,7 @@ fn content(kind: u32) -> Content {
     match kind {
         SECTION => Content::Section,
         0x201 | 0x8002_abcd => Content::Machine,
+        // The number is the version of the format of the process list.
         0x202 | 0x8000_abcd => Content::Processes(1),
         0x207 | 0x8013_abcd => Content::Processes(2),
         0x209 | 0x8014_abcd => Content::Processes(3),
@@ -223,6 +224,7 @@ fn content(kind: u32) -> Content {
         0x219 => Content::Interfaces { sized: true },
         0x206 | 0x8012_abcd => Content::Accounts { sized: false },
         0x220 => Content::Accounts { sized: true },
+        // The arguments say whether an event has a count of parameters, flags, and 32-bit lengths.
         0x204 | 0x8010_abcd => layout(false, false, false),
         0x208 => layout(false, true, false),
         0x216 => layout(true, false, false),

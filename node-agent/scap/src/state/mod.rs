@@ -111,6 +111,9 @@ impl CaptureState {
     /// Updates the state and returns the event, unless its type is not needed.
     pub fn handle(&mut self, event: &CapturedEvent) -> Option<Event> {
         self.remove_pending();
+
+        // A file can hold several captures. Each starts with a new state, but the numbering
+        // continues.
         if let Some(metadata) = &event.new_capture {
             let previous = std::mem::replace(self, Self::new(metadata));
             self.needed = previous.needed;
@@ -129,6 +132,8 @@ impl CaptureState {
             return None;
         }
 
+        // The containers and accounts at the start of a capture only fill the state. `kind` is
+        // `None` for an event that is not returned, but such an event still updates the state.
         self.has_started |= !call.event_type.is_inventory;
         self.inventory_version += u64::from(call.event_type.is_inventory);
         let kind = kind(call).filter(|kind| {

@@ -63,10 +63,14 @@ mod tests {
         fn check(bytes: &[u8], expected: Option<Address>) {
             assert_eq!(socket_address(bytes), expected);
         }
+
+        // The first two bytes are the family. IPv4 is 2, followed by the port and the address.
         check(
             b"\x02\0\x1f\x90\x7f\0\0\x01",
             Some(Address::Ip(Ipv4Addr::LOCALHOST.into(), 8080)),
         );
+
+        // IPv6 is 10. An IPv4 address that is mapped into IPv6 is returned as IPv4.
         let mapped = [
             &b"\x0a\0\x00\x50\0\0\0\0"[..],
             &[0; 10],
@@ -77,13 +81,19 @@ mod tests {
             &mapped,
             Some(Address::Ip(Ipv4Addr::new(10, 0, 0, 1).into(), 80)),
         );
+
+        // Unix is 1. A path ends at its first zero byte, and an abstract name begins with one.
         check(
             b"\x01\0/run/a.sock\0junk",
             Some(Address::Unix("/run/a.sock".into())),
         );
         check(b"\x01\0\0name", Some(Address::Unix("@name".into())));
         check(b"\x01\0", Some(Address::Unix("".into())));
+
+        // Of another family, only the number is kept.
         check(b"\x10\0whatever", Some(Address::Other(16)));
+
+        // Truncated addresses are rejected.
         check(b"\x02\0\x1f", None);
         check(b"\x02", None);
     }

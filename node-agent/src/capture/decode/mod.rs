@@ -80,6 +80,7 @@ fn class(class: u8) -> Result<Class, Malformed> {
     }
 }
 
+/// Decodes the record of an exec. Returns `None` if the record is too short.
 fn exec(bytes: &[u8]) -> Option<KernelEventData> {
     let record = abi::ExecRecord::read(bytes)?;
     let tail = Tail::after::<abi::ExecRecord>(bytes);

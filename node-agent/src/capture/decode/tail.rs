@@ -69,6 +69,7 @@ impl<'a> Tail<'a> {
         lossy(&path)
     }
 
+    /// Decodes a file of the record, with its path. Returns `None` if the record has no such file.
     pub(super) fn file(&self, file: &abi::FileObject) -> Option<FileObject> {
         if file.flags & abi::FILE_PRESENT == 0 {
             return None;
@@ -171,6 +172,7 @@ impl<'a> Tail<'a> {
         }
     }
 
+    /// Decodes a socket of the record, with its endpoints. Returns `None` if the record has none.
     pub(super) fn socket(&self, socket: &abi::SocketObject) -> Option<SocketObject> {
         if socket.present == 0 {
             return None;

@@ -119,6 +119,7 @@ impl BpfMaps {
             ..DropReport::default()
         };
 
+        // The counters of the cgroups are read again only if there are new drops.
         let has_new_drops = report.undelivered() != self.last.undelivered();
         report.cgroups = if has_new_drops {
             self.cgroup_drops()

@@ -208,6 +208,9 @@ impl KernelSource {
 
         let capabilities = hooks.matrix(&options.syscalls);
         let has_direct_reads = loader.has_direct_reads();
+
+        // If the kernel rejects a program of the variant with direct reads, the whole variant
+        // fails.
         let rejection = hooks.rejection(&btf).or_else(|| match &self_protection {
             Some(Err(error)) => Some(error.to_string()),
             Some(Ok(_)) | None => None,
@@ -375,6 +378,8 @@ struct Constants {
 }
 
 impl Constants {
+    /// Computes the sizes of the ring buffers and the constants of the BPF programs. `short` has
+    /// the 32-bit constants, and `long` the 64-bit ones.
     fn new(options: &KernelOptions, cgroup: CgroupScope) -> Self {
         let bulk_bytes = options
             .ring_buffer_size
@@ -394,6 +399,8 @@ impl Constants {
                 ("config_own_pid", crate::host_files::own_host_pid()),
                 ("config_wake_bytes", options.wake_bytes.min(bulk_bytes / 8)),
                 ("config_host_mounts", kernel_support::mount_namespace()),
+                // Process events may fill half of a ring. The rate limit per cgroup applies once
+                // the bulk ring is three quarters full.
                 ("config_process_bytes", other_bytes / 2),
                 ("config_fair_bytes", bulk_bytes / 4 * 3),
                 ("config_scope_level", cgroup.level),

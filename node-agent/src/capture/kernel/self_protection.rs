@@ -231,6 +231,7 @@ impl SelfProtection {
             stored.insert((object.kind, object.id));
         }
 
+        // The map is used as a set, so its values have no meaning.
         for &(kind, id) in stored.difference(&current) {
             self.own.remove(&MapValue(OwnObject { kind, id }))?;
         }

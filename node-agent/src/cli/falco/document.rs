@@ -298,30 +298,44 @@ mod tests {
 
     #[test]
     fn options_set_all_kinds_of_keys() {
+        // `check` applies the options to the document `a: {b: [1, 2]}`, which also has the key in
+        // `rest`, and compares the result as JSON.
         let rest = r#""append_output":[{"suggested_output":true}]"#;
+
+        // An index replaces an item, and `[]` appends an item.
         check(&["a.b[0]=x"], &format!(r#"{{"a":{{"b":["x",2]}},{rest}}}"#));
         check(
             &["a.b[]=x"],
             &format!(r#"{{"a":{{"b":[1,2,"x"]}},{rest}}}"#),
         );
+
+        // A backslash makes a dot a part of the key.
         check(
             &["a.c\\.d=x"],
             &format!(r#"{{"a":{{"b":[1,2],"c.d":"x"}},{rest}}}"#),
         );
+
+        // Missing lists and mappings are created.
         check(
             &["rules[].disable.rule=*", "rules[].enable.tag=x"],
             &format!(
                 r#"{{"a":{{"b":[1,2]}},{rest},"rules":[{{"disable":{{"rule":"*"}}}},{{"enable":{{"tag":"x"}}}}]}}"#
             ),
         );
+
+        // A value can be JSON.
         check(
             &[r#"append_output[]={"match": {"source": "syscall"}, "extra_output": "x=y"}"#],
             r#"{"a":{"b":[1,2]},"append_output":[{"suggested_output":true},{"match":{"source":"syscall"},"extra_output":"x=y"}]}"#,
         );
+
+        // A key below a list replaces the list with a mapping.
         check(
             &["append_output.suggested_output=false"],
             r#"{"a":{"b":[1,2]},"append_output":{"suggested_output":"false"}}"#,
         );
+
+        // An option needs a `=`, and must begin with a key.
         assert!(assign(&mut Value::Null, "no value").is_err());
         assert!(assign(&mut Value::Null, "[0]=x").is_err());
     }

@@ -89,6 +89,7 @@ impl Plugins {
                         Some(entry.text("init_config.nodeName").unwrap_or_default());
                 }
                 (_, Some(entry)) => {
+                    // Marks the entry as read, so that its keys cause no further warnings.
                     entry.take();
                     keys.warn(format!("plugin {name} is not supported: its rules are omitted, all others are loaded"));
                     plugins.has_unsupported = true;
@@ -105,6 +106,8 @@ impl Plugins {
         Ok(plugins)
     }
 
+    /// Reads the length limit for labels and the runtime sockets from the entry of the container
+    /// plugin.
     fn read_container(&mut self, entry: Keys<'_>) -> anyhow::Result<()> {
         const LIMIT: &str = "init_config.label_max_len";
         self.label_max_len = entry
@@ -213,6 +216,8 @@ mod tests {
                 certificate: certificate.map(PathBuf::from),
             }))
         };
+
+        // A path selects a file, and a URL selects a webhook.
         check(
             tree(" /var/log/audit.json "),
             Ok(Some(AuditInput::File("/var/log/audit.json".into()))),
@@ -225,6 +230,8 @@ mod tests {
             tree("https://127.0.0.1:1/a"),
             webhook("127.0.0.1:1", "/a", Some("/etc/falco/falco.pem")),
         );
+
+        // Invalid parameters cause an error with this text.
         check(tree("ftp://x"), Err("scheme \"ftp\" is not supported"));
         check(tree(""), Err("neither a file nor a URL"));
         check(tree("http://nowhere/"), Err("expected address:port"));

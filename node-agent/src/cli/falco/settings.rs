@@ -189,6 +189,8 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
     let static_fields: Vec<(Text, Text)> = static_fields
         .map(|(name, value)| (name.into(), value.into()))
         .collect();
+
+    // With `suggested_output`, the static fields are printed before the other additions.
     if suggested {
         let printed = static_fields
             .iter()
@@ -443,6 +445,7 @@ fn webserver(keys: Keys<'_>) -> anyhow::Result<WebserverOptions> {
     })
 }
 
+/// Reads the section `metrics`, which configures periodic snapshots of the metrics.
 fn snapshots(keys: Keys<'_>) -> anyhow::Result<SnapshotConfig> {
     let text = keys
         .text("metrics.interval")
@@ -561,8 +564,9 @@ mod tests {
             .collect()
     }
 
-    /// `TIERCEL_FALCO_YAML` names the file of a release of Falco, to be used instead of our list of
-    /// its keys.
+    /// No key of `falco.yaml` is ignored silently: a changed value changes the settings, causes an
+    /// error, or is named in a warning. `TIERCEL_FALCO_YAML` can name the file of a release of
+    /// Falco, to be used instead of our list of its keys.
     #[test]
     fn each_changed_key_has_an_effect_or_is_named() {
         const ALWAYS_READ: &str = "append_output[0].suggested_output=true engine.kind=modern_ebpf file_output.enabled=false \
@@ -572,6 +576,8 @@ mod tests {
             stdout_output.enabled=true syscall_event_drops.actions[0]=log syscall_event_drops.max_burst=1 \
             syscall_event_drops.rate=0 syscall_event_drops.simulate_drops=false syscall_event_drops.threshold=0 \
             syslog_output.enabled=true time_format_iso_8601=false watch_config_files=true webserver.enabled=true";
+
+        // Builds a configuration with all known keys, which causes no warning.
         let mut tree = json!({});
         for option in ALWAYS_READ
             .split(' ')
@@ -586,6 +592,8 @@ mod tests {
         tree.as_object_mut().unwrap().remove("config_files");
         let before = Settings::parse(&tree).unwrap();
         assert_eq!(before.warnings, [""; 0]);
+
+        // Changes one value at a time, and finds the values whose change goes unnoticed.
         let pointers = leaves(&tree);
         assert!(pointers.len() > 90, "{pointers:?}");
         let has_no_effect = |pointer: &&String| {
@@ -597,6 +605,8 @@ mod tests {
                 (_, Ok(value)) => json!(value + 2),
                 _ => json!("other"),
             };
+
+            // The key is the last part of the pointer that is not an index of a list.
             let key = pointer
                 .rsplit('/')
                 .find(|key| key.parse::<usize>().is_err())

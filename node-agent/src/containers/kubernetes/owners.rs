@@ -208,8 +208,9 @@ impl Owners {
         objects
     }
 
-    /// Returns the metadata of an owner, and whether the owner should have been requested but is
-    /// not available. Without a response, the metadata has only the name and UID of the reference.
+    /// Looks up the owner that a reference names. Returns its metadata, and whether the owner is
+    /// missing: its kind is in `REQUESTED`, but the API server has not provided it. Without a
+    /// response, the metadata has only the name and UID of the reference.
     async fn resolve(&mut self, reference: &OwnerReference, namespace: &str) -> (Metadata, bool) {
         let from_reference = Metadata {
             name: reference.name.clone(),

@@ -31,7 +31,9 @@ fn pod(version: u32, tier: &str) -> String {
     .replace('\n', " ")
 }
 
-/// Responds to the expected requests in order, to any other with 403. A watch stays open.
+/// Starts a fake API server, and returns its URL and a channel with the request lines that it
+/// receives. `answers` has the expected paths in their order, each with the body of the response.
+/// Any other request gets the status 403. The connection of a watch stays open.
 fn serve(
     tls: Arc<rustls::ServerConfig>,
     answers: Vec<(String, String)>,
@@ -112,6 +114,9 @@ fn tls(directory: &Path) -> Arc<rustls::ServerConfig> {
 fn node_is_read_and_its_pods_are_listed_and_watched() {
     let directory = tempfile::tempdir().unwrap();
     let tls = tls(directory.path());
+
+    // The fake server answers three requests: for the node, for the list of pods, and for a watch.
+    // The pod has the label `tier: front` in the list, and the watch changes it to `back`.
     let list = format!(
         r#"{{"metadata": {{"resourceVersion": "5"}}, "items": [{}]}}"#,
         pod(4, "front")
@@ -138,6 +143,7 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
         node: "node-7".to_owned(),
     };
 
+    // The labels of the node are read.
     let pods = SharedPods::default();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -147,6 +153,8 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
         runtime.block_on(node_labels(&server)).unwrap()["canary"],
         "true"
     );
+
+    // After all three requests, the container is described with the changed label.
     let watched = pods.clone();
     thread::spawn(move || runtime.block_on(watch(server, watched)));
     for _ in 0..3 {
@@ -184,6 +192,7 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
         (true, true, false)
     );
 
+    // Metadata from a runtime gets the labels of the pod whose UID it has.
     let labels = vec![("io.kubernetes.pod.uid".into(), "u-1".into())];
     let mut details = ContainerDetails {
         name: "web".into(),
@@ -196,6 +205,8 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
         Some(vec![("tier".into(), "back".into())]),
         "the current labels are used"
     );
+
+    // A container with another ID is unknown.
     assert_eq!(pods.describe(&ID.replace('3', "4")), None);
 }
 

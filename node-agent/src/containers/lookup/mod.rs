@@ -266,6 +266,7 @@ struct LookupContext {
 impl LookupContext {
     /// Looks up a new container, and retries with growing delays until a runtime knows it.
     async fn look_up(&self, request: &LookupRequest) -> Option<Box<ContainerDetails>> {
+        // `early` is partial metadata that is available while the container is still starting.
         let early = self.look_up_starting(request).await;
         if early.is_some() {
             // No event waits for the remaining metadata, and Docker would not respond until the

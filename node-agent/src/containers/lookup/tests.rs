@@ -141,7 +141,10 @@ fn docker(path: PathBuf, failures: usize) {
 fn docker_describes_a_container() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("docker.sock");
-    docker(path.clone(), 0);
+    let failed_requests = 0;
+    docker(path.clone(), failed_requests);
+
+    // `check` looks up the container at the fake Docker daemon, and compares its metadata.
     let counts = check(
         "docker",
         only(Engine::Docker, &path),
@@ -289,6 +292,8 @@ fn busy_docker(path: PathBuf, root: &Path) {
 fn files_of_docker_are_used_while_a_container_starts() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("docker.sock");
+
+    // Docker has written the files of the container, but does not answer requests for it yet.
     let files = directory.path().join("containers").join(ID);
     std::fs::create_dir_all(&files).unwrap();
     let container = format!(
@@ -303,6 +308,8 @@ fn files_of_docker_are_used_while_a_container_starts() {
     )
     .unwrap();
     busy_docker(path.clone(), directory.path());
+
+    // The lookup returns the metadata from these files.
     let options = ContainerOptions {
         sockets: only(Engine::Docker, &path),
         ..ContainerOptions::default()
@@ -430,6 +437,7 @@ fn texts(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         .collect()
 }
 
+/// Answers `ContainerStatus` for the fake CRI runtime, which has one privileged container.
 fn container(
     request: cri_api::ContainerStatusRequest,
 ) -> Result<cri_api::ContainerStatusResponse, tonic::Status> {
@@ -453,6 +461,7 @@ fn container(
             container_path: "/data".into(),
             host_path: "/srv".into(),
             readonly: false,
+            // Bidirectional propagation, which is shown as `rshared`.
             propagation: 2,
         }],
     };
@@ -478,12 +487,15 @@ fn list(
     })
 }
 
+/// Answers `PodSandboxStatus` for the fake CRI runtime, which has one pod.
 fn sandbox(
     request: cri_api::PodSandboxStatusRequest,
 ) -> Result<cri_api::PodSandboxStatusResponse, tonic::Status> {
     if request.pod_sandbox_id != SANDBOX {
         return Err(tonic::Status::unknown("an error occurred: not found"));
     }
+
+    // The modes of a namespace in CRI: 0 is the pod's, 1 the container's, and 2 the host's.
     let options = cri_api::NamespaceOption {
         network: 0,
         pid: 1,
@@ -532,6 +544,8 @@ fn cri_provides_container_and_pod_metadata() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("cri.sock");
     let fake = cri(&path);
+
+    // `check` looks up the container at the fake CRI runtime, and compares its metadata.
     let counts = check(
         "containerd",
         only(Engine::Cri, &path),
@@ -637,6 +651,8 @@ fn cri_provides_container_and_pod_metadata() {
             ..LookupCounts::default()
         }
     );
+
+    // The lookup needs these four calls, each only once.
     let called = fake.0.lock().unwrap().clone();
     assert_eq!(
         called,

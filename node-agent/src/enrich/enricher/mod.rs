@@ -321,6 +321,8 @@ impl Enricher {
         }
 
         let process = self.process_of(id, kernel_event);
+
+        // The workers of the agent's helper open files for lookups. These opens are not reported.
         let is_worker = self
             .options
             .supervisor_pid

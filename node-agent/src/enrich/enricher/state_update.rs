@@ -66,9 +66,11 @@ impl Enricher {
         let scope =
             self.containers
                 .account_scope(container.as_ref(), mount_namespace, Some(id.pid));
-        self.reload_accounts(&scope, false, now_ns);
+        let lacks_name = false;
+        self.reload_accounts(&scope, lacks_name, now_ns);
         let names = self.names_of(task, &scope);
 
+        // A process that is not in the table is added first, as a child of its parent.
         if !self.processes.is_running(id) {
             let key = ProcessKey {
                 pid: id.pid,

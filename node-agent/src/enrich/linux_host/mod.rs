@@ -297,6 +297,9 @@ mod tests {
                 .map(|path| Text::from(path.to_str().unwrap()))
                 .collect::<Vec<_>>()
         };
+
+        // Only the first path is a regular file on a disk. The others are a directory, a device, a
+        // file of `/proc` and a missing file.
         let paths = texts(&[
             &file,
             directory.path(),

@@ -176,12 +176,16 @@ fn directories_and_anonymous_files_are_recognised() {
         descriptor(opened.as_raw_fd()),
         (FdKind::Directory, path.to_owned())
     );
+
+    // A deleted file keeps its name.
     let file = File::create(directory.path().join("gone")).unwrap();
     fs::remove_file(directory.path().join("gone")).unwrap();
     assert_eq!(
         descriptor(file.as_raw_fd()),
         (FdKind::File, format!("{path}/gone"))
     );
+
+    // A Tokio runtime opens two anonymous files: an epoll descriptor and an eventfd.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .build()
@@ -241,6 +245,8 @@ fn address_of_a_host_name_is_resolved() {
         None,
         "no rule contains a host name"
     );
+
+    // A host name from the rules is resolved in the background.
     state.set_host_names([Text::from("localhost")]);
     let deadline = Instant::now() + Duration::from_secs(20);
     while state.names_of(loopback).is_none() {
@@ -251,12 +257,16 @@ fn address_of_a_host_name_is_resolved() {
         state.names_of(loopback).unwrap().to_vec(),
         [Text::from("localhost")]
     );
+
+    // The IPv4-mapped form of the address has the name too.
     assert_eq!(
         state
             .names_of("::ffff:127.0.0.1".parse().unwrap())
             .map(|names| names.len()),
         Some(1)
     );
+
+    // The name is forgotten when no rule contains it any more.
     state.set_host_names([]);
     assert_eq!(state.names_of(loopback), None);
 }

@@ -31,6 +31,8 @@ pub(in crate::enrich) fn exec(
     }
 }
 
+/// Builds the parameters of an exec in Falco's order. A failed exec has the requested file as
+/// `exe`, and no arguments.
 fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) -> Parameters {
     let process = context.process;
     let succeeded = exec.result >= 0;

@@ -48,6 +48,8 @@ fn resolved_paths(
     call: &PathCall,
     context: &mut ParameterContext<'_>,
 ) -> Option<PathAlias> {
+    // `entry` is for a call that acts on the name itself, even if it is a symbolic link. `followed`
+    // is for a call that acts on the file behind the name.
     let first = &call.first;
     let (old, new) = match (kind, &call.second) {
         (kinds::UNLINK | kinds::UNLINKAT | kinds::RMDIR, _) => (Some(entry(first, context)), None),

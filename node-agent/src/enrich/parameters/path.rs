@@ -145,6 +145,8 @@ fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> 
     let old = path_parameter("oldpath", &call.first, context);
     let new = path_parameter("newpath", to, context);
 
+    let flags_position = 4;
+
     match kind {
         kinds::RENAME | kinds::LINK => vec![res, old, new],
         kinds::LINKAT => vec![
@@ -153,7 +155,7 @@ fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> 
             old,
             directory("newdir", to),
             new,
-            same_flags("flags", call, 4, LINKAT_FLAGS),
+            same_flags("flags", call, flags_position, LINKAT_FLAGS),
         ],
         _ => {
             let mut list: Parameters = vec![
@@ -164,7 +166,7 @@ fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> 
                 new,
             ];
             if kind == kinds::RENAMEAT2 {
-                list.push(same_flags("flags", call, 4, RENAMEAT2_FLAGS));
+                list.push(same_flags("flags", call, flags_position, RENAMEAT2_FLAGS));
             }
             list
         }
@@ -216,6 +218,8 @@ fn ownership(
     context: &ParameterContext<'_>,
 ) -> Parameters {
     let res = errno("res", call.result);
+
+    // Makes a parameter from the user or group ID at this position among the call's arguments.
     let id = |name, index| unsigned(name, u64::from(argument(call, index)));
     match kind {
         kinds::FCHOWN => vec![

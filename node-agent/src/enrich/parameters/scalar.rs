@@ -72,6 +72,8 @@ fn descriptor(
         kinds::IO_URING_SETUP => made(FdKind::IoUring),
         kinds::PIDFD_GETFD => made(FdKind::Unknown),
         kinds::SETNS | kinds::FINIT_MODULE | kinds::SPLICE | kinds::PIDFD_SEND_SIGNAL => {
+            // The descriptor of splice is its output, the third argument. The other calls have
+            // their descriptor as the first argument.
             let argument = if kind == kinds::SPLICE { 2 } else { 0 };
             let number = i64::from(int(call.arguments[argument]));
             Some(match &call.file {

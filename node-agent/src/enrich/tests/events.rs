@@ -14,6 +14,54 @@ use crate::capture::kernel_event::{
 use crate::enrich::Enricher;
 use crate::host_files::NamedFile;
 
+// Kernel events identify a system call by its number on x86-64.
+const SYS_OPEN: u32 = 2;
+const SYS_DUP2: u32 = 33;
+const SYS_SOCKET: u32 = 41;
+const SYS_CONNECT: u32 = 42;
+const SYS_SENDTO: u32 = 44;
+const SYS_BIND: u32 = 49;
+const SYS_LISTEN: u32 = 50;
+const SYS_KILL: u32 = 62;
+const SYS_TRUNCATE: u32 = 76;
+const SYS_CHDIR: u32 = 80;
+const SYS_RENAME: u32 = 82;
+const SYS_MKDIR: u32 = 83;
+const SYS_RMDIR: u32 = 84;
+const SYS_CREAT: u32 = 85;
+const SYS_UNLINK: u32 = 87;
+const SYS_FCHMOD: u32 = 91;
+const SYS_CHOWN: u32 = 92;
+const SYS_PTRACE: u32 = 101;
+const SYS_SETUID: u32 = 105;
+const SYS_SETGID: u32 = 106;
+const SYS_SETPGID: u32 = 109;
+const SYS_SETSID: u32 = 112;
+const SYS_SETRESUID: u32 = 117;
+const SYS_PRCTL: u32 = 157;
+const SYS_CHROOT: u32 = 161;
+const SYS_MOUNT: u32 = 165;
+const SYS_UMOUNT2: u32 = 166;
+const SYS_DELETE_MODULE: u32 = 176;
+const SYS_OPENAT: u32 = 257;
+const SYS_UNLINKAT: u32 = 263;
+const SYS_LINKAT: u32 = 265;
+const SYS_SYMLINKAT: u32 = 266;
+const SYS_FCHMODAT: u32 = 268;
+const SYS_UNSHARE: u32 = 272;
+const SYS_ACCEPT4: u32 = 288;
+const SYS_PERF_EVENT_OPEN: u32 = 298;
+const SYS_SETNS: u32 = 308;
+const SYS_FINIT_MODULE: u32 = 313;
+const SYS_RENAMEAT2: u32 = 316;
+const SYS_MEMFD_CREATE: u32 = 319;
+const SYS_BPF: u32 = 321;
+const SYS_USERFAULTFD: u32 = 323;
+const SYS_OPENAT2: u32 = 437;
+
+/// Stands for the working directory where a call takes the descriptor of a directory.
+const AT_FDCWD: i32 = -100;
+
 fn bash() -> (TestHost, Enricher) {
     let host = TestHost::default();
     let enricher = enricher(&host);
@@ -108,6 +156,8 @@ fn udp(local: Option<Address>) -> SocketObject {
 
 #[test]
 fn open_parameters_match_falco() {
+    // Builds a successful open of `/etc/shadow`. `path` is the name that the program has passed,
+    // relative to `directory`. Each expected text is what Falco prints for the same call.
     let opened = |syscall, flags, directory_fd, directory: &str, path: &str| {
         KernelEventData::Open(Open {
             syscall,
@@ -122,19 +172,19 @@ fn open_parameters_match_falco() {
         })
     };
     check(
-        opened(257, 0, -100, "", "/etc/shadow"),
+        opened(SYS_OPENAT, 0, AT_FDCWD, "", "/etc/shadow"),
         "openat: fd=3(<f>/etc/shadow) dirfd=-100(AT_FDCWD) name=/etc/shadow flags=1(O_RDONLY) mode=0 dev=801 ino=77",
     );
     check(
-        opened(2, 0o1101, -100, "/tmp", "../etc/shadow"),
+        opened(SYS_OPEN, 0o1101, AT_FDCWD, "/tmp", "../etc/shadow"),
         "open: fd=3(<f>/etc/shadow) name=../etc/shadow(/etc/shadow) flags=262(O_TRUNC|O_CREAT|O_WRONLY) mode=644 dev=801 ino=77",
     );
     check(
-        opened(437, 0o200_000, 7, "/etc", "shadow"),
+        opened(SYS_OPENAT2, 0o200_000, 7, "/etc", "shadow"),
         "openat2: fd=3(<d>/etc/shadow) dirfd=7(<d>/etc) name=shadow(/etc/shadow) flags=1025(O_DIRECTORY|O_RDONLY) mode=0 resolve=0 dev=801 ino=77",
     );
     check(
-        opened(85, 0o1101, -100, "", "/etc/shadow"),
+        opened(SYS_CREAT, 0o1101, AT_FDCWD, "", "/etc/shadow"),
         "creat: fd=3(<f>/etc/shadow) name=/etc/shadow mode=644 dev=801 ino=77 creat_flags=0",
     );
 }
@@ -142,9 +192,9 @@ fn open_parameters_match_falco() {
 #[test]
 fn failed_open_has_a_name_but_no_descriptor() {
     let event = event_of(KernelEventData::Open(Open {
-        syscall: 257,
+        syscall: SYS_OPENAT,
         result: -2,
-        directory_fd: -100,
+        directory_fd: AT_FDCWD,
         given: "//root//missing".into(),
         ..Open::default()
     }));
@@ -163,9 +213,9 @@ fn failed_open_has_a_name_but_no_descriptor() {
 /// Returns `fd.name` and the aliases of the opened file.
 fn names(enricher: &mut Enricher, path: &str, file: FileObject) -> Vec<String> {
     let data = KernelEventData::Open(Open {
-        syscall: 257,
+        syscall: SYS_OPENAT,
         result: 3,
-        directory_fd: -100,
+        directory_fd: AT_FDCWD,
         given: path.into(),
         file: Some(file),
         ..Open::default()
@@ -184,6 +234,10 @@ fn names(enricher: &mut Enricher, path: &str, file: FileObject) -> Vec<String> {
 #[test]
 fn files_opened_by_other_names_have_their_rule_path_as_alias() {
     let (host, mut enricher) = bash();
+
+    // A rule names `/etc/shadow`, which has the same device and inode as every `file(..)` below.
+    // `names` takes the path that the program has passed and the file that the kernel has opened,
+    // and returns `fd.name` followed by the aliases.
     host.edit(|data| {
         data.files.push(NamedFile {
             path: "/etc/shadow".into(),
@@ -196,6 +250,8 @@ fn files_opened_by_other_names_have_their_rule_path_as_alias() {
         names(&mut enricher, "/etc/shadow", file("/etc/shadow")),
         ["/etc/shadow"]
     );
+
+    // A symbolic link, a hard link, a bind mount and a path through `/proc` all get the alias.
     assert_eq!(
         names(&mut enricher, "/tmp/link", file("/etc/shadow")),
         ["/tmp/link", "/etc/shadow"]
@@ -213,6 +269,8 @@ fn files_opened_by_other_names_have_their_rule_path_as_alias() {
         names(&mut enricher, through_proc, file("/etc/shadow")),
         [through_proc, "/etc/shadow"]
     );
+
+    // Files with other inodes get no alias.
     let other = FileObject {
         inode: 78,
         ..file("/etc/hosts")
@@ -237,18 +295,24 @@ fn reused_inodes_get_no_stale_alias() {
             inode,
         }]
     };
+
+    // A rule names `/etc/shadow`, which has inode 77 like every `file(..)` below. `names` opens a
+    // file, and returns `fd.name` followed by the aliases.
     host.edit(|data| data.files = shadow(77));
     enricher.set_paths(["/etc/shadow".into()]);
     assert_eq!(
         names(&mut enricher, "/mnt/shadow", file("/mnt/shadow")),
         ["/mnt/shadow", "/etc/shadow"]
     );
-    // Account tools replace both files.
+
+    // Account tools replace both files: `/etc/shadow` gets inode 99, and `/etc/group` reuses 77.
     host.edit(|data| data.files = shadow(99));
     assert_eq!(
         names(&mut enricher, "/etc/group", file("/etc/group")),
         ["/etc/group"]
     );
+
+    // The new inode of `/etc/shadow` gets the alias.
     let replaced = FileObject {
         inode: 99,
         ..file("/mnt/shadow")
@@ -257,6 +321,8 @@ fn reused_inodes_get_no_stale_alias() {
         names(&mut enricher, "/mnt/shadow", replaced),
         ["/mnt/shadow", "/etc/shadow"]
     );
+
+    // `/etc/shadow` is replaced again, and a directory and then a deleted file reuse inode 99.
     host.edit(|data| data.files = shadow(77));
     let directory = FileObject {
         inode: 99,
@@ -288,7 +354,11 @@ fn unknown_hard_links_trigger_a_new_inode_lookup() {
         links: 2,
         ..file("/tmp/hard")
     };
+
+    // The rule's `/etc/shadow` is not known on the host yet, so a hard link has no alias.
     assert_eq!(names(&mut enricher, "/tmp/hard", linked(99)), ["/tmp/hard"]);
+
+    // The linked inode becomes `/etc/shadow`.
     host.edit(|data| {
         data.files.push(NamedFile {
             path: "/etc/shadow".into(),
@@ -301,8 +371,10 @@ fn unknown_hard_links_trigger_a_new_inode_lookup() {
         ["/tmp/hard"],
         "lookups are limited to one per second"
     );
+
+    // One second later, the same open causes the second lookup of files, and gets the alias.
     let data = KernelEventData::Open(Open {
-        syscall: 2,
+        syscall: SYS_OPEN,
         given: "/tmp/hard".into(),
         file: Some(linked(99)),
         ..Open::default()
@@ -358,6 +430,7 @@ fn failed_exec_keeps_the_process() {
 
 #[test]
 fn packet_sockets_have_an_unknown_descriptor_type() {
+    // The call is `socket(AF_PACKET, SOCK_RAW, htons(ETH_P_ALL))`, which is (17, 3, 768).
     let socket = SocketObject {
         family: 17,
         kind: 3,
@@ -366,7 +439,7 @@ fn packet_sockets_have_an_unknown_descriptor_type() {
         ..SocketObject::default()
     };
     let data = KernelEventData::Network(Network {
-        syscall: 41,
+        syscall: SYS_SOCKET,
         result: 3,
         fd: -1,
         arguments: [17, 3, 768, 0, 0, 0],
@@ -386,7 +459,7 @@ fn packet_sockets_have_an_unknown_descriptor_type() {
 
 fn connect(result: i64, socket: SocketObject, to: Option<Address>) -> KernelEventData {
     KernelEventData::Network(Network {
-        syscall: 42,
+        syscall: SYS_CONNECT,
         result,
         fd: 4,
         socket: Some(socket),
@@ -507,7 +580,7 @@ fn unix_sockets_opened_by_a_link_have_their_path_as_alias() {
 fn events_with_user_supplied_data_have_user_trust() {
     let to = ip("198.51.100.7", 53);
     let send = Network {
-        syscall: 44,
+        syscall: SYS_SENDTO,
         result: 1,
         socket: Some(udp(None)),
         given: to,
@@ -521,7 +594,13 @@ fn events_with_user_supplied_data_have_user_trust() {
     );
     assert_eq!(event_of(connected).trust, Trust::Kernel);
     assert_eq!(
-        event_of(path_call(80, [0; 6], given(-100, "/", "tmp"), None)).trust,
+        event_of(path_call(
+            SYS_CHDIR,
+            [0; 6],
+            given(AT_FDCWD, "/", "tmp"),
+            None
+        ))
+        .trust,
         Trust::User,
         "chdir"
     );
@@ -544,26 +623,46 @@ fn server_sockets_are_tracked_from_bind_to_accept() {
             .handle(&kernel_event(100, KernelEventData::Network(network)))
             .unwrap()
     };
+
+    // The server binds descriptor 3 and listens. In Falco's notation, `<4t>` is TCP over IPv4.
     let listening = tcp(ip("0.0.0.0", 8080), None);
-    let event = call(49, 0, 3, [0; 6], listening.clone(), ip("0.0.0.0", 8080));
+    let event = call(
+        SYS_BIND,
+        0,
+        3,
+        [0; 6],
+        listening.clone(),
+        ip("0.0.0.0", 8080),
+    );
     assert_eq!(
         arguments(&event),
         "res=0 addr=0.0.0.0:8080 fd=3(<4t>0.0.0.0:8080)"
     );
-    let event = call(50, 0, 3, [3, 5, 0, 0, 0, 0], listening, None);
+    let event = call(SYS_LISTEN, 0, 3, [3, 5, 0, 0, 0, 0], listening, None);
     assert_eq!(arguments(&event), "res=0 fd=3(<4t>0.0.0.0:8080) backlog=5");
+
+    // The server accepts a connection as descriptor 6, whose name begins with the client.
     let accepted = SocketObject {
         inode: 55,
         ..tcp(ip("127.0.0.1", 8080), ip("127.0.0.1", 40556))
     };
-    let event = call(288, 6, 3, [3, 0, 0, 0, 0, 0], accepted.clone(), None);
+    let event = call(
+        SYS_ACCEPT4,
+        6,
+        3,
+        [3, 0, 0, 0, 0, 0],
+        accepted.clone(),
+        None,
+    );
     assert_eq!(
         arguments(&event),
         "fd=6(<4t>127.0.0.1:40556->127.0.0.1:8080) tuple=127.0.0.1:40556->127.0.0.1:8080 queuepct=<NA> queuelen=<NA> queuemax=<NA> flags=0"
     );
+
+    // After `dup2(6, 0)`, the standard input is still known as the server's end.
     let copied = KernelEventData::Dup(Dup {
         descriptors: None,
-        syscall: 33,
+        syscall: SYS_DUP2,
         result: 0,
         arguments: [6, 0, 0, 0, 0, 0],
         socket: Some(accepted),
@@ -586,7 +685,7 @@ fn server_sockets_are_tracked_from_bind_to_accept() {
 #[test]
 fn failed_accept_has_no_descriptor() {
     let data = KernelEventData::Network(Network {
-        syscall: 288,
+        syscall: SYS_ACCEPT4,
         result: -11,
         fd: 3,
         ..Network::default()
@@ -600,9 +699,12 @@ fn failed_accept_has_no_descriptor() {
 #[test]
 fn unconnected_udp_sockets_are_named_by_their_latest_peer() {
     let (_, mut enricher) = bash();
+
+    // Sends a datagram. Returns the parameters of the event, whether the name of the socket has
+    // changed, and whether the socket is connected.
     let mut send = |to| {
         let call = Network {
-            syscall: 44,
+            syscall: SYS_SENDTO,
             result: 6,
             fd: 3,
             arguments: [3, 0, 6, 0, 0, 0],
@@ -620,9 +722,13 @@ fn unconnected_udp_sockets_are_named_by_their_latest_peer() {
             fd.socket.as_ref().is_some_and(|socket| socket.connected),
         )
     };
+
+    // The first datagram changes the name, and a second one to the same peer does not.
     let first = "res=6 data=Testme fd=3(<4u>10.0.0.1:5353->10.0.0.2:53) size=6 tuple=10.0.0.1:5353->10.0.0.2:53";
     assert_eq!(send(ip("10.0.0.2", 53)), (first.to_owned(), true, false));
     assert_eq!(send(ip("10.0.0.2", 53)), (first.to_owned(), false, false));
+
+    // A datagram to another peer changes the name again.
     let (second, changed, _) = send(ip("10.0.0.3", 53));
     assert!(second.contains("->10.0.0.3:53") && changed);
 }
@@ -632,7 +738,7 @@ fn role_of_untracked_connections_is_derived_from_the_ports() {
     let outward = tcp(ip("10.0.0.1", 51000), ip("203.0.113.9", 4444));
     let data = KernelEventData::Dup(Dup {
         descriptors: None,
-        syscall: 33,
+        syscall: SYS_DUP2,
         result: 0,
         arguments: [5, 0, 0, 0, 0, 0],
         socket: Some(outward),
@@ -647,30 +753,37 @@ fn role_of_untracked_connections_is_derived_from_the_ports() {
 
 #[test]
 fn path_syscall_parameters_match_falco() {
-    let here = |path: &str| given(-100, "/tmp", path);
+    // `path_call` takes the system call, its six raw arguments and its one or two paths. Each
+    // expected text is what Falco prints for the same call. The working directory is `/tmp`.
+    let here = |path: &str| given(AT_FDCWD, "/tmp", path);
     check(
-        path_call(84, [0; 6], here("/usr/bin/fb"), None),
+        path_call(SYS_RMDIR, [0; 6], here("/usr/bin/fb"), None),
         "rmdir: res=0 path=/usr/bin/fb",
     );
     check(
-        path_call(76, [0; 6], here("/var/log/wtmp"), None),
+        path_call(SYS_TRUNCATE, [0; 6], here("/var/log/wtmp"), None),
         "truncate: res=0 path=/var/log/wtmp",
     );
     check(
-        path_call(87, [0; 6], here("./a"), None),
+        path_call(SYS_UNLINK, [0; 6], here("./a"), None),
         "unlink: res=0 path=./a(/tmp/a)",
     );
     check(
-        path_call(263, [0, 0, 512, 0, 0, 0], given(5, "/var", "log"), None),
+        path_call(
+            SYS_UNLINKAT,
+            [0, 0, 512, 0, 0, 0],
+            given(5, "/var", "log"),
+            None,
+        ),
         "unlinkat: res=0 dirfd=5(<d>/var) name=log(/var/log) flags=512(AT_REMOVEDIR)",
     );
     check(
-        path_call(83, [0, 0o755, 0, 0, 0, 0], here("d"), None),
+        path_call(SYS_MKDIR, [0, 0o755, 0, 0, 0, 0], here("d"), None),
         "mkdir: res=0 path=d(/tmp/d) mode=1ED",
     );
     check(
         path_call(
-            265,
+            SYS_LINKAT,
             [0, 0, 0, 0, 0x400, 0],
             here("/etc/shadow"),
             Some(here("/tmp/hl")),
@@ -678,31 +791,41 @@ fn path_syscall_parameters_match_falco() {
         "linkat: res=0 olddir=-100(AT_FDCWD) oldpath=/etc/shadow newdir=-100(AT_FDCWD) newpath=/tmp/hl flags=1024(AT_SYMLINK_FOLLOW)",
     );
     check(
-        path_call(266, [0; 6], given(0, "", "/etc/shadow"), Some(here("l"))),
+        path_call(
+            SYS_SYMLINKAT,
+            [0; 6],
+            given(0, "", "/etc/shadow"),
+            Some(here("l")),
+        ),
         "symlinkat: res=0 target=/etc/shadow linkdirfd=-100(AT_FDCWD) linkpath=l(/tmp/l)",
     );
     check(
-        path_call(82, [0; 6], here("a"), Some(here("/b"))),
+        path_call(SYS_RENAME, [0; 6], here("a"), Some(here("/b"))),
         "rename: res=0 oldpath=a(/tmp/a) newpath=/b",
     );
     check(
-        path_call(316, [0, 0, 0, 0, 2, 0], here("/a"), Some(here("/b"))),
+        path_call(
+            SYS_RENAMEAT2,
+            [0, 0, 0, 0, 2, 0],
+            here("/a"),
+            Some(here("/b")),
+        ),
         "renameat2: res=0 olddirfd=-100(AT_FDCWD) oldpath=/a newdirfd=-100(AT_FDCWD) newpath=/b flags=2(RENAME_EXCHANGE)",
     );
     check(
-        path_call(268, [0, 0, 0o4755, 0, 0, 0], here("x"), None),
+        path_call(SYS_FCHMODAT, [0, 0, 0o4755, 0, 0, 0], here("x"), None),
         "fchmodat: res=0 dirfd=-100(AT_FDCWD) filename=x(/tmp/x) mode=04755",
     );
     check(
-        path_call(92, [0, 7, 8, 0, 0, 0], here("/x"), None),
+        path_call(SYS_CHOWN, [0, 7, 8, 0, 0, 0], here("/x"), None),
         "chown: res=0 path=/x uid=7 gid=8",
     );
     check(
-        path_call(161, [0; 6], here("/jail"), None),
+        path_call(SYS_CHROOT, [0; 6], here("/jail"), None),
         "chroot: res=0 path=/jail",
     );
     let mount = PathCall {
-        syscall: 165,
+        syscall: SYS_MOUNT,
         arguments: [0, 0, 0, 0x1000, 0, 0],
         first: here("/dev/sda1"),
         second: Some(here("/mnt")),
@@ -714,7 +837,7 @@ fn path_syscall_parameters_match_falco() {
         "mount: res=0 dev=/dev/sda1 dir=/mnt type=ext4 flags=4096(BIND)",
     );
     check(
-        path_call(166, [0, 2, 0, 0, 0, 0], here("/mnt"), None),
+        path_call(SYS_UMOUNT2, [0, 2, 0, 0, 0, 0], here("/mnt"), None),
         "umount2: res=0 name=/mnt flags=2(DETACH)",
     );
 }
@@ -726,26 +849,38 @@ fn descriptor_is_set_if_it_is_the_first_argument() {
             .fd
             .map(|fd| (fd.number, fd.kind, fd.name.to_string()))
     };
-    let absolute = given(-100, "", "/tmp/.bash_history");
+
+    // `AT_FDCWD` as the first argument is a descriptor without a kind or a name.
+    let absolute = given(AT_FDCWD, "", "/tmp/.bash_history");
     assert_eq!(
-        fd_of(path_call(263, [0; 6], absolute.clone(), None)),
+        fd_of(path_call(SYS_UNLINKAT, [0; 6], absolute.clone(), None)),
         Some((-100, None, String::new()))
     );
-    assert_eq!(fd_of(path_call(84, [0; 6], absolute.clone(), None)), None);
+
+    // rmdir has no descriptor, and linkat is reported without one.
+    assert_eq!(
+        fd_of(path_call(SYS_RMDIR, [0; 6], absolute.clone(), None)),
+        None
+    );
     assert_eq!(
         fd_of(path_call(
-            265,
+            SYS_LINKAT,
             [0; 6],
             absolute.clone(),
             Some(absolute.clone())
         )),
         None
     );
+
+    // An open directory or file as the first argument has its kind and name.
     let in_directory = given(5, "/var", "log");
     let expected = Some((5, Some(FdKind::Directory), "/var".to_owned()));
-    assert_eq!(fd_of(path_call(263, [0; 6], in_directory, None)), expected);
+    assert_eq!(
+        fd_of(path_call(SYS_UNLINKAT, [0; 6], in_directory, None)),
+        expected
+    );
     let changed = PathCall {
-        syscall: 91,
+        syscall: SYS_FCHMOD,
         arguments: [4, 0o600, 0, 0, 0, 0],
         file: Some(file("/x")),
         ..PathCall::default()
@@ -754,12 +889,14 @@ fn descriptor_is_set_if_it_is_the_first_argument() {
         fd_of(KernelEventData::Path(changed)),
         Some((4, Some(FdKind::File), "/x".to_owned()))
     );
-    assert_eq!(fd_of(scalar(62, 0, &[1, 9])), None);
+
+    // The first argument of kill is a number, but not a descriptor.
+    assert_eq!(fd_of(scalar(SYS_KILL, 0, &[1, 9])), None);
 }
 
 #[test]
 fn failed_module_load_has_no_file() {
-    let data = scalar(313, -38, &[u64::from(u32::MAX), 0, 0]);
+    let data = scalar(SYS_FINIT_MODULE, -38, &[u64::from(u32::MAX), 0, 0]);
     check(data.clone(), "finit_module: res=-38 fd=-1 uargs= flags=0");
     let fd = event_of(data).fd.unwrap();
     assert_eq!((fd.number, fd.kind, &*fd.name), (-1, None, ""));
@@ -767,42 +904,59 @@ fn failed_module_load_has_no_file() {
 
 #[test]
 fn scalar_syscall_parameters_match_falco() {
+    // `scalar` takes the system call, its result and its raw arguments. Each expected text is what
+    // Falco prints for the same call; Falco has its own numbers for some requests and flags.
     check(
-        scalar(101, 0, &[0, 0, 0, 0]),
+        scalar(SYS_PTRACE, 0, &[0, 0, 0, 0]),
         "ptrace: res=0 addr=0 data=0 request=1(PTRACE_TRACEME) pid=0",
     );
     check(
-        scalar(101, 0, &[16, 1, 0, 0]),
+        scalar(SYS_PTRACE, 0, &[16, 1, 0, 0]),
         "ptrace: res=0 addr=0 data=0 request=11(PTRACE_ATTACH) pid=1(init)",
     );
-    check(scalar(105, -1, &[1000]), "setuid: res=-1 uid=1000(alice)");
     check(
-        scalar(117, 0, &[u64::from(u32::MAX), 0, u64::from(u32::MAX)]),
+        scalar(SYS_SETUID, -1, &[1000]),
+        "setuid: res=-1 uid=1000(alice)",
+    );
+    check(
+        scalar(
+            SYS_SETRESUID,
+            0,
+            &[u64::from(u32::MAX), 0, u64::from(u32::MAX)],
+        ),
         "setresuid: res=0 ruid=-1(<NONE>) euid=0(root) suid=-1(<NONE>)",
     );
-    check(scalar(106, 0, &[1000]), "setgid: res=0 gid=1000(staff)");
     check(
-        scalar(62, 0, &[100, 9]),
+        scalar(SYS_SETGID, 0, &[1000]),
+        "setgid: res=0 gid=1000(staff)",
+    );
+    check(
+        scalar(SYS_KILL, 0, &[100, 9]),
         "kill: res=0 pid=100(bash) sig=9(SIGKILL)",
     );
     check(
-        scalar(272, 0, &[0x1000_0000]),
+        scalar(SYS_UNSHARE, 0, &[0x1000_0000]),
         "unshare: res=0 flags=1048576(CLONE_NEWUSER)",
     );
-    check(scalar(321, 5, &[5]), "bpf: fd=5(<b>) cmd=5(BPF_PROG_LOAD)");
     check(
-        scalar(323, 4, &[0o2_000_000]),
+        scalar(SYS_BPF, 5, &[5]),
+        "bpf: fd=5(<b>) cmd=5(BPF_PROG_LOAD)",
+    );
+    check(
+        scalar(SYS_USERFAULTFD, 4, &[0o2_000_000]),
         "userfaultfd: res=4 flags=4096(O_CLOEXEC)",
     );
-    check(scalar(112, 100, &[]), "setsid: res=100(bash)");
+    check(scalar(SYS_SETSID, 100, &[]), "setsid: res=100(bash)");
     check(
-        scalar(109, 0, &[0, 100]),
+        scalar(SYS_SETPGID, 0, &[0, 100]),
         "setpgid: res=0 pid=0 pgid=100(bash)",
     );
     check(
-        scalar(157, 0, &[38, 1]),
+        scalar(SYS_PRCTL, 0, &[38, 1]),
         "prctl: res=0 option=38(PR_SET_NO_NEW_PRIVS) arg2_str=<NA> arg2_int=1",
     );
+
+    // These calls also have a text argument.
     let named = |syscall, result, arguments, text: &str| {
         KernelEventData::Scalar(Scalar {
             syscall,
@@ -813,19 +967,19 @@ fn scalar_syscall_parameters_match_falco() {
         })
     };
     check(
-        named(319, 3, [0, 1, 0, 0, 0, 0], "payload"),
+        named(SYS_MEMFD_CREATE, 3, [0, 1, 0, 0, 0, 0], "payload"),
         "memfd_create: fd=3(<m>payload) name=payload flags=1(MFD_CLOEXEC)",
     );
     check(
-        named(157, 0, [15, 0, 0, 0, 0, 0], "kworker"),
+        named(SYS_PRCTL, 0, [15, 0, 0, 0, 0, 0], "kworker"),
         "prctl: res=0 option=15(PR_SET_NAME) arg2_str=kworker arg2_int=0",
     );
     check(
-        named(176, 0, [0, 0o4000, 0, 0, 0, 0], "nf_tables"),
+        named(SYS_DELETE_MODULE, 0, [0, 0o4000, 0, 0, 0, 0], "nf_tables"),
         "delete_module: res=0 name=nf_tables flags=2(O_NONBLOCK)",
     );
     let entered = Scalar {
-        syscall: 308,
+        syscall: SYS_SETNS,
         arguments: [3, 0, 0, 0, 0, 0],
         file: Some(file("uts:[4026531838]")),
         ..Scalar::default()
@@ -857,7 +1011,7 @@ fn exit_status_is_decoded() {
 
 #[test]
 fn syscalls_without_a_schema_have_no_parameters() {
-    check(scalar(298, 3, &[]), "perf_event_open: ");
+    check(scalar(SYS_PERF_EVENT_OPEN, 3, &[]), "perf_event_open: ");
     let (_, mut enricher) = bash();
     assert!(
         enricher

@@ -143,12 +143,15 @@ fn root_may_regain_dropped_capabilities() {
 
 #[test]
 fn container_root_with_capabilities_of_the_host_is_marked() {
+    // The shell 200 runs as root (UID 0), but only with the default capabilities of a container.
     let root = with_credentials(
         exec(200, 100, "sh"),
         0,
         CONTAINER_DEFAULT,
         HOST_USER_NAMESPACE,
     );
+
+    // Its child 300 has all capabilities without an explanation, and then executes a program.
     let child = with_credentials(
         fork(200, 300, "sh"),
         0,
@@ -161,6 +164,8 @@ fn container_root_with_capabilities_of_the_host_is_marked() {
         ALL_CAPABILITIES,
         HOST_USER_NAMESPACE,
     );
+
+    // The first event creates the shell 200. `is_marked` checks the process of the last event.
     assert!(is_marked([
         with_credentials(
             fork(100, 200, "sh"),

@@ -21,7 +21,9 @@ fn running(at_ns: u64, processes: &[(u32, u32, u64)]) -> RunningProcesses {
     }
 }
 
-/// Handles events, reports drops and shows the process table after the resynchronisation.
+/// Compares the process table after a resynchronisation. The shell 100 forks the processes in
+/// `before`. Then events are dropped, and the host reports `listed` as its running processes. The
+/// processes in `ended` exit while the resynchronisation is in progress.
 #[track_caller]
 fn check(before: &[u32], ended: &[u32], listed: &RunningProcesses, expected: Expect) {
     let host = TestHost::default();
@@ -29,6 +31,7 @@ fn check(before: &[u32], ended: &[u32], listed: &RunningProcesses, expected: Exp
     for child in before {
         enricher.handle(&fork(100, *child, "bash"));
     }
+
     for process in &listed.processes {
         let found = ScannedProcess {
             pid: process.pid,
@@ -41,11 +44,16 @@ fn check(before: &[u32], ended: &[u32], listed: &RunningProcesses, expected: Exp
         host.edit(|data| data.processes.insert(process.pid, found));
     }
     host.edit(|data| data.running = Some(listed.clone()));
+
+    // The first report says that no event is missing so far, and the second that events were
+    // dropped.
     enricher.report_drops(false);
     enricher.report_drops(true);
     for pid in ended {
         enricher.handle(&exit(*pid, 1));
     }
+
+    // Each later event advances the resynchronisation by one step.
     let later = KernelEvent {
         boot_ns: 12 * SECOND_NS,
         ..open(100, "/x")

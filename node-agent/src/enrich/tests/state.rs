@@ -233,6 +233,8 @@ fn chdir_and_setuid_update_the_process() {
 fn untracked_processes_are_looked_up_once() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
+
+    // Process 500 runs on the host as a child of the shell 100, but is not in the process table.
     let found = ScannedProcess {
         pid: 500,
         start_ticks: 500,
@@ -241,8 +243,12 @@ fn untracked_processes_are_looked_up_once() {
         ..snapshot().processes[0].clone()
     };
     host.edit(|data| data.processes.insert(500, found));
+
+    // Its first event causes a lookup, which finds its name and its two ancestors.
     let event = enricher.handle(&open(500, "/x")).unwrap();
     assert_eq!((&*event.process.name, event.lineage.len()), ("late", 2));
+
+    // Its second event causes no further lookup.
     enricher.handle(&open(500, "/x")).unwrap();
     assert_eq!(
         host.queries()
@@ -395,6 +401,8 @@ fn changed_accounts_are_reloaded() {
         groups: Vec::new(),
     };
     enricher.handle(&open(100, "/x"));
+
+    // The host renames user 1000 from alice to bob, and its boot time changes to 5 ns.
     host.edit(|data| {
         data.change = Some(HostChange {
             boot_offset_ns: 5,
@@ -406,11 +414,12 @@ fn changed_accounts_are_reloaded() {
         &*early.process.user.name, "alice",
         "the files are checked once per second"
     );
-    let late = KernelEvent {
+
+    // The earlier events were at second 10. An event at second 12 sees both changes.
+    let mut late = KernelEvent {
         boot_ns: 12 * SECOND_NS,
         ..exec(300, 100, "id")
     };
-    let mut late = late;
     task_of(&mut late).uid = 1000;
     let event = enricher.handle(&late).unwrap();
     assert_eq!(
@@ -432,6 +441,9 @@ fn container_users_are_read_after_the_first_exec() {
     const ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
     let host = TestHost::default();
     let mut enricher = enricher(&host);
+
+    // The root directory of process 200 has the accounts of the container, where user 1000 is
+    // `app`.
     host.edit(|data| {
         let users = vec![account(0, "root"), account(1000, "app")];
         data.accounts.insert(
@@ -442,6 +454,8 @@ fn container_users_are_read_after_the_first_exec() {
             },
         );
     });
+
+    // The runtime has forked process 200 into the container, but has not executed a program yet.
     let cgroup = format!("/system.slice/docker-{ID}.scope");
     let mut early = in_container(fork(100, 200, "runc"), &cgroup);
     task_of(&mut early).uid = 1000;
@@ -456,6 +470,8 @@ fn container_users_are_read_after_the_first_exec() {
         &*event.process.user.name, "<NA>",
         "before the first exec, the root directory may be that of the host"
     );
+
+    // The exec makes the names of the container known, even without metadata from a runtime.
     let mut entry = in_container(exec(200, 100, "sh"), &cgroup);
     task_of(&mut entry).uid = 1000;
     let event = enricher.handle(&entry).unwrap();
@@ -469,6 +485,8 @@ fn container_users_are_read_after_the_first_exec() {
         (&*event.process.user.name, &*event.process.group.name),
         ("app", "root")
     );
+
+    // Further execs do not read the accounts each time.
     (0..10).for_each(|_| drop(enricher.handle(&entry)));
     let reads = host
         .queries()
@@ -534,6 +552,8 @@ fn metadata_is_added_to_pending_and_later_events() {
     let host = TestHost::default();
     host.edit(|data| data.has_runtimes = true);
     let mut enricher = enricher(&host);
+
+    // Two events of a new container cause one request to the runtime, and wait for the answer.
     let entry = in_container(exec(200, 100, "sh"), &format!("/docker/{CONTAINER_ID}"));
     let mut pending = enricher.handle(&entry).unwrap();
     enricher.handle(&entry).unwrap();
@@ -545,10 +565,13 @@ fn metadata_is_added_to_pending_and_later_events() {
         1
     );
     assert!(enricher.awaits_metadata(&pending));
+
+    // The runtime answers with complete metadata, in which the container is named `web`.
     publish(&host, "web", false);
     enricher.update_containers();
     assert!(!enricher.awaits_metadata(&pending));
     enricher.complete(&mut pending);
+
     let late = enricher.handle(&open(200, "/x")).unwrap();
     for event in [&pending, &late] {
         assert_eq!(
@@ -594,6 +617,9 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
             .filter(|query| query.starts_with("runtime docker"))
             .count()
     };
+
+    // The creation of the container's cgroups is no event for rules, and causes one request in
+    // total.
     let path = format!("/docker/{CONTAINER_ID}");
     assert!(enricher.handle(&cgroup(&path, true)).is_none());
     // cgroup v1 has one hierarchy for each controller.
@@ -603,6 +629,8 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
         (requests(), enricher.container_counts().0.prefetched),
         (1, 1)
     );
+
+    // Partial metadata arrives before the first process of the container starts.
     publish(&host, "web", true);
     enricher.update_containers();
     let entry = in_container(exec(200, 100, "sh"), &path);
@@ -615,6 +643,8 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
         first.process.container.as_ref().unwrap().name.as_deref(),
         Some("web")
     );
+
+    // The complete metadata, here with another name, replaces the partial metadata.
     publish(&host, "web-with-address", false);
     enricher.update_containers();
     let next = enricher.handle(&open(200, "/x")).unwrap();
@@ -651,6 +681,8 @@ fn restarted_containers_are_requested_again_and_stopped_ones_evicted() {
 fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
+
+    // A process with the namespaces of the host is in no container, whatever its cgroup is named.
     let mut on_host = exec(200, 100, "sh");
     task_of(&mut on_host).cgroup = "/process_api/ca261fa696b9c31c62de3d22ed1e400d".into();
     assert_eq!(container_of(&mut enricher, &on_host), None);
@@ -658,8 +690,12 @@ fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
         host.queries().is_empty(),
         "processes of the host need no query"
     );
+
+    // A process with its own namespaces is in no container as long as no runtime knows its cgroup.
     let apart = in_container(exec(300, 100, "sh"), "/process_api/web");
     assert_eq!(container_of(&mut enricher, &apart), None);
+
+    // When runc knows the cgroup, the process belongs to the container.
     let found = RuntimeContainer {
         id: "web".into(),
         engine: "runc".into(),
@@ -668,6 +704,8 @@ fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
     };
     host.edit(|data| data.containers.insert("/process_api/web".into(), found));
     assert_eq!(container_of(&mut enricher, &apart).as_deref(), Some("web"));
+
+    // The third event of the process needs no query.
     enricher.handle(&apart);
     let queries = host.queries();
     let count = queries
@@ -680,6 +718,8 @@ fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
 #[test]
 fn replay_with_recorded_answers_returns_the_same_events() {
     let host = TestHost::default();
+
+    // Only a query to the host reveals the name of process 500 and the container of cgroup `/web`.
     host.edit(|data| {
         let late = ScannedProcess {
             pid: 500,
@@ -710,6 +750,8 @@ fn replay_with_recorded_answers_returns_the_same_events() {
             .map(|kernel_event| format!("{:?}", enricher.handle(kernel_event)))
             .collect::<Vec<_>>()
     };
+
+    // The live run records the answers of the host, and a replay with them has the same events.
     let live = run(Box::new(recorder));
     let mut recording = crate::enrich::HostRecording::default();
     answers
@@ -717,6 +759,8 @@ fn replay_with_recorded_answers_returns_the_same_events() {
         .into_iter()
         .for_each(|answer| recording.add(answer));
     assert_eq!(run(Box::new(recording)), live);
+
+    // The events depend on the answers: a replay without answers differs.
     assert!(live[0].contains("late") && live[1].contains("\"web\""));
     assert_ne!(run(Box::<crate::enrich::HostRecording>::default()), live);
 }

@@ -20,6 +20,8 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
     if !root.join(".tools/bin/python-grpc-tools-protoc").exists() {
         return tiercel_skip::skip("grpcio-tools is not installed; `make setup` installs it");
     }
+
+    // OpenSSL creates the certificates, and the gRPC output starts with two alerts in its queue.
     let folder = tempfile::tempdir().unwrap();
     let openssl = Command::new("sh")
         .args(["-ec", CERTIFICATES])
@@ -46,6 +48,7 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
     .unwrap();
     outputs.try_send(&[alert("one"), alert("two")]);
 
+    // The Python client prints one line for each of its steps.
     let mut client = Command::new(python)
         .arg(root.join("node-agent/src/outputs/tests/grpc_client.py"))
         .args([
@@ -65,6 +68,8 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
         format!("version: {}", env!("CARGO_PKG_VERSION"))
     );
     assert_eq!(lines.next().unwrap(), "get: one, two");
+
+    // A client that has subscribed gets a new alert with all its fields.
     assert_eq!(lines.next().unwrap(), "subscribed");
     outputs.try_send(&[alert("three")]);
     assert_eq!(

@@ -192,6 +192,8 @@ fn alert_is_posted_once_the_server_is_started() {
 #[test]
 fn only_servers_with_a_certificate_of_the_ca_receive_alerts() {
     let folder = tempfile::tempdir().unwrap();
+
+    // There are two CAs, and the server has a certificate of the CA `ours`.
     let issuer = |name: &str| {
         let authority = Ca::create("tiercel", Validity::days(SystemTime::now(), 1)).unwrap();
         let folder = folder.path().join(name);
@@ -221,6 +223,7 @@ fn only_servers_with_a_certificate_of_the_ca_receive_alerts() {
     let credentials = Credentials::load(files, Role::Aggregator).unwrap();
     let tls = Arc::new(ServerTls::new(&credentials, &[Role::Client]).web_config());
 
+    // The server reports each request, or `rejected` if the TLS handshake fails.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!(
         "https://localhost:{}/",
@@ -240,11 +243,13 @@ fn only_servers_with_a_certificate_of_the_ca_receive_alerts() {
         }
     });
 
+    // An output that trusts the server's CA delivers its alert.
     let mut outputs = posting(&url, Some(ours.join("ca.pem")));
     outputs.try_send(&[alert("safe")]);
     assert!(next(&requests).contains("\"output\":\"safe\""));
     assert!(outputs.finish(soon()));
 
+    // An output that trusts only the other CA ends the handshake, and its alert stays undelivered.
     let mut outputs = posting(&url, Some(foreign.join("ca.pem")));
     outputs.try_send(&[alert("not for strangers")]);
     let request = next(&requests);

@@ -91,6 +91,8 @@ fn tick(outputs: &mut Outputs) -> Vec<Alert> {
 
 #[test]
 fn alerts_go_to_the_file_that_has_the_path_now() {
+    // Each case has a shell command that runs between two alerts, and whether the command must be
+    // reported as a removal of the file. A rotation is not a removal.
     for (change, is_reported) in [
         ("mv log/alerts log/alerts.1", false),
         (
@@ -181,6 +183,8 @@ fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
         (Error, Emergency),
         (Debug, Warning),
     ] {
+        // The directory `log` does not exist yet, so all alerts wait in the queue. The cheap alerts
+        // are twice as many as a lane holds, and 20 urgent alerts are among them.
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log/alerts");
         let mut outputs = text_file(&path);
@@ -197,6 +201,8 @@ fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
                 ..alert("urgent")
             }]);
         }
+
+        // The dropped alerts are reported once, and further drops cause no second report yet.
         let reports = tick(&mut outputs);
         outputs.try_send(&reports);
         outputs.try_send(&vec![
@@ -207,10 +213,12 @@ fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
             100
         ]);
         assert!(tick(&mut outputs).is_empty(), "reports are rate-limited");
+
+        // When the file can be written, the 20 urgent alerts and the report come first.
         shell(folder.path(), "sleep 0.1; mkdir log");
         assert!(outputs.finish(soon()));
         let written = fs::read_to_string(&path).unwrap();
-        // One cheap alert may have left the queue before.
+        // One cheap alert may have left the queue before them, so the first 22 lines are searched.
         let first = |text| {
             written
                 .lines()

@@ -61,6 +61,7 @@ impl Node {
         Self::start(folder, new_key())
     }
 
+    /// Starts a node with the state in `folder`, which trusts bundles that `key` has signed.
     fn start(folder: TempDir, key: SigningKey) -> Self {
         let directory = folder.path().to_owned();
         let files = vec![directory.join("local.yaml")];
@@ -87,6 +88,8 @@ impl Node {
             loader,
             active: loaded.rules.rules()[0].name.to_string(),
         };
+
+        // A node starts no trial before it has measured its usage for five seconds.
         node.run(5, &second(0, 0, 0));
         node
     }
@@ -124,6 +127,9 @@ impl Node {
 
 #[test]
 fn trial_fails_if_the_usage_jumps() {
+    // Each case has the usage per second before and during the trial, as `second(alerts, CPU
+    // milliseconds, dropped events)`, and the reason of the failure, which is empty if the trial
+    // passes. A limit is that of the bundle plus twice the usage before the trial.
     for (before, during, expected) in [
         (second(0, 0, 0), second(1, 240, 16), ""),
         (second(50, 400, 900), second(90, 900, 1_500), ""),
@@ -148,12 +154,15 @@ fn trial_fails_if_the_usage_jumps() {
             "1200 dropped events in 2 s (limit: 1000 per minute, before: 0)",
         ),
     ] {
+        // Version 1 runs for a minute without a trial. Then version 2 has a trial of 300 seconds.
         let mut node = Node::new();
         node.send(bundle(1, ""), false);
         node.run(60, &before);
         node.send(bundle(2, ""), true);
         assert_eq!(node.run(300, &during), expected);
         assert_eq!(node.run(1, &second(9_999, 0, 0)), "", "the trial is over");
+
+        // Sending version 2 again causes no new alert, and keeps the result of the trial.
         assert_eq!(
             (
                 node.send(bundle(2, ""), true),
@@ -161,6 +170,8 @@ fn trial_fails_if_the_usage_jumps() {
             ),
             (String::new(), expected)
         );
+
+        // A failed trial returns to version 1, also after a restart.
         let active = if expected.is_empty() { "v2" } else { "v1" };
         assert_eq!(node.active, active);
         assert_eq!(node.restart().active, active);
@@ -181,6 +192,9 @@ fn failed_trial_does_not_raise_the_limits_of_the_next_one() {
 fn invalid_bundle_never_becomes_active() {
     let mut node = Node::new();
     let sign = |bundle| node.key.sign(bundle).unwrap();
+
+    // Each case has an invalid bundle and a part of the reason for which it is rejected. The second
+    // argument of `bundle` has additional keys for its rule.
     let cases = [
         (
             new_key().sign(bundle(2, "")).unwrap(),
@@ -208,6 +222,7 @@ fn invalid_bundle_never_becomes_active() {
         (sign(bundle(2, "enabled: false")), "no rule is enabled"),
     ];
     for (signed, expected) in cases {
+        // The invalid bundle arrives while the valid version 1 is on trial.
         node.send(bundle(1, ""), true);
         let reason = node.step(
             Usage::default(),

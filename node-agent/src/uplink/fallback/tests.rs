@@ -146,11 +146,20 @@ fn numbers(written: &[(u64, String)]) -> Vec<u64> {
 
 #[test]
 fn unacked_critical_alert_is_written_once_after_its_deadline() {
-    let mut setup = Setup::new(1 << 20);
-    setup.append(0..3, Priority::Critical, 10);
-    setup.append(3..5, Priority::Error, 10);
+    let spool_bytes = 1 << 20;
+    let alert_bytes = 10;
+    let mut setup = Setup::new(spool_bytes);
+
+    // Alerts 0 to 2 are critical, and 3 and 4 are not. No aggregator acks any of them.
+    setup.append(0..3, Priority::Critical, alert_bytes);
+    setup.append(3..5, Priority::Error, alert_bytes);
+
+    // Nothing is written until the deadline `AFTER` has passed.
     setup.advance(AFTER - Duration::from_secs(1));
     assert_eq!(setup.fallback.sent, 0);
+
+    // Long after the deadline, the uplink can still send all three critical alerts for the first
+    // time.
     setup.advance(AFTER * 3);
     let batch = setup
         .spool
@@ -168,6 +177,8 @@ fn unacked_critical_alert_is_written_once_after_its_deadline() {
         (Sequence(1), 3, 0),
         "the alerts stay in the spool"
     );
+
+    // The fallback output has each critical alert once, with its ID. Sequences begin at 1.
     let id = |sequence| AlertId {
         spool: setup.spool.id(),
         generation: Generation(1),
@@ -232,6 +243,10 @@ fn backlog_is_written_slowly_and_evicted_alerts_are_counted() {
         setup.append(0..40, Priority::Critical, 400);
         setup.advance(INTERVAL);
         assert_eq!(setup.fallback.sent, 0, "the lane is less than half full");
+
+        // The lane overflows, so its oldest alerts are lost. The fallback output starts on the
+        // others without waiting for their deadline, with at most `ALERTS_MAX` alerts in an
+        // interval.
         setup.append(40..300, Priority::Critical, 400);
         let lost = setup.spool.counts().skipped.values().sum::<u64>();
         setup.advance(INTERVAL);
@@ -244,6 +259,8 @@ fn backlog_is_written_slowly_and_evicted_alerts_are_counted() {
         );
         lost
     });
+
+    // The metrics count each of the 300 alerts as either written or missing.
     let metrics = recorder.handle().render();
     let lines = [
         format!(

@@ -73,7 +73,8 @@ impl Spool {
         }
     }
 
-    /// Writes encoded records, the last of which has the last assigned sequence of the lane.
+    /// Appends encoded records to the newest segment of the lane, or to memory if the disk fails,
+    /// and clears `records`. The last record must have the last assigned sequence of the lane.
     fn write(&mut self, lane: Lane, records: &mut Vec<u8>, now: Instant) {
         if records.is_empty() {
             return;

@@ -70,10 +70,11 @@ pub struct SpoolCounts {
     pub acked: u64,
     /// Dropped alerts by reason.
     pub skipped: BTreeMap<SkipReason, u64>,
+    /// Alerts in the spool that are neither acked nor dropped.
     pub pending: u64,
-    /// Size on disk.
+    /// The size of the spool's segments on disk.
     pub disk_bytes: u64,
-    /// Size in memory, because the disk failed.
+    /// The size of the alerts that are kept in memory because they could not be written to disk.
     pub memory_bytes: u64,
     /// Bytes that were truncated at the start because a write was incomplete.
     pub torn_bytes: u64,

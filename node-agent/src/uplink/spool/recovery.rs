@@ -87,8 +87,8 @@ impl Recovery {
                 stream.next = entry.next.max(entry.unacked);
                 stream
             }
-            // Without a checkpoint, everything before the oldest segment was acked: a gap would
-            // have been stored in it.
+            // Without an entry in the checkpoint, all alerts before the oldest segment count as
+            // acked, because dropped alerts would have been recorded in the checkpoint.
             None => Stream::new(
                 id,
                 oldest.unwrap_or(Sequence::FIRST),
@@ -108,6 +108,7 @@ impl Recovery {
             }
         }
 
+        // The alerts that were only in memory when the run ended are lost.
         for (first, end) in in_memory {
             self.lost_in_memory +=
                 stream.skip(first.max(stream.unacked), end, SkipReason::DiskFailed);

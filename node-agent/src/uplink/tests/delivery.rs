@@ -148,6 +148,8 @@ async fn alerts_reach_the_cluster_under_the_name_in_the_certificate() {
         ..NodeReport::default()
     };
     assert!(agent.try_report(report));
+
+    // All alerts are acked, so `flush` reports that none is pending.
     send(&agent, 0..1000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     setup.check_counted(1000);
@@ -163,6 +165,8 @@ async fn alerts_reach_the_cluster_under_the_name_in_the_certificate() {
         (status.sent, status.retransmitted, status.reconnects),
         (1000, 0, 0)
     );
+
+    // The cluster knows the agent by the identity in its certificate.
     setup.cluster.read(|counts| {
         assert_eq!(counts.agents, ["spiffe://tiercel/agent/web-0"]);
         assert_eq!(counts.hellos[0].generation, 1);
@@ -211,11 +215,14 @@ async fn agent_sends_nothing_after_the_goodbye() {
             .read(|counts| (counts.goodbyes, counts.hellos.len(), counts.batches))
     };
     let before = received();
+    let (goodbyes, hellos, _) = before;
     assert_eq!(
-        (before.0, before.1),
+        (goodbyes, hellos),
         (1, 1),
         "the cluster has received the goodbye"
     );
+
+    // Later alerts cause neither a new connection nor a batch. `flush` returns the pending alerts.
     send(&agent, 10..20).await;
     assert_eq!(
         agent.flush(Duration::from_secs(1)).await,
@@ -224,6 +231,7 @@ async fn agent_sends_nothing_after_the_goodbye() {
     );
     assert_eq!(received(), before);
 
+    // The goodbye also returns if no aggregator can be reached.
     let disconnected = Setup::new();
     disconnected.agent(&["127.0.0.1:1"]).say_goodbye().await;
 }
@@ -231,6 +239,8 @@ async fn agent_sends_nothing_after_the_goodbye() {
 #[actix::test]
 async fn replaced_cluster_receives_no_alerts() {
     let setup = Setup::new();
+
+    // The cluster `new` names `old` among its ancestors, so it has replaced `old`.
     let old = Cluster::named("old", &[]);
     let new = Cluster::named("new", &["older", "old"]);
     let replaced = FakeAggregator::start(&setup.pki, "a1", &old, ResponseMode::Good);
@@ -241,12 +251,15 @@ async fn replaced_cluster_receives_no_alerts() {
         Some(0),
         "the cluster is not replaced yet"
     );
+
+    // The agent delivers to the new cluster, and so learns that the old one is replaced.
     let successor = FakeAggregator::start(&setup.pki, "a2", &new, ResponseMode::Good);
     let agent = restart(agent, &setup, &[&successor.address]).await;
     send(&agent, 10..20).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     drop(successor);
 
+    // With only the old cluster, the agent keeps reconnecting, and its ten alerts stay pending.
     let agent = restart(agent, &setup, &[&replaced.address]).await;
     send(&agent, 20..30).await;
     let connections = || old.read(|counts| counts.hellos.len());
@@ -254,6 +267,8 @@ async fn replaced_cluster_receives_no_alerts() {
     wait_until("the agent to reconnect", || connections() >= before + 2).await;
     let spool = agent.status().spool;
     assert_eq!((spool.acked, spool.pending), (0, 10));
+
+    // With both clusters, the pending alerts reach the new one.
     let successor = FakeAggregator::start(&setup.pki, "a2", &new, ResponseMode::Good);
     let agent = restart(agent, &setup, &[&replaced.address, &successor.address]).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));

@@ -151,7 +151,8 @@ impl Cluster {
 }
 
 impl Counts {
-    /// Counts each sequence once. Rejects a batch after a gap with the expected sequence.
+    /// Counts each sequence of a batch once, and returns the sequence to ack. A batch after a gap
+    /// is rejected: the error is the sequence that the cluster expects.
     fn add(&mut self, batch: &v1::Batch) -> Result<u64, u64> {
         self.batches += 1;
         let next = self
@@ -277,6 +278,7 @@ impl Ingest for Service {
     }
 }
 
+/// Handles the stream of one agent: records its requests, and answers its batches as `mode` says.
 async fn serve(
     cluster: Cluster,
     mode: ResponseMode,
@@ -311,6 +313,8 @@ async fn serve(
             let is_rejected = mode == ResponseMode::Busy && is_rejected(counts.batches);
             let result = if is_rejected {
                 counts.batches += 1;
+
+                // The sequence 0 means that the rejection expects no particular sequence.
                 Err(0)
             } else {
                 counts.add(&batch)
@@ -335,6 +339,7 @@ fn is_rejected(batch: u64) -> bool {
     batch.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 63 == 1
 }
 
+/// Builds an ack for `Ok(last stored sequence)`, or a rejection for `Err(expected sequence)`.
 fn response(batch: &v1::Batch, result: Result<u64, u64>) -> v1::ForwardResponse {
     let v1::Batch {
         spool_id,

@@ -35,6 +35,9 @@ fn lane(word: &str) -> Lane {
 }
 
 impl Setup {
+    /// Executes one line of a script, `TIME EVENT`. The events with arguments are `unsent LANE...`,
+    /// `disconnected JITTER_PERCENT`, `ack LANE SEQUENCE`, `members ADDRESS...` and `rejected LANE
+    /// PAUSE_MS [EXPECTED_SEQUENCE]`.
     fn run(&mut self, line: &str) {
         let words: Vec<_> = line.split_whitespace().collect();
         let milliseconds: u64 = words[0].strip_suffix("ms").unwrap().parse().unwrap();
@@ -89,6 +92,8 @@ impl Setup {
         }
     }
 
+    /// Adds a line to the output for each command, and plays the spool, which sends batches of ten
+    /// alerts.
     fn execute(&mut self, milliseconds: u64, commands: Vec<Command>, now: Instant) {
         for command in commands {
             let what = match command {
@@ -161,6 +166,9 @@ fn urgent_lane_is_sent_first_and_the_window_is_limited() {
 
 #[test]
 fn members_of_the_cluster_are_tried_after_configured_addresses() {
+    // The script has the inputs, and the snapshot the resulting commands. `a:1` and `b:1` are
+    // configured. The second list of members replaces the first, so the `connect` lines go through
+    // a, b and d and back to a, and never to c. Each tick comes after the delay of the reconnect.
     check(
         "0ms tick
          1ms connected
@@ -237,6 +245,9 @@ fn ack_opens_the_window_by_whole_batches() {
 
 #[test]
 fn lost_connection_causes_another_address_and_retransmission() {
+    // The script has the inputs, and the snapshot the resulting commands. The connection is lost at
+    // 7 ms with four unacked batches. `disconnected 0` selects the shortest delay, 250 ms, so the
+    // agent connects to the next address at 257 ms, and sends the same batches again.
     check(
         "0ms tick
          0ms connected
@@ -272,6 +283,9 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
     let mut uplink = StateMachine::new(vec!["a:1".to_owned()], start);
     let mut now = start;
     let mut delays = Vec::new();
+
+    // Connects, gets an ack if `is_acked`, loses the connection, and records the delay until the
+    // next attempt. The jitter selects the longest possible delay.
     let mut fail = |uplink: &mut StateMachine, is_acked: bool| {
         uplink.handle(Input::Tick { unsent: [true; 3] }, now);
         uplink.handle(Input::Connected, now);
@@ -293,6 +307,8 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
         delays.push((uplink.next_tick(now) - now).as_millis());
         now = uplink.next_tick(now);
     };
+
+    // The delay triples from 250 ms up to the limit of 30 s. After an ack, it starts again.
     for _ in 0..7 {
         fail(&mut uplink, false);
     }
@@ -302,6 +318,9 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
 
 #[test]
 fn rejected_lane_is_paused_and_the_others_continue() {
+    // The script has the inputs, and the snapshot the resulting commands. At 3 ms, the lane `rest`
+    // is rejected with a pause of 300 ms, which the second rejection does not extend. The lane
+    // `critical` sends at 5 ms, but `rest` sends again only at 303 ms.
     check(
         "0ms tick
          0ms connected
@@ -357,6 +376,10 @@ fn expected_sequence_is_applied_before_the_lane_continues() {
 
 #[test]
 fn expected_sequence_counts_only_for_a_batch_that_was_sent_after_the_last_ack() {
+    // The script has the inputs, and the snapshot the resulting commands. `rejected important 0 1`
+    // asks for no pause and expects sequence 1; `unsent` names the lanes that have alerts to send.
+    // The ack at 1 ms leaves three older batches unanswered, so the first three rejections cause no
+    // `expect`. Only the fourth, at 121 ms, does.
     check(
         "0ms tick
          0ms connected
@@ -397,6 +420,8 @@ fn expected_sequence_counts_only_for_a_batch_that_was_sent_after_the_last_ack() 
 
 #[test]
 fn aggregator_without_acks_is_disconnected() {
+    // The script has the inputs, and the snapshot the resulting commands. No batch is acked, so the
+    // agent disconnects once, after exactly 20 s, and connects to the next address 250 ms later.
     check(
         "0ms tick
          0ms connected
@@ -425,6 +450,9 @@ fn aggregator_without_acks_is_disconnected() {
 
 #[test]
 fn aggregator_that_only_rejects_is_disconnected() {
+    // The script has the inputs, and the snapshot the resulting commands. Each rejection asks for a
+    // pause of 60 s, which the agent limits to 10 s. A rejection is no progress, so the agent
+    // disconnects after 20 s without an ack.
     check(
         "0ms tick
          0ms connected

@@ -19,6 +19,8 @@ fn texts(list: &[std::sync::Arc<str>]) -> Vec<&str> {
     list.iter().map(|text| &**text).collect()
 }
 
+/// The workload runs as root, and executes `/usr/bin/true` through the symbolic link `$D/link`.
+/// `$D` stands for the directory of the workload.
 #[test]
 fn exec_reports_the_executed_program() {
     let Some(workload) = Workload::start("exec") else {
@@ -30,12 +32,16 @@ fn exec_reports_the_executed_program() {
     let captured = capture_with(workload, source);
     let execs = execs(&captured);
     let (record, exec) = execs.iter().find(|(_, exec)| exec.result == 0).unwrap();
+
+    // The event describes the command.
     assert_eq!(texts(&exec.arguments)[1..], ["one", "two three", "", "ünï"]);
     assert_eq!(texts(&exec.environment), ["COLOR=blue"]);
     assert_eq!(captured.short(&exec.filename), "$D/link");
     assert_eq!(&*exec.exe_path, "/usr/bin/true");
     assert_eq!(captured.short(&exec.cwd), "$D");
     assert_eq!(&*exec.task.name, "link");
+
+    // The event describes the process and its parent, which is the workload.
     assert_eq!((exec.task.uid, exec.task.gid, record.uid), (0, 0, 0));
     assert_eq!(exec.task.parent_pid, captured.pid);
     assert!(
@@ -43,6 +49,8 @@ fn exec_reports_the_executed_program() {
             && record.started_boot_ns > exec.task.parent_started_boot_ns
     );
     assert_eq!(exec.task.virtual_pid, record.pid);
+
+    // The event describes the executed file.
     assert!(exec.exe_writable, "root may write everywhere");
     assert!(!exec.exe_from_memfd && !exec.truncated && exec.exe_links > 0);
     let file = std::fs::metadata("/usr/bin/true").unwrap();
@@ -54,6 +62,7 @@ fn exec_reports_the_executed_program() {
         (exec.exe_modified_ns as i64, exec.exe_changed_ns as i64),
         (modified, changed)
     );
+
     assert_own_cgroup_and_namespaces(exec);
     if let Ok(loginuid) = std::fs::read_to_string(captured.path("loginuid")) {
         assert_eq!(exec.task.login_uid.to_string(), loginuid.trim());
@@ -137,6 +146,8 @@ fn privileged_executables_are_reported() {
     assert_eq!(reported, expected);
 }
 
+/// The workload executes and opens two files of an overlay file system: `below` is in the lower
+/// layer, and `above` is in the upper layer.
 #[test]
 fn overlay_layers_are_reported() {
     let Some(captured) = capture("overlay") else {
@@ -149,11 +160,14 @@ fn overlay_layers_are_reported() {
             exec.exe_lower_layer,
         )
     });
+    // Each exec is shown as (path, is in the upper layer, is in the lower layer).
     let expected = [
         ("$D/merged/below".to_owned(), false, true),
         ("$D/merged/above".to_owned(), true, false),
     ];
     assert_eq!(layers.collect::<Vec<_>>(), expected);
+
+    // The last open of each file reports the same layer.
     for (name, upper) in [("below", false), ("above", true)] {
         let path = captured.path(&format!("merged/{name}"));
         let file = captured
@@ -209,6 +223,7 @@ fn long_arguments_are_truncated_and_marked() {
     assert_eq!(texts(&exec.arguments)[..2], ["/usr/bin/true", "0123456789"]);
 }
 
+/// The workload starts one thread, and then a child process that exits with code 3.
 #[test]
 fn threads_and_processes_are_tracked_until_exit() {
     let Some(captured) = capture("threads") else {
@@ -219,6 +234,7 @@ fn threads_and_processes_are_tracked_until_exit() {
     let mut child = None;
     for event in &captured.events {
         match &event.data {
+            // A new thread has the PID of the workload.
             KernelEventData::Fork(fork) if fork.child_pid == pid => {
                 assert_ne!(fork.child_tid, pid);
                 assert!(
@@ -228,6 +244,7 @@ fn threads_and_processes_are_tracked_until_exit() {
                 );
                 thread = Some(fork.child_tid);
             }
+            // Any other fork creates the child process.
             KernelEventData::Fork(fork) => {
                 assert_eq!(
                     (event.pid, fork.child.parent_pid, fork.child_tid),
@@ -240,6 +257,7 @@ fn threads_and_processes_are_tracked_until_exit() {
                 assert!(!exit.last_thread, "the process outlives its thread");
             }
             KernelEventData::Exit(exit) if Some(event.pid) == child => {
+                // As in the status of `wait`, the exit code is in the second byte.
                 assert_eq!((exit.code, exit.last_thread), (3 << 8, true));
                 assert!(exit.reaper_pid > 0);
             }

@@ -58,6 +58,9 @@ fn opens_report_the_given_and_the_resolved_path() {
     let Some(captured) = capture("open") else {
         return;
     };
+
+    // Each line has the system call and the given path, followed by `-> RESOLVED_PATH` or by `=
+    // -ERRNO`. `$D` is the directory of the workload, and `<cut>` marks a truncated path.
     check(
         &captured,
         expect![[r#"
@@ -78,6 +81,8 @@ fn opens_report_the_given_and_the_resolved_path() {
         openat $D/d0/d1/d2/d3/d4/d5/d6/d7/d8/d9/d10/d11/d12/d13/d14/d15/d16/d17/d18/d19/d20/d21/d22/d23/d24/d25/d26/d27/d28/d29/d30/d31/d32/d33/d34/d35/d36/d37/d38/d39/d40/d41/d42/d43/d44/d45/d46/d47/d48/d49/d50/d51/d52/d53/d54/d55/d56/d57/d58/d59/d60/d61/d62/d63/d64/d65/d66/d67/d68/d69/deep-file -> <cut>/d7/d8/d9/d10/d11/d12/d13/d14/d15/d16/d17/d18/d19/d20/d21/d22/d23/d24/d25/d26/d27/d28/d29/d30/d31/d32/d33/d34/d35/d36/d37/d38/d39/d40/d41/d42/d43/d44/d45/d46/d47/d48/d49/d50/d51/d52/d53/d54/d55/d56/d57/d58/d59/d60/d61/d62/d63/d64/d65/d66/d67/d68/d69/deep-file created 666
     "#]],
     );
+
+    // Every other name of `secret` reports the same file, which has two hard links.
     let secret = captured.path("secret").metadata().unwrap();
     let aliases = ["symlink", "hardlink", "/sub/../secret"];
     for (_, open) in captured
@@ -154,6 +159,7 @@ fn paths_across_mounts_are_resolved() {
     assert_eq!(file("/inside").filesystem_magic, 0x0102_1994, "tmpfs");
 }
 
+/// The workload makes two 32-bit system calls: `open`, and `socketcall` to create a Unix socket.
 #[cfg(target_arch = "x86_64")]
 #[test]
 fn compat_syscalls_are_translated() {
@@ -168,11 +174,15 @@ fn compat_syscalls_are_translated() {
         .filter(|event| event.entry == Entry::Compat)
         .collect();
     assert_eq!(compat.len(), 2);
+
     let (_, open) = captured
         .opens()
         .find(|(event, _)| event.entry == Entry::Compat)
         .unwrap();
     assert_eq!(line(&captured, open), "open $D/secret -> $D/secret");
+
+    // `socketcall` is reported as `socket`, with the family AF_UNIX (1) and the type SOCK_DGRAM
+    // (2).
     let KernelEventData::Network(socket) = &compat[1].data else {
         panic!("socketcall was not decoded");
     };

@@ -38,6 +38,9 @@ fn identity_changes_report_the_new_credentials() {
             task.name
         );
     }
+
+    // Each line reads `CALL = RESULT: UID GID THREAD_NAME`, with the values after the call. The
+    // workload changes its effective user to 7 and back, and its effective group to 8 and back.
     expect![[r#"
         setresuid = 0: 7 0 workload::run
         setresuid = 0: 0 0 workload::run
@@ -54,6 +57,8 @@ fn identity_changes_report_the_new_credentials() {
         setns = 0: 0 0 renamed
     "#]]
     .assert_eq(&text);
+
+    // The event of `setns` also names the namespace that was entered.
     let setns = captured.scalars("setns").next().unwrap();
     let namespace = std::fs::read_link("/proc/self/ns/net").unwrap();
     let inode = namespace.to_string_lossy().replace("net:", "ns:");
@@ -93,6 +98,8 @@ fn privileged_syscalls_are_reported_even_if_they_fail() {
         let outcome = if call.result < 0 { "failed" } else { "ok" };
         text += &format!("{} {outcome} {}\n", call_name(call.syscall), call.text);
     }
+
+    // Each line has the system call, its outcome, and its text argument if there is one.
     expect![[r#"
         ptrace failed 
         memfd_create ok quiet
@@ -146,6 +153,10 @@ fn duplicated_descriptors_report_their_file_or_socket() {
             }
         );
     }
+
+    // Each line reads `CALL = NEW_DESCRIPTOR FILE_OR_SOCKET`. Descriptors below 100 are shown as
+    // 99, because the result of `dup` varies. State 10 is TCP_LISTEN. The last call gets an invalid
+    // descriptor and fails with EBADF (9).
     let expected = expect![[r#"
         dup = 99 $D/file
         dup2 = 100 $D/file

@@ -80,6 +80,12 @@ fn addresses_are_read_from_the_socket() {
             text.push('\n');
         }
     }
+
+    // Each line reads `CALL RESULT [FAMILY TYPE PROTOCOL] LOCAL -> REMOTE`, followed by the address
+    // that was given to the call and by the length and start of its data. `[2 1 6]` is TCP, `[2 2
+    // 17]` is UDP and `[1 1 0]` is a Unix socket. The port L is the listener, C the client, and U
+    // and V are datagram sockets. The first `bind` was given port 0 and reports L, which only the
+    // socket knows.
     expect![[r#"
         socket ok [2 1 6] - -> -
         bind ok [2 1 6] 127.0.0.1:L -> - given 127.0.0.1:0
@@ -157,8 +163,11 @@ fn disturbed_connects_are_reported() {
             text.push('\n');
         }
     }
-    // Two immediate connects, one with a replaced descriptor, one interrupted by a signal, and a
-    // TCP fast open.
+
+    // Each line has the call, its result, the remote port and `fd.name_changed`. The first two
+    // connects are undisturbed. During the third, another thread replaces the descriptor with a
+    // connection to OTHER, but the event must still name SERVER. A signal interrupts the fourth.
+    // The `sendto` opens its connection with TCP fast open.
     expect![[r#"
         connect SUCCESS SERVER true
         connect SUCCESS OTHER true

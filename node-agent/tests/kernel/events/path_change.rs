@@ -6,6 +6,8 @@ use tiercel_detection::event::kinds;
 
 use crate::harness::{call_name, capture};
 
+/// The workload calls `truncate` twice. During the first call, another thread overwrites the path
+/// argument `calm` with `wild`.
 #[test]
 fn path_changes_during_a_syscall_are_reported() {
     let Some(captured) = capture("path change") else {
@@ -27,6 +29,9 @@ fn path_changes_during_a_syscall_are_reported() {
         (call_name(changed.syscall), changed.result),
         ("truncate", 0)
     );
+
+    // `now` has the paths at the end of the call, and `then` the paths at its start. The second
+    // path is empty, because `truncate` has only one.
     let [now, then] = [&changed.now, &changed.then]
         .map(|[first, second]| (captured.short(first), second.to_string()));
     assert_eq!(now, ("$D/wild".to_owned(), String::new()));
@@ -36,6 +41,7 @@ fn path_changes_during_a_syscall_are_reported() {
         "the kernel had copied the path before the change"
     );
 
+    // Rules see the change as an asynchronous event.
     let mut host = LinuxHost::new();
     let snapshot = host.snapshot().unwrap();
     let event = Enricher::new(&snapshot, Box::new(host), Options::default())

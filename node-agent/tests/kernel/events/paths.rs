@@ -60,6 +60,10 @@ fn relative_paths_are_reported_with_their_directory() {
     let Some(captured) = capture("paths") else {
         return;
     };
+
+    // Each line reads `CALL = RESULT: PATHS`. `$D+a` is the relative path `a` together with its
+    // directory `$D`, in which the workload runs. `file` precedes the file that the call refers to.
+    // The last `unlink` gets an invalid pointer.
     check(
         &captured,
         expect![[r#"
@@ -92,14 +96,14 @@ fn relative_paths_are_reported_with_their_directory() {
             unlink = -14: $D+
         "#]],
     );
+
+    // The event also has the mode. Arm has only `fchmodat`, whose first argument is a directory.
     let chmod = captured
         .paths()
         .find(|call| call_name(call.syscall) == native_name("chmod"))
         .unwrap();
-    assert_eq!(
-        chmod.arguments[if cfg!(target_arch = "x86_64") { 1 } else { 2 }],
-        0o4755
-    );
+    let mode_position = if cfg!(target_arch = "x86_64") { 1 } else { 2 };
+    assert_eq!(chmod.arguments[mode_position], 0o4755);
 }
 
 #[test]

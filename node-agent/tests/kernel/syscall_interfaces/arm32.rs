@@ -46,37 +46,38 @@ impl Program {
         if number == ACCEPT4 { ACCEPTED } else { 0 }
     }
 
-    /// Replaces this process by the program, which gets all descriptors.
+    /// Writes the program as a 32-bit ELF file, with `data` at [`DATA_ADDRESS`], and replaces this
+    /// process with it. The program inherits the descriptors.
     pub(super) fn execute(&mut self, data: &[u8], directory: &Path) {
         self.add(EXIT_GROUP, [0; 6]);
         let size = DATA_ADDRESS - FILE_ADDRESS + u32::try_from(data.len()).unwrap();
-        // An executable for Arm with version 5 of the EABI, and one segment with all permissions.
+
+        // The ELF header describes an executable for Arm with version 5 of the EABI.
         let header = [
-            0x464c_457f,
-            0x1_0101,
+            0x464c_457f, // "\x7fELF"
+            0x1_0101,    // 32 bits, little-endian, version 1
             0,
             0,
-            0x28_0002,
+            0x28_0002, // type and machine
             1,
-            FILE_ADDRESS + HEADERS_BYTES,
-            52,
+            FILE_ADDRESS + HEADERS_BYTES, // entry point
+            52,                           // offset of the program header
             0,
-            0x500_0000,
+            0x500_0000, // EABI version
         ];
+        // The ELF header ends with its own size, and the size and number of the program headers.
+        let header_end = [32 << 16 | 52, 1, 0];
+        // One loadable segment (1) contains the whole file, and has all permissions (7).
         let segment = [1, 0, FILE_ADDRESS, FILE_ADDRESS, size, size, 7, 0x1_0000];
-        let words = [
-            &header[..],
-            &[32 << 16 | 52, 1, 0],
-            &segment,
-            &CODE,
-            &self.0,
-        ]
-        .concat();
+        let words = [&header[..], &header_end, &segment, &CODE, &self.0].concat();
+
         let mut file: Vec<u8> = words.into_iter().flat_map(u32::to_le_bytes).collect();
         file.resize((DATA_ADDRESS - FILE_ADDRESS) as usize, 0);
         let path = directory.join("arm32");
         fs::write(&path, [&file, data].concat()).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+
+        // Clear the close-on-exec flag of the descriptors.
         (0..64).for_each(|fd| _ = call(libc::SYS_fcntl, &[fd, libc::F_SETFD as usize, 0]));
         let path = text(path);
         call(

@@ -16,6 +16,7 @@ pub(super) struct Compat {
 }
 
 impl Compat {
+    /// Maps memory below 4 GiB for the arguments, because 32-bit system calls take 32-bit pointers.
     pub(super) fn new() -> Self {
         #[cfg(target_arch = "x86_64")]
         let (address, placement) = (0, libc::MAP_32BIT);

@@ -109,6 +109,8 @@ fn table(interface: &str, entry: Entry, via: SyscallInterface) -> Option<Table> 
 
 #[test]
 fn events_are_equal_through_every_interface() {
+    // Run the same steps through each interface. A table has the event of each step, and the events
+    // of the native system calls are the reference.
     let tables: Vec<Option<Table>> = INTERFACES
         .iter()
         .map(|(interface, entry, via)| table(interface, *entry, *via))
@@ -116,10 +118,14 @@ fn events_are_equal_through_every_interface() {
     let [Some(native), others @ ..] = tables.as_slice() else {
         return;
     };
+
+    // The printed matrix has a row for each step and a column for each interface. `-` means that
+    // the interface does not have this call. Only results in capitals fail the test.
     let mut matrix = format!("{:20}", "");
     INTERFACES
         .iter()
         .for_each(|(interface, ..)| matrix += &format!("{interface:17}"));
+
     let mut differences = Vec::new();
     for (number, name, interfaces) in steps::list() {
         let expected = native.get(&number);
@@ -136,6 +142,7 @@ fn events_are_equal_through_every_interface() {
                 .is_none()
                 .then(|| format!("{name}: no event of the system call")),
         );
+
         for (index, table) in others.iter().enumerate() {
             let result = match table.as_ref().and_then(|table| table.get(&number)) {
                 _ if !interfaces.contains(&INTERFACES[index + 1].0) => "-",
@@ -156,16 +163,19 @@ fn events_are_equal_through_every_interface() {
             }
         }
     }
+
     print(&matrix);
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Returns whether the event is that of a call which only 32-bit programs have, with the effect of
-/// the native one.
+/// Returns whether the event `text` has the same effect as the event `native`, for an old call such
+/// as `open` that this architecture offers only to 32-bit programs.
 fn is_older_form(name: &str, text: &str, native: &str) -> bool {
-    // The descriptor of the other native calls is their directory, which the older forms do not
-    // have.
+    // The descriptor is compared only if the call returns one. In the other native calls, it is the
+    // directory argument, which the old calls do not have.
     let returns_descriptor = ["open", "creat", "dup2"].contains(&name);
+
+    // The effect consists of the result, the paths below `$D` and the returned descriptor.
     let effect = |text: &str, name: &str| {
         let (result, rest) = text
             .strip_prefix(name)?
@@ -185,6 +195,7 @@ fn is_older_form(name: &str, text: &str, native: &str) -> bool {
             }
         ))
     };
+
     name != native_name(name)
         && effect(text, name).is_some_and(|it| Some(it) == effect(native, native_name(name)))
 }
@@ -230,6 +241,7 @@ fn every_captured_syscall_is_tested() {
     assert!(untested.is_empty(), "{untested:?}");
 }
 
+/// The workload `evade` uses `io_uring` in ways that could hide a request. Each must be an event.
 #[test]
 fn io_uring_requests_cannot_hide_from_the_sensor() {
     let Some((captured, events)) = capture_events("io_uring evasions") else {
@@ -245,21 +257,29 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
     }
     let count = |part: &str| lines.iter().filter(|line| line.contains(part)).count();
     let text = lines.join("\n");
+
+    // A request that posts no completion is reported.
     assert_eq!(
         count("unlinkat res=SUCCESS args=(res=0 dirfd=-100(AT_FDCWD) name=$D/silent"),
         1,
         "{text}"
     );
+
+    // All 40 requests are reported although their completions overflow the queue.
     assert_eq!(
         count("mkdirat res=SUCCESS args=(res=0 dirfd=-100(AT_FDCWD) path=$D/overflow"),
         40,
         "{text}"
     );
+
+    // One request accepts two connections.
     assert_eq!(
         count("accept4 res=SUCCESS"),
         2,
         "each completion of a request is an event:\n{text}"
     );
+
+    // An open into a slot of the ring has no descriptor. `dev=0` would mean an unknown file.
     let slot = lines
         .iter()
         .find(|line| line.starts_with("openat ") && line.contains("link"))
@@ -268,11 +288,16 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
         !slot.contains("dev=0 "),
         "the opened file is reported:\n{slot}"
     );
+
+    // A file that is closed before the completion of its open is known too.
     let brief = lines.iter().find(|line| line.contains("$D/brief")).unwrap();
     assert!(
         brief.starts_with("openat res=SUCCESS") && !brief.contains("dev=0 "),
         "{brief}"
     );
+
+    // If the kernel lets the workload forge a completion with ENOENT, the real success of the open
+    // must be reported as well.
     if ring::Ring::new(false).is_some_and(|ring| ring.supports(&ring.post_completion(0, 0))) {
         assert_eq!(
             count("openat res=ENOENT"),
@@ -286,7 +311,9 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
             "{text}"
         );
     }
-    // The operation FIXED_FD_INSTALL exists since kernel 6.8.
+
+    // Giving the file in the slot a descriptor is reported as `dup`. This operation,
+    // FIXED_FD_INSTALL, exists since kernel 6.8.
     let installs =
         ring::Ring::new(false).is_some_and(|ring| ring.supports(&ring::Ring::install(1)));
     let installed = lines
@@ -298,5 +325,7 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
         (usize::from(installs), usize::from(installs)),
         "{text}"
     );
+
+    // A request with a very long path is reported.
     assert_eq!(count("$D/long/"), 1, "{text}");
 }

@@ -66,11 +66,14 @@ fn address(port: u16) -> Argument {
 /// Bytes of a `sockaddr_in`.
 const ADDRESS_BYTES: i32 = 16;
 
-/// All steps in order. Those that io_uring supports come first.
+/// Returns the system calls that are made through each interface, in order. The calls that
+/// `io_uring` supports come first. Many calls have invalid arguments on purpose: a failed call is
+/// an event too, and changes nothing.
 fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
     let at = |name: &str| directory.join(name).display().to_string();
     let [secret, link, sub, hard, soft, moved] =
         ["secret", "link", "sub", "hard", "soft", "moved"].map(|name| Argument::Text(at(name)));
+    // This builds a `struct open_how` for `openat2`, which has 24 bytes.
     let how = |flags: i32, resolve: u64| {
         Bytes(
             [u64::try_from(flags).unwrap(), 0, resolve]
@@ -78,6 +81,7 @@ fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
                 .concat(),
         )
     };
+    // This is a null pointer.
     let nowhere = || Number(0);
     let Resources {
         file,
@@ -88,6 +92,9 @@ fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
         port,
         handle,
     } = resources.clone();
+
+    // A step has the name, the native number, the numbers on 32-bit x86 and on 32-bit Arm, and then
+    // the arguments.
     vec![
         step!("openat" SYS_openat 295 322, AT_FDCWD, link.clone(), O_RDONLY | O_CLOEXEC, 0),
         step!("openat" SYS_openat 295 322, AT_FDCWD, Argument::Text(at("created")), O_RDWR | O_CREAT | O_TRUNC, 0o640),
@@ -253,6 +260,8 @@ fn prepare(directory: &Path) -> Resources {
     std::os::unix::fs::symlink(directory.join("secret"), directory.join("link")).unwrap();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
+
+    // The listener is dropped at once, which leaves a free port for the step `bind`.
     let free = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
@@ -260,9 +269,13 @@ fn prepare(directory: &Path) -> Resources {
     // SAFETY: plain sockets of this process.
     let [unbound, client, datagram] = [SOCK_STREAM, SOCK_STREAM, SOCK_DGRAM]
         .map(|kind| unsafe { libc::socket(AF_INET, kind | SOCK_CLOEXEC, 0) });
+
+    // The steps receive on `served`, whose connection exists before they begin.
     let peer = std::net::TcpStream::connect(address).unwrap();
     let (served, _) = listener.accept().unwrap();
     let file = fs::File::create(directory.join("truncated")).unwrap();
+
+    // These two sockets must stay open, so their descriptors are leaked.
     let _ = (listener.into_raw_fd(), peer.into_raw_fd());
     Resources {
         file: file.into_raw_fd(),
@@ -326,8 +339,8 @@ fn is_required(step: &Step) -> bool {
 const OVERFLOW_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
 const OVERFLOW_POLLS_MAX: u32 = 12_000;
 
-/// Requests without a completion, with several completions, with a forged completion or without a
-/// descriptor.
+/// Makes `io_uring` requests that could hide from the sensor: without a completion, with several
+/// completions, with a forged completion or without a descriptor.
 pub(crate) fn evade(directory: &Path) {
     for name in ["silent", "secret"] {
         fs::write(directory.join(name), name).unwrap();
@@ -344,6 +357,7 @@ pub(crate) fn evade(directory: &Path) {
     };
     let here = Fd(AT_FDCWD);
 
+    // This request posts no completion if it succeeds, so wait for that of a `nop`.
     let silent = path_of(&mut ring, "silent");
     ring.push(
         &opcode::UnlinkAt::new(here, silent)
@@ -353,6 +367,7 @@ pub(crate) fn evade(directory: &Path) {
     ring.push(&Ring::nop());
     ring.run(1);
 
+    // Open a file into slot 1 of the ring instead of a descriptor, and then give it a descriptor.
     let link = path_of(&mut ring, "link");
     let slot = DestinationSlot::try_from_slot_target(1).unwrap();
     ring.push(
@@ -377,24 +392,27 @@ pub(crate) fn evade(directory: &Path) {
     // A forged completion says that the request failed while a kernel thread still creates the
     // file.
     let forged = path_of(&mut ring, "forged");
-    let completion = ring.post_completion(-libc::ENOENT, 7);
+    let request_id = 7;
+    let completion = ring.post_completion(-libc::ENOENT, request_id);
     if ring.supports(&completion) {
         ring.push(
             &opcode::OpenAt::new(here, forged)
                 .flags(O_CREAT | O_RDWR)
                 .mode(0o600)
                 .build()
-                .user_data(7),
+                .user_data(request_id),
         );
         ring.push(&completion);
         ring.run(3);
     }
 
+    // This path has more than 1,400 bytes, and does not exist.
     let deep = format!("long/{}", "d/".repeat(700));
     let deep = path_of(&mut ring, &deep);
     ring.push(&opcode::UnlinkAt::new(here, deep).build());
     assert!(ring.run(1) < 0);
 
+    // One request accepts two connections.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     ring.push(&opcode::AcceptMulti::new(Fd(listener.as_raw_fd())).build());
     ring.submit();

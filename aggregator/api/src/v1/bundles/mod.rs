@@ -163,14 +163,15 @@ fn open(api: &Api, find: impl Fn(&RuleBundles) -> Option<&Rollout>) -> Option<v1
     signed?.open().ok().map(|(bundle, _)| bundle)
 }
 
-/// Parses and tests a new bundle, and compares it with the bundles of its pool. This function
-/// blocks.
+/// Checks that a new bundle of rules can be rolled out. Returns the bundle to store, and the
+/// response for the user: the test results, and what changes for the pool, which is the group of
+/// agents that the bundle's selector matches. This function blocks.
 fn validate(
     api: &Api,
     new: &rest::NewRuleBundle,
 ) -> Result<(Bundle, rest::RuleBundleAdded), ApiError> {
     let (bundle, content) = parse(new)?;
-    let checked = content::check(&content).map_err(|errors| ApiError::InvalidParameter {
+    let test_results = content::check(&content).map_err(|errors| ApiError::InvalidParameter {
         message: format!("the bundle is invalid:\n{}", errors.join("\n")),
         hint: "the rules of the agents have not changed; files that extend the built-in rules \
                need --builtin"
@@ -179,7 +180,7 @@ fn validate(
 
     // If only the version differs from the latest bundle of the pool, nothing is rolled out.
     let latest = open(api, |bundles| bundles.of_pool(&bundle.selector).next());
-    let equal = latest.filter(|latest| {
+    let same_as_latest = latest.filter(|latest| {
         let renumbered = v1::Bundle {
             version: content.version,
             ..latest.clone()
@@ -187,16 +188,18 @@ fn validate(
         renumbered == content
     });
 
+    // The diff is against the pool's current bundle, or against an empty one if there is none.
     let current = open(api, |bundles| bundles.current(&bundle.selector)).unwrap_or_default();
     let added = rest::RuleBundleAdded {
-        version: equal.as_ref().unwrap_or(&content).version,
-        unchanged: equal.is_some(),
+        version: same_as_latest.as_ref().unwrap_or(&content).version,
+        unchanged: same_as_latest.is_some(),
         diff: content::diff(&current, &content),
-        ..checked
+        ..test_results
     };
     Ok((bundle, added))
 }
 
+/// Decodes a posted bundle. Returns the signed form that the cluster stores, and its content.
 fn parse(new: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError> {
     let decode = |name, text| {
         BASE64_STANDARD
@@ -245,6 +248,8 @@ fn check_length(name: &str, text: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Converts the rollout of a bundle for a response. `reports` has, for each agent, which version is
+/// assigned to it and which version it runs.
 fn describe(
     rollout: &Rollout,
     bundles: &RuleBundles,

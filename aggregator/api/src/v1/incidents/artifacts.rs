@@ -90,6 +90,7 @@ pub(super) async fn find(
         ..Query::default()
     };
 
+    // The history counts the occurrences of each artifact under its index in `artifacts`.
     let wanted = artifacts.clone();
     let (mut occurrences, complete) = search::run(api, query, move |history, query| {
         let indexes: FxHashMap<_, _> = wanted
@@ -196,6 +197,9 @@ impl Artifact {
             found.hostnames.remove(&**hostname);
         }
         found.workloads.remove(&*incident.name);
+
+        // An artifact that occurs nowhere else is still new if it appeared shortly before the
+        // incident.
         let is_only_here = found.hostnames.is_empty() && found.workloads.is_empty();
         let margin_ms = if is_only_here { NEW_MS } else { 0 };
 

@@ -209,6 +209,9 @@ struct StoredFindings {
 }
 
 impl StoredFindings {
+    /// Reads from the history the counts of the findings that match the query, and the first and
+    /// latest alert of the most severe ones. For a user with a scope, it also counts the visible
+    /// part of the incident.
     fn read(
         history: &dyn Backend,
         query: &Query,

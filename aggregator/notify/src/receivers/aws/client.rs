@@ -71,7 +71,8 @@ pub(super) fn region_of(arn: &str) -> Option<&str> {
 
 impl AwsOptions {
     /// Chooses the region and returns the source of credentials for it. `region` is the region in
-    /// the ARN or URL of the resource, if that names one.
+    /// the ARN or URL of the resource, if that names one. `is_aws` is false if the receiver has its
+    /// own URL, and the region then has a default.
     pub(super) fn credentials(
         self,
         environment: Environment,

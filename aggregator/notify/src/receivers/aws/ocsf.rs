@@ -80,15 +80,15 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
 
     // The columns from `message` to `device.type_id`.
     let texts: [fn(&Item) -> &str; _] = [
-        |item| &item.alert.output,
-        |item| &item.json,
-        |_| "1.1.0",
-        |item| &item.id,
-        |_| "Tiercel",
-        |_| "Tiercel",
-        |item| &item.key,
-        |item| &item.alert.rule,
-        |item| &item.alert.hostname,
+        |item| &item.alert.output,   // message
+        |item| &item.json,           // raw_data
+        |_| "1.1.0",                 // metadata.version
+        |item| &item.id,             // metadata.uid
+        |_| "Tiercel",               // metadata.product.name
+        |_| "Tiercel",               // metadata.product.vendor_name
+        |item| &item.key,            // finding_info.uid
+        |item| &item.alert.rule,     // finding_info.title
+        |item| &item.alert.hostname, // device.hostname
     ];
     for text in texts {
         let column: Vec<_> = items.iter().map(|item| text(item).into()).collect();
@@ -101,6 +101,7 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
     let mut keys = Vec::new();
     let mut values = Vec::new();
     for (index, (key, value)) in items.iter().flat_map(|item| unmapped(item).enumerate()) {
+        // In Parquet, the repetition level 0 starts the map of a new row, and 1 continues it.
         repetitions.push(i16::from(index > 0));
         keys.push(key);
         values.push(value);

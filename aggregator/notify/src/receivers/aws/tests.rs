@@ -40,6 +40,8 @@ struct Aws {
 }
 
 impl Aws {
+    /// Starts the emulator moto with one user, whose key is in the credentials file. Returns `None`
+    /// if moto is not installed.
     async fn start(port: u16) -> Option<Self> {
         let server = Server::start(
             "moto_server",
@@ -51,6 +53,8 @@ impl Aws {
             port,
             directory: tempfile::tempdir().unwrap(),
         };
+
+        // The emulator accepts any key until the check of signatures is turned on below.
         aws.write_credentials("anyone", "anything");
         let iam = aws.client("iam");
         let policy = json!({"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}});
@@ -112,15 +116,16 @@ impl Aws {
         testing::archive_of(kind, &options)
     }
 
-    /// Stores alerts with a service that does not exist yet, and again after `create`; then checks
-    /// what `read` returns.
+    /// Checks that a receiver stores three alerts exactly once. The first attempt must fail,
+    /// because the bucket, queue or stream does not exist until `create` is called. `read` returns
+    /// what the service has stored.
     async fn check(
         &self,
         (kind, options, detects_duplicates): (&str, Value, bool),
         create: impl AsyncFnOnce(),
         read: impl AsyncFnOnce() -> Vec<String>,
     ) {
-        // CloudWatch rejects alerts of the last month.
+        // The alerts get the current time, because CloudWatch rejects old ones.
         let received_at = UnixMillis(Timestamp::now().as_millisecond().try_into().unwrap());
         let alerts = [1, 2, 3].map(|sequence| ArchiveAlert {
             received_at,
@@ -133,10 +138,12 @@ impl Aws {
             "{kind}: {error:?}"
         );
         create().await;
+        // The batch is stored and then repeated, which must not add anything.
         assert_eq!(archive.store(&alerts).await.unwrap(), [], "{kind}");
         assert_eq!(archive.store(&alerts).await.unwrap(), [], "{kind}");
         if detects_duplicates {
-            // As after a failure of the leader.
+            // A new receiver, as on a new leader, does not know what was sent. The service itself
+            // must detect the duplicates.
             assert_eq!(
                 self.archive(kind, options).store(&alerts).await.unwrap(),
                 [],
@@ -162,6 +169,8 @@ impl Aws {
         texts(&messages["Messages"], "Body")
     }
 
+    /// Returns the lines of all objects in the bucket `alerts`. Each object must be below the
+    /// prefix `a b` and be named after the example alert 1.
     async fn read_bucket(&self) -> Vec<String> {
         let s3 = self.client("s3");
         let get = async |path: &str| {
@@ -220,6 +229,9 @@ async fn each_service_stores_alerts_once_with_server() {
     let Some(aws) = Aws::start(free_port()).await else {
         return;
     };
+
+    // Each call of `check` asserts that the alerts are stored once. Its flag says whether the
+    // service itself detects duplicates. S3 does, because a repeated batch has the same key.
     let s3 = aws.client("s3");
     let create = async || {
         drop(
@@ -234,6 +246,7 @@ async fn each_service_stores_alerts_once_with_server() {
     })
     .await;
 
+    // CloudWatch Logs needs only the log group to exist.
     let logs = aws.client("logs");
     let group = json!({"logGroupName": "alerts"});
     let create = async || {
@@ -261,6 +274,7 @@ async fn each_service_stores_alerts_once_with_server() {
     )
     .await;
 
+    // Of the two kinds of SQS queues, only a FIFO queue detects duplicates.
     let sqs = aws.client("sqs");
     for (name, attributes) in [
         ("plain", json!({})),
@@ -278,6 +292,7 @@ async fn each_service_stores_alerts_once_with_server() {
         .await;
     }
 
+    // An SNS topic cannot be read, so its messages are read from a queue that subscribes to it.
     let sns = aws.client("sns");
     let arn = "arn:aws:sns:eu-central-1:123456789012:topic";
     let queue = json!({"QueueName": "subscriber"});
@@ -300,6 +315,7 @@ async fn each_service_stores_alerts_once_with_server() {
     aws.check(("sns", json!({"topic_arn": arn}), false), create, read)
         .await;
 
+    // Kinesis is read from the start of its only shard.
     let kinesis = aws.client("kinesis");
     let call = async |operation: &str, body| {
         kinesis
@@ -352,20 +368,23 @@ async fn minio_stores_each_batch_once_with_server() {
         port,
         directory,
     };
-    // It accepts connections before it is ready.
+
+    // MinIO accepts connections before it is ready.
     while testing::get(format!("http://{address}/minio/health/cluster"))
         .await
         .is_err()
     {
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
+
+    // MinIO verifies signatures, so a wrong key fails.
     minio.write_credentials("minioadmin", "wrong");
     let error = testing::store(&*minio.archive("s3", json!({"bucket": "alerts"})), [1])
         .await
         .unwrap_err();
     assert!(error.contains("SignatureDoesNotMatch"), "{error}");
 
-    // The account of a new server.
+    // With the default account of MinIO, `check` asserts that repeated batches are stored once.
     minio.write_credentials("minioadmin", "minioadmin");
     let create = async || {
         drop(
@@ -376,10 +395,11 @@ async fn minio_stores_each_batch_once_with_server() {
                 .unwrap(),
         )
     };
+    let detects_duplicates = true;
     let options =
         json!({"bucket": "alerts", "prefix": "a b", "headers": {"X-Amz-Meta-Source": "tiercel"}});
     minio
-        .check(("s3", options, true), create, async || {
+        .check(("s3", options, detects_duplicates), create, async || {
             minio.read_bucket().await
         })
         .await;
@@ -407,10 +427,13 @@ async fn function_is_invoked_with_server() {
         "lambda",
         json!({"function_name": "arn:aws:lambda:eu-central-1:123456789012:function:alerts"}),
     );
+
+    // The function does not exist yet.
     let alerts = [1, 2].map(examples::archived);
     let error = archive.store(&alerts).await.unwrap_err();
     assert!(error.to_string().contains("returned 404"), "{error}");
 
+    // Once the function exists, the invocation succeeds. Without Docker, moto runs no code.
     post("/moto-api/config", json!({"lambda": {"use_docker": false}})).await;
     query(
         &aws.client("iam"),
@@ -445,6 +468,8 @@ async fn alerts_wait_for_the_server_and_valid_credentials_with_server() {
     create(&aws).await;
     let archive = aws.archive("s3", json!({"bucket": "alerts", "prefix": "a b"}));
     let alerts = [examples::archived(1)];
+
+    // With a wrong secret key or a wrong key ID, the alerts are to be sent again.
     let credentials = fs::read_to_string(aws.directory.path().join("credentials")).unwrap();
     for invalid in [
         credentials.replace("access_key=", "access_key=x"),
@@ -461,6 +486,8 @@ async fn alerts_wait_for_the_server_and_valid_credentials_with_server() {
             "{error}"
         );
     }
+
+    // The server stops. The directory is kept, because the archive reads its credentials there.
     let Aws {
         server, directory, ..
     } = aws;
@@ -477,6 +504,7 @@ async fn alerts_wait_for_the_server_and_valid_credentials_with_server() {
         "{error:?}"
     );
 
+    // A new server has a new key. The same archive succeeds once its file contains that key.
     let aws = Aws::start(port).await.unwrap();
     create(&aws).await;
     fs::copy(
@@ -546,6 +574,8 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
     let Some(aws) = Aws::start(free_port()).await else {
         return;
     };
+
+    // The role can be assumed only with the external ID `agreed`.
     let trust = json!({"Version": "2012-10-17", "Statement": [{
         "Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "arn:aws:iam::123456789012:user/tiercel"},
         "Condition": {"StringEquals": {"sts:ExternalId": "agreed"}},
@@ -556,6 +586,8 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
         &format!("CreateRole&RoleName=alerts&AssumeRolePolicyDocument={trust}&Version=2010-05-08"),
     )
     .await;
+
+    // First, the external ID comes from a profile. Each profile is named after its ID.
     let home = aws.directory.path();
     fs::create_dir(home.join(".aws")).unwrap();
     fs::copy(home.join("credentials"), home.join(".aws/credentials")).unwrap();
@@ -567,6 +599,8 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
         profile("agreed") + &profile("guessed"),
     )
     .unwrap();
+
+    // Only the proxy leads from the real host name of STS to the emulator.
     let http = testing::proxy_with_tls(home, "sts.eu-central-1.amazonaws.com", aws.port).await;
     let source = |profile| {
         let variables = environment(&[("HOME", home.to_str().unwrap()), ("AWS_PROFILE", profile)]);
@@ -586,6 +620,7 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
         "{error}"
     );
 
+    // Second, the external ID comes from the options of the receiver.
     let with_option = |id: &str| {
         let options = json!({"credentials_file": home.join("credentials"), "role_arn": ROLE, "external_id": id});
         let environment = Environment {
@@ -593,8 +628,9 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
             ..environment(&[])
         };
         let options: AwsOptions = serde_json::from_value(options).unwrap();
+        let is_aws = true;
         options
-            .credentials(environment, Some("eu-central-1"), true)
+            .credentials(environment, Some("eu-central-1"), is_aws)
             .unwrap()
     };
     temporary(with_option("agreed")).await;
@@ -602,8 +638,8 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
     assert!(error.contains("returned 403 Forbidden"), "{error}");
 }
 
-/// Serves the credentials of a container and of an instance. Each has a new ID, and `/soon` expires
-/// in a minute.
+/// Fakes the metadata services of a container and of an EC2 instance, and returns their URL. Each
+/// response has a new key ID. Credentials last an hour, but those from `/soon` last a minute.
 fn serve_metadata() -> String {
     testing::serve(0, |request, _| {
         let has = |name, value: &str| {
@@ -652,11 +688,14 @@ async fn temporary_credentials_are_kept_until_shortly_before_they_expire() {
     );
 }
 
-/// The role of the instance is always available, so each error shows that it was not used instead.
+/// The last source, the role of the instance, is always available. So each error in the snapshot
+/// shows that a configured source has failed without falling back to that role.
 #[tokio::test]
 async fn first_configured_source_is_used_and_no_other() {
     let (url, directory) = (serve_metadata(), tempfile::tempdir().unwrap());
     let directory = directory.path().to_str().unwrap();
+
+    // The ID of each key names the place that it comes from.
     let key = |section, id| {
         format!("[{section}]\naws_access_key_id = {id}\naws_secret_access_key = SECRET\n")
     };
@@ -686,6 +725,9 @@ async fn first_configured_source_is_used_and_no_other() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     }
+
+    // Each case sets environment variables (upper case) and options of the receiver (lower case).
+    // `DIR`, `URL` and `ROLE` stand for the directory, the metadata service and the ARN of a role.
     let mut results = String::new();
     for case in [
         "",
@@ -738,6 +780,9 @@ async fn first_configured_source_is_used_and_no_other() {
                 .replace(directory, "DIR")
                 .replace(&url, "URL"),
         };
+
+        // The secret key must appear neither in errors nor in debug output. Names of variables may
+        // contain `_SECRET_`.
         assert!(
             !format!("{result} {source:?}")
                 .replace("_SECRET_", "")
@@ -746,6 +791,8 @@ async fn first_configured_source_is_used_and_no_other() {
         );
         results += &format!("[{case}]\n  {result}\n");
     }
+
+    // Below each case is the ID of the key that was chosen, or the error.
     expect![[r#"
         []
           instance
@@ -818,6 +865,8 @@ async fn each_day_is_a_parquet_file_with_server() {
     s3.send(Method::PUT, "/lake", &[], BUCKET.into())
         .await
         .unwrap();
+
+    // Returns an example alert whose time is shifted by `seconds`.
     let at = |sequence, seconds: i64| {
         let alert = examples::archived(sequence);
         let time = tiercel_alert::Timestamp(
@@ -836,10 +885,14 @@ async fn each_day_is_a_parquet_file_with_server() {
             ..alert
         }
     };
-    // The clock of the last sender is wrong by a year.
+
+    // Alerts 1 and 2 are from the same day but out of order, and alert 3 is from the day before.
+    // Alert 4 is wrong by a year, so the time of its arrival is used instead.
     let alerts = [at(1, 0), at(2, -5), at(3, -86_400), at(4, -365 * 86_400)];
     let options =
         json!({"bucket": "lake", "prefix": "/ext/tiercel/", "account_id": "012345678901"});
+
+    // A second archive, as on a new leader, repeats the batch and must add no objects.
     for _ in 0..2 {
         assert_eq!(
             aws.archive("security_lake", options.clone())
@@ -874,6 +927,8 @@ async fn each_day_is_a_parquet_file_with_server() {
         .unwrap();
         text += &format!("{key}\n{}", python(script, file.to_str().unwrap()));
     }
+
+    // Each object has three lines: its key, the number and time of each alert, and its first row.
     expect![[r#"
         ext/tiercel/region=eu-central-1/accountId=012345678901/eventDay=20261122/5Dw8mHX2wYZfADG6WaEB0l-3-1-3.parquet
         [('3', 1795343633419)]
@@ -892,6 +947,8 @@ async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
     let (sns, sqs) = (aws.client("sns"), aws.client("sqs"));
     let arn = "arn:aws:sns:eu-central-1:123456789012:topic";
     query(&sns, "CreateTopic&Name=topic").await;
+
+    // Two queues subscribe to the topic, each with a filter for one priority and two fields.
     for priority in ["Warning", "Critical"] {
         sqs.call("AmazonSQS.CreateQueue", &json!({"QueueName": priority}))
             .await
@@ -907,6 +964,9 @@ async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
         )
         .await;
     }
+
+    // The alert is a warning. `proc.aname[2]` must be renamed to match the filter. SNS does not
+    // accept `a b`, `aws.region` and `empty` as attributes, so they must be left out.
     let mut alert = examples::archived(1);
     let fields = [
         ("proc.aname[2]", "sh"),
@@ -965,7 +1025,8 @@ async fn function_gets_one_alert_or_an_array() {
     }
 }
 
-/// The signers of AWS for MSK presign the URL with botocore in the same way.
+/// Compares our token for MSK (Kafka of AWS) with a URL that botocore has presigned, because the
+/// official signers of AWS create the token in that way.
 #[cfg(feature = "kafka")]
 #[tokio::test]
 async fn token_for_msk_has_the_signature_of_botocore() {
@@ -987,6 +1048,9 @@ async fn token_for_msk_has_the_signature_of_botocore() {
         .get()
         .await
         .unwrap();
+
+    // The script signs the same request at the same time. It prints the host, our parameters that
+    // differ from those of botocore, and the parameters that we lack.
     let script = "
 import base64, sys
 from urllib.parse import parse_qs, urlsplit

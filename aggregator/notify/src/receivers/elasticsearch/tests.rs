@@ -31,6 +31,7 @@ struct Content {
 type Shared = Arc<Mutex<Content>>;
 
 impl Content {
+    /// Responds to a request as Elasticsearch does, with a status and a body.
     fn respond(&mut self, request: &Parts, body: &str) -> (u16, Value) {
         let header = |name: &str| {
             request
@@ -44,7 +45,8 @@ impl Content {
         let content_type = header("content-type").unwrap_or_default();
         let path: Vec<&str> = request.uri.path()[1..].split('/').collect();
         match (request.method.as_str(), &*path) {
-            // The test with OpenSearch has templates and indices that exist already.
+            // This fake reports no existing templates or indices. The test with OpenSearch covers
+            // them.
             ("GET", ["_index_template" | "_template"] | [_, "_settings"]) => (200, json!({})),
             ("POST", ["_index_template", name]) if content_type == "application/json" => {
                 let template: Value = serde_json::from_str(body).unwrap();
@@ -64,6 +66,8 @@ impl Content {
         }
     }
 
+    /// Handles a bulk request, which has two lines for each alert: an action and a document. An
+    /// alert gets its next prepared error, or a conflict if it exists, or else is stored.
     fn bulk(&mut self, body: &str) -> (u16, Value) {
         if !body.ends_with('\n') {
             return error(
@@ -131,6 +135,8 @@ fn id(sequence: u64) -> String {
 #[tokio::test]
 async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
     let (url, content) = start(Content::default());
+
+    // Alert 1 is from 2026, and alert 2 is from the first second of 1970.
     let mut alerts = [examples::archived(1), examples::archived(2)];
     alerts[1].alert = Arc::new(Alert {
         time: Timestamp(1_000_000_000),
@@ -140,21 +146,25 @@ async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
     for _ in 0..2 {
         assert_eq!(archive.store(&alerts).await.unwrap(), []);
     }
+
+    // Each alert is stored once, in the index of its own day.
     let content = content.lock().unwrap();
     let stored: Vec<_> = content
         .documents
         .iter()
         .map(|((index, id), alert)| (&**index, id.clone(), alert))
         .collect();
-    let [(index, first, _), (today, second, alert)] = &stored[..] else {
+    let [(old_index, old_id, _), (new_index, new_id, alert)] = &stored[..] else {
         panic!("{stored:?}")
     };
     assert_eq!(
-        (*index, first, *today, second),
+        (*old_index, old_id, *new_index, new_id),
         ("falco-1970.01.01", &id(2), "falco-2026.11.23", &id(1))
     );
     assert_eq!(alert["@timestamp"], alert["time"]);
     assert_eq!(alert["output_fields"]["fd.name"], "/etc/shadow");
+
+    // One template covers the indices of all days.
     let [(name, template)] = &content.templates.iter().collect::<Vec<_>>()[..] else {
         panic!("one template")
     };
@@ -166,6 +176,7 @@ async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
 
 #[tokio::test]
 async fn only_alerts_that_can_still_be_stored_are_sent_again() {
+    // Alert 1 fails temporarily twice, and alert 4 once. Alert 2 is invalid, and alert 3 succeeds.
     let busy = (429, "es_rejected_execution_exception", "queue is full");
     let errors = [
         (
@@ -202,6 +213,8 @@ async fn only_alerts_that_can_still_be_stored_are_sent_again() {
     };
     let reason = "document_parsing_exception: failed to parse field [time]: cause: details";
     assert_eq!((&rejected.alert_id, &*rejected.reason), (&id(2), reason));
+
+    // Three alerts are stored. The requests had all four alerts, then 1 and 4, and then only 1.
     let content = content.lock().unwrap();
     assert_eq!(
         (content.documents.len(), &*content.requests),
@@ -212,6 +225,7 @@ async fn only_alerts_that_can_still_be_stored_are_sent_again() {
 #[tokio::test]
 async fn errors_that_an_operator_can_correct_reject_no_alert() {
     let check = async |(status, kind, reason): (u16, &'static str, &'static str)| {
+        // The error lasts for all four requests of the first `store`, so the second one succeeds.
         let errors = [(id(1), [(status, kind, reason); 4].into())].into();
         let (url, content) = start(Content {
             errors,
@@ -272,11 +286,14 @@ async fn alerts_wait_for_the_server_and_for_valid_credentials() {
             "{error}"
         );
     };
+
+    // No server listens yet.
     check(
         archive.store(&alerts).await.unwrap_err(),
         "Connection refused",
     );
 
+    // The server starts, but accepts only the key `new`, which the file gets afterwards.
     let content = Content {
         authorization: Some("ApiKey new".to_owned()),
         ..Content::default()
@@ -301,8 +318,9 @@ async fn opensearch_stores_each_alert_once_with_server() {
         return;
     };
     let url = format!("http://127.0.0.1:{port}");
-    // Names that are a prefix of another one, values of different types, and one that is too long
-    // for a term of Lucene.
+
+    // The fields of these alerts are hard to index: one name is a prefix of the other, and its
+    // values have different types. One value is too long for a term of Lucene.
     let values = [
         FieldValue::Unsigned(1),
         FieldValue::Missing,
@@ -326,6 +344,8 @@ async fn opensearch_stores_each_alert_once_with_server() {
     testing::get(format!("{url}/_cluster/health?wait_for_status=yellow"))
         .await
         .unwrap();
+
+    // In an index and in a data stream, a repeated batch gives three documents that can be found.
     for (option, name) in [("index", "security"), ("data_stream", "alerts")] {
         let archive = archive(
             "elasticsearch",
@@ -350,8 +370,8 @@ async fn opensearch_stores_each_alert_once_with_server() {
         );
     }
 
-    // What an operator has, and the index of a receiver. The last two overlap only with our own
-    // templates.
+    // An operator already has templates with the alias `mine` for the prefixes `a` and `b`, an
+    // index for `c`, and a template for `d-audit`.
     let own = |pattern| json!({"index_patterns": [pattern], "priority": 1, "template": {"aliases": {"mine": {}}}});
     let client = tiercel_http_client::HttpOptions {
         url: Some(url.clone()),
@@ -373,6 +393,9 @@ async fn opensearch_stores_each_alert_once_with_server() {
             .await
             .unwrap();
     }
+
+    // The templates of the operator must stay in effect for `a` and `b`. Our template, which has
+    // `flat_object`, is created only from `e` on, where it overlaps only with our own templates.
     for prefix in ["a", "b", "c", "d", "e", "e-audit", "f-audit", "f"] {
         let archive = archive(
             "elasticsearch",

@@ -57,6 +57,8 @@ fn serve_tokens(key_file: &Path) {
         .public_key()
         .as_ref()
         .to_vec();
+
+    // The request has a JWT (`header.claims.signature`), which must be signed with the key above.
     let url = testing::serve(0, move |_, body| {
         let assertion = body.rsplit_once("&assertion=").unwrap().1;
         let (text, signature) = assertion.rsplit_once('.').unwrap();
@@ -90,6 +92,9 @@ async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires()
     let directory = tempfile::tempdir().unwrap();
     let key_file = directory.path().join("account.json");
     serve_tokens(&key_file);
+
+    // The metadata service of the machine issues a new token for each request. A token for an hour
+    // is reused, but a token that expires in 60 seconds is not.
     for (expires_in, is_kept) in [(3600, true), (60, false)] {
         let url = testing::serve(0, move |request, _| {
             assert_eq!(
@@ -106,6 +111,8 @@ async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires()
             machine.get().await.unwrap() == machine.get().await.unwrap(),
             is_kept
         );
+
+        // A key file takes precedence over the machine. Its server issues the token `token`.
         let variable = ("GOOGLE_APPLICATION_CREDENTIALS", key_file.to_str().unwrap());
         assert_eq!(
             TokenSource::new(environment(&[host, variable]), None)
@@ -121,6 +128,7 @@ async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires()
 /// The requests are those of https://google.aip.dev/auth/4117.
 #[tokio::test]
 async fn token_of_a_workload_is_exchanged() {
+    // The server exchanges only the workload token `of-pod` for an access token.
     let url = testing::serve(0, |_, body| {
         if body.contains("token-exchange") && body.contains("of-pod") {
             return Json(json!({"access_token": "federated", "expires_in": 3600})).into_response();
@@ -141,6 +149,8 @@ async fn token_of_a_workload_is_exchanged() {
     fs::write(&configuration, account.to_string()).unwrap();
     let source = TokenSource::new(environment(&[]), Some(configuration)).unwrap();
     let error = async || format!("{:#}", source.get().await.unwrap_err());
+
+    // The file with the workload token is first missing, then has a rejected token, and then works.
     assert!(
         error()
             .await
@@ -169,6 +179,8 @@ async fn errors_of_a_key_file_name_the_cause_and_not_the_key() {
     let path = directory.path().join("account.json");
     serve_tokens(&path);
     let valid: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+
+    // Each case spoils one key of the valid file. The value `SECRET` must not appear in the error.
     for (key, value, expected) in [
         (
             "type",
@@ -212,7 +224,8 @@ async fn storage_has_each_batch_once_with_server() {
     let key_file = directory.path().join("account.json");
     serve_tokens(&key_file);
     let port = free_port();
-    // The emulator has no TLS.
+
+    // The emulator has no TLS, so a proxy terminates TLS for it.
     let HttpOptions {
         ca_file, proxy_url, ..
     } = testing::proxy_with_tls(directory.path(), "storage.googleapis.com", port).await;
@@ -221,6 +234,8 @@ async fn storage_has_each_batch_once_with_server() {
     });
     let archive = testing::archive_of("gcp_storage", &options);
     let alerts = [1, 2].map(examples::archived);
+
+    // The emulator does not run yet.
     let error = archive.store(&alerts).await.unwrap_err();
     assert!(
         matches!(
@@ -233,6 +248,7 @@ async fn storage_has_each_batch_once_with_server() {
         "{error:?}"
     );
 
+    // The emulator runs, but the bucket does not exist yet.
     let arguments = [
         "start",
         "--host",
@@ -250,6 +266,8 @@ async fn storage_has_each_batch_once_with_server() {
         matches!(error, DeliveryError::Retryable { .. }),
         "{error:?}"
     );
+
+    // The bucket is created. A second archive, as on a new leader, repeats the batch.
     let url = format!("http://127.0.0.1:{port}");
     let client = HttpOptions {
         url: Some(url.clone()),
@@ -273,6 +291,7 @@ async fn storage_has_each_batch_once_with_server() {
         []
     );
 
+    // The bucket has one object, which contains both alerts.
     let objects = call(
         &client,
         Method::GET,
@@ -321,12 +340,15 @@ async fn topic_gets_each_alert_once_with_server() {
     let options = json!({"url": url, "project_id": "p", "topic": "alerts", "timeout": "60s"});
     let archive = testing::archive_of("gcp_pubsub", &options);
     let alerts = [1, 2, 3].map(examples::archived);
+
+    // The topic does not exist yet.
     let error = archive.store(&alerts).await.unwrap_err();
     assert!(
         matches!(error, DeliveryError::Retryable { .. }),
         "{error:?}"
     );
 
+    // The topic and a subscription are created, and the same batch is stored twice.
     let client = HttpOptions {
         url: Some(url.clone()),
         timeout: Some("60s".to_owned()),
@@ -348,6 +370,8 @@ async fn topic_gets_each_alert_once_with_server() {
     .await;
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
+
+    // The subscription has each alert once, with its ID as an attribute.
     let pulled = call(
         &client,
         Method::POST,
@@ -386,6 +410,9 @@ async fn id_token_is_from_a_key_a_workload_or_the_machine() {
     if !tiercel_skip::has_program("openssl") {
         return;
     }
+
+    // One server plays the webhook (`/alerts`), the two steps of a workload's token exchange, and
+    // the metadata service. The webhook accepts only an ID token for its own URL.
     let url = testing::serve(0, |request, body| {
         let header = |name| {
             request
@@ -425,6 +452,8 @@ async fn id_token_is_from_a_key_a_workload_or_the_machine() {
         "service_account_impersonation_url": format!("{url}/v1/alerts:generateAccessToken"),
     });
     fs::write(&workload, account.to_string()).unwrap();
+
+    // With a key and with a workload identity, the webhook accepts the request.
     for file in [key, workload] {
         let options = format!(
             "url: '{url}/alerts?a=b', google_id_token: {{credentials_file: {}}}",
@@ -434,6 +463,9 @@ async fn id_token_is_from_a_key_a_workload_or_the_machine() {
             .await
             .unwrap();
     }
+
+    // As its token, the fake metadata service returns the header and the query that it has
+    // received.
     let machine = TokenSource::new(
         environment(&[("GCE_METADATA_HOST", url.trim_start_matches("http://"))]),
         None,

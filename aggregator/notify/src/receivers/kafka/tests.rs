@@ -47,10 +47,9 @@ async fn stored(port: u16) -> BTreeMap<(String, i32), usize> {
             .unwrap();
         let mut offset = 0;
         loop {
-            let (records, _) = client
-                .fetch_records(offset, 1..1_000_000, 100)
-                .await
-                .unwrap();
+            let bytes = 1..1_000_000;
+            let wait_ms = 100;
+            let (records, _) = client.fetch_records(offset, bytes, wait_ms).await.unwrap();
             let Some(last) = records.last() else { break };
             offset = last.offset + 1;
             for record in records {
@@ -73,6 +72,8 @@ async fn repeated_alerts_are_produced_once_with_server() {
     let Some(server) = start(port, port) else {
         return;
     };
+
+    // A missing topic is an error after which the alerts are sent again.
     let error = store(
         &*archive("kafka", &format!("brokers: ['{address}'], topic: other")),
         [1],
@@ -87,7 +88,9 @@ async fn repeated_alerts_are_produced_once_with_server() {
             &format!("brokers: ['{address}'], compression: gzip"),
         )
     });
-    // More than one request for each partition.
+
+    // A batch that needs several requests for each partition is stored twice. Then the next leader
+    // repeats alerts 3,001 to 3,010 in a longer batch. Each alert must be stored once.
     for _ in 0..2 {
         store(&*archive, 1..=3_000).await.unwrap();
     }
@@ -97,6 +100,7 @@ async fn repeated_alerts_are_produced_once_with_server() {
     assert_eq!(found.len(), 3_050);
     assert!(found.values().all(|count| *count == 1));
 
+    // The archive fails while the broker is down, and reconnects to a new, empty broker.
     drop(server);
     store(&*archive, [1]).await.unwrap_err();
     let _server = start(port, port).unwrap();
@@ -130,8 +134,9 @@ async fn connections_to_all_brokers_use_tls_with_server() {
     store(&*archive("kafka", &options), [1]).await.unwrap();
 }
 
-/// Rejects the login of one client (https://kafka.apache.org/protocol#sasl_handshake), and returns
-/// its first message.
+/// Plays a broker that rejects the login of one client
+/// (https://kafka.apache.org/protocol#sasl_handshake). Returns the last request, which contains the
+/// client's first SASL message.
 async fn reject_login(listener: TcpListener) -> Vec<u8> {
     let (mut client, _) = listener.accept().await.unwrap();
     let responses: [&[u8]; 3] = [
@@ -191,7 +196,9 @@ async fn token_is_sent_as_in_rfc_7628() {
         credentials.display()
     );
     let oauth = format!("OAUTHBEARER, oauth2: {oauth}, sasl_extensions: {{logicalCluster: a}}");
-    // The second token is a URL in Base64.
+
+    // These are the expected logins with OAuth and with AWS. The token for AWS is a signed URL in
+    // Base64, of which only the start is constant.
     let expected = [
         "n,,\x01logicalCluster=a\x01auth=Bearer client_credentials-send-0\x01\x01",
         "auth=Bearer aHR0cHM6Ly9rYWZrYS5l",
@@ -202,6 +209,8 @@ async fn token_is_sent_as_in_rfc_7628() {
             "brokers: ['{}'], sasl_mechanism: {options}",
             listener.local_addr().unwrap()
         );
+
+        // The fake broker always rejects the login. Only the message that it has received matters.
         let login = tokio::spawn(reject_login(listener));
         let error = store(&*archive("kafka", &options), [1]).await.unwrap_err();
         assert!(error.contains("SaslAuthenticationFailed"), "{error}");

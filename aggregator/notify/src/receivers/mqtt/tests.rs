@@ -60,6 +60,8 @@ async fn alerts_are_acked_by_the_broker_with_server() {
     let subscriber_port = free_port();
     certify(directory);
     let users = directory.join("users");
+
+    // The result is ignored: if Mosquitto is not installed, `start` skips the test.
     drop(
         Command::new("mosquitto_passwd")
             .args(["-b", "-c"])
@@ -70,6 +72,8 @@ async fn alerts_are_acked_by_the_broker_with_server() {
     let Some(server) = start(directory, port, subscriber_port) else {
         return;
     };
+
+    // The broker refuses a wrong password.
     let password_file = directory.join("password");
     std::fs::write(&password_file, "wrong\n").unwrap();
     let options = format!(
@@ -82,11 +86,13 @@ async fn alerts_are_acked_by_the_broker_with_server() {
     let error = store(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("NotAuthorized"), "{error}");
 
+    // With the right password, a subscriber receives all 500 alerts.
     std::fs::write(&password_file, "right\n").unwrap();
     let (_client, mut events) = subscribe(subscriber_port).await;
     let (stored, ()) = tokio::join!(store(&*archive, 1..=500), receive(&mut events, 500));
     stored.unwrap();
 
+    // The next alert fails while the broker is down, and arrives after its restart.
     drop(server);
     store(&*archive, [501]).await.unwrap_err();
     let _server = start(directory, port, subscriber_port).unwrap();

@@ -33,13 +33,17 @@ async fn each_alert_is_stored_once_despite_failures_with_server() {
         password_file.display()
     );
     let archive = archive("nats", &options);
+
+    // The server refuses the wrong password.
     let error = store(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("authorization violation"), "{error}");
 
+    // With the right password, the alert still fails because no stream stores its subject.
     std::fs::write(&password_file, "right\n").unwrap();
     let error = store(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("no stream found"), "{error}");
 
+    // Once the stream exists, a batch that is sent twice is stored once.
     let client = ConnectOptions::new()
         .add_root_certificates(ca_file)
         .require_tls(true);
@@ -58,6 +62,7 @@ async fn each_alert_is_stored_once_despite_failures_with_server() {
     let message = stream.get_raw_message(1).await.unwrap();
     assert_eq!(&*message.subject, "falco.warning.read_sensitive_file");
 
+    // After a restart of the server, alert 1,000 is still recognized as a duplicate.
     drop(server);
     store(&*archive, [1_000, 1_001]).await.unwrap_err();
     let _server = start(directory, port).unwrap();

@@ -98,6 +98,8 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
             .await
             .unwrap()
     };
+
+    // The namespace `shop` exists, and the namespace `deleted` is being deleted.
     for name in ["shop", "deleted"] {
         call(
             Method::POST,
@@ -113,6 +115,8 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
             .store(alerts)
             .await
     };
+
+    // Storing fails until the custom resource definitions (CRDs) are installed.
     let error = store(&[alert(1, 1, "shop")]).await.unwrap_err().to_string();
     assert!(error.contains("install the CRDs"), "{error}");
 
@@ -127,11 +131,16 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
         )
         .await;
     }
+
+    // The report of `shop` already has a label and two results from another program.
     let reports = "apis/wgpolicyk8s.io/v1alpha2/namespaces/shop/policyreports";
     let results = json!([{"rule": "oldest", "result": "fail"}, {"rule": "of falcosidekick", "result": "fail"}]);
     let metadata = json!({"name": "falco-policy-report", "labels": {"team": "shop"}});
     let earlier = json!({"apiVersion": "wgpolicyk8s.io/v1alpha2", "kind": "PolicyReport", "metadata": metadata, "results": results});
     call(Method::POST, reports, earlier).await;
+
+    // Each alert has a sequence number, a finding and a namespace. Alert 3 replaces alert 1 of the
+    // same finding. Alerts 4 to 6 have no usable namespace, so they go to the cluster's report.
     let alerts = [
         (1, 1, "shop"),
         (2, 2, "shop"),
@@ -167,6 +176,9 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
             report["results"][2]
         );
     }
+
+    // Each report has a line with its labels, summary and results, and a line with its last result.
+    // The result `oldest` was dropped because of `max_results`.
     expect![[r#"
         {"team":"shop"} {"error":0,"fail":1,"pass":0,"skip":0,"warn":2} "of falcosidekick" "pod-2" "pod-3"
         {"category":"SI - System and Information Integrity","message":"10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)","policy":"syscall","properties":{"hostname":"web-1","k8s.ns.name":"shop","k8s.pod.name":"pod-3","tiercel.fingerprint":"00000000000000000000000000000001"},"resources":[{"apiVersion":"v1","kind":"Pod","name":"pod-3","namespace":"shop"}],"result":"warn","rule":"Read sensitive file","severity":"medium","source":"Falco","timestamp":{"nanos":419063181,"seconds":1795430033}}
@@ -174,6 +186,7 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
         {"category":"SI - System and Information Integrity","message":"10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)","policy":"syscall","properties":{"hostname":"web-1","k8s.ns.name":"gone","k8s.pod.name":"pod-4","tiercel.fingerprint":"00000000000000000000000000000004"},"resources":[{"apiVersion":"v1","kind":"Pod","name":"pod-4","namespace":"gone"}],"result":"warn","rule":"Read sensitive file","severity":"medium","source":"Falco","timestamp":{"nanos":419063181,"seconds":1795430033}}
     "#]].assert_eq(&text);
 
+    // Three alerts with huge outputs still fit into the report.
     let large = [7, 8, 9].map(|sequence| {
         let mut alert = alert(sequence, sequence.into(), "shop");
         Arc::make_mut(&mut alert.alert).output = "<".repeat(200_000).into();
@@ -188,15 +201,17 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
 
 #[tokio::test]
 async fn slow_server_gets_the_report_of_each_namespace_once() {
-    let (written, now) = (
+    let (written, report_written) = (
         Arc::new(Mutex::new(Vec::new())),
         Arc::new(tokio::sync::Notify::new()),
     );
-    let (keep, slow_down) = (written.clone(), now.clone());
+    let (keep, slow_down) = (written.clone(), report_written.clone());
     let url = testing::serve(0, move |request, _| {
         if request.method == "GET" {
             return StatusCode::NOT_FOUND.into_response();
         }
+
+        // This segment of the path is the namespace.
         keep.lock()
             .unwrap()
             .push(request.uri.path().split('/').nth(5).unwrap().to_owned());
@@ -205,14 +220,18 @@ async fn slow_server_gets_the_report_of_each_namespace_once() {
     });
     let archive = testing::archive("policy_report", &format!("url: '{url}', timeout: 60s"));
     let alerts = [alert(1, 1, "a"), alert(2, 2, "b"), alert(3, 3, "c")];
+
+    // During the first report, the clock jumps past the 20 seconds that one attempt may take.
     let wait = async {
-        now.notified().await;
+        report_written.notified().await;
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(21)).await;
         tokio::time::resume();
     };
     let (first, ()) = tokio::join!(archive.store(&alerts), wait);
     assert!(first.unwrap_err().to_string().contains("too slow"));
+
+    // The second attempt writes only the reports that the first attempt has left out.
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
     assert_eq!(*written.lock().unwrap(), ["a", "b", "c"]);
 }

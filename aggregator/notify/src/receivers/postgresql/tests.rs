@@ -20,6 +20,8 @@ struct Cluster {
 }
 
 impl Cluster {
+    /// Initializes a database directory with the newest installed PostgreSQL, for the user
+    /// `tiercel` with the password `right`. Returns `None` if PostgreSQL is not installed.
     fn create() -> Option<Self> {
         let versions = fs::read_dir("/usr/lib/postgresql")
             .into_iter()
@@ -153,10 +155,13 @@ async fn each_alert_is_inserted_once_despite_failures_with_server() {
         &format!("{options}, user: tiercel, tls: true, ca_file: {path}/server.crt"),
     );
     let mut alerts = [examples::archived(1), examples::archived(2)];
+
+    // The server refuses the wrong password.
     let error = store(&*encrypted, 1..=2).await.unwrap_err();
     assert!(error.contains("password authentication failed"), "{error}");
 
-    // PostgreSQL cannot store NUL.
+    // With the right password, a repeated batch gives one row for each alert. PostgreSQL cannot
+    // store NUL, so that character must be replaced.
     let fields = vec![("fd.name".into(), FieldValue::Text("a\0b".into()))];
     alerts[1].alert = Arc::new(Alert {
         fields,
@@ -178,12 +183,14 @@ async fn each_alert_is_inserted_once_despite_failures_with_server() {
         format!("{common}1|/etc/shadow\n{common}2|a\u{fffd}b\n")
     );
 
-    // This user can only insert.
+    // A user who may only insert can use the existing table.
     cluster
         .query("CREATE ROLE writer LOGIN PASSWORD 'right'; GRANT INSERT ON falco_alerts TO writer");
     let plain = archive("postgresql", &format!("{options}, user: writer"));
     store(&*plain, [3]).await.unwrap();
 
+    // Both archives fail while the server is down. Afterwards both store alert 4, which adds one
+    // row.
     cluster.stop(server);
     for archive in [&encrypted, &plain] {
         store(&**archive, [4]).await.unwrap_err();

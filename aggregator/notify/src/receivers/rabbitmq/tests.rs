@@ -51,19 +51,26 @@ async fn alerts_are_confirmed_by_the_broker_with_server() {
         password_file.display()
     );
     let archive = archive("rabbitmq", &options);
+
+    // The broker does not run yet.
     store(&*archive, [1]).await.unwrap_err();
 
     let epmd_options = ["-port", &epmd_port.to_string(), "-address", "127.0.0.1"];
     let _epmd = Server::start("epmd", epmd_options, epmd_port).unwrap();
     let server = start(directory, port, epmd_port).unwrap();
-    // The broker loads its code for the first connection, and the archive has a time limit.
+
+    // The test connects before the archive does, because the broker is slow to answer its first
+    // connection and the archive has a time limit.
     let (_connection, channel) = open_channel(port).await;
+
+    // The alert fails with the wrong password, and then because no queue exists.
     let error = store(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("check username, password_file"), "{error}");
     std::fs::write(&password_file, "guest").unwrap();
     let error = store(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("no queue receives a message"), "{error}");
 
+    // With a queue, 1,000 alerts are confirmed. The next alert fails while the broker is down.
     channel
         .queue_declare(QueueDeclareArguments::durable_client_named("falco"))
         .await
@@ -72,6 +79,7 @@ async fn alerts_are_confirmed_by_the_broker_with_server() {
     drop(server);
     store(&*archive, [1_001]).await.unwrap_err();
 
+    // After a restart, the queue has all confirmed alerts in order.
     let _server = start(directory, port, epmd_port).unwrap();
     let (_connection, channel) = open_channel(port).await;
     store(&*archive, [1_001]).await.unwrap();

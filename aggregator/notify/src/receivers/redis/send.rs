@@ -72,6 +72,7 @@ impl RedisArchive {
         Ok(connection)
     }
 
+    /// Adds alerts to the stream with the script [`ADD_ALERTS`], which skips repeated alerts.
     async fn add(&self, alerts: &[ArchiveAlert]) -> anyhow::Result<()> {
         let kept = self
             .connection
@@ -90,6 +91,8 @@ impl RedisArchive {
         // In a cluster, the part in braces places both keys on the same node.
         let ids = format!("{{{}}}:last_batch", self.key);
         let max_length = self.max_length.to_string();
+
+        // The script gets two keys, the maximum length, and then the ID and JSON of each alert.
         let mut command = vec!["EVAL", ADD_ALERTS, "2", &self.key, &ids, &max_length];
         command.extend(documents.iter().map(String::as_str));
         send(&mut connection, &command).await?;

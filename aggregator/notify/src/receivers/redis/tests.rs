@@ -52,13 +52,18 @@ async fn each_alert_is_added_once_despite_failures_with_server() {
         "address: 'localhost:{port}', tls: true, ca_file: {shown}/server.crt, password_file: {password_file_shown}"
     );
     let archive = archive("redis", &options);
+
+    // The server refuses the wrong password.
     let error = store(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("WRONGPASS"), "{error}");
 
+    // With the right password, batches repeat earlier alerts completely or in part.
     std::fs::write(&password_file, "right\n").unwrap();
     for batch in [1..=3, 1..=3, 1..=1, 2..=4, 4..=5] {
         store(&*archive, batch).await.unwrap();
     }
+
+    // Repeated alerts are still recognized after a restart of the server.
     drop(server);
     store(&*archive, 4..=6).await.unwrap_err();
     let _server = start(directory, port).unwrap();

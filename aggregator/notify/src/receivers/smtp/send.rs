@@ -80,16 +80,20 @@ impl SmtpNotifier {
             .await
             .map_err(|error| DeliveryError::retryable(false, error))?;
 
+        // The content is sent only after these commands, so no failure here can have delivered the
+        // mail.
+        let may_have_arrived = false;
         let sender = envelope.from().map(ToString::to_string).unwrap_or_default();
         let reply = session.command(&format!("MAIL FROM:<{sender}>")).await;
-        check(reply, false, &format!("sender {sender}"))?;
+        check(reply, may_have_arrived, &format!("sender {sender}"))?;
 
         // One recipient that does not exist, or whose mailbox is full, must not prevent the mail to
         // the others.
         let mut rejected = Vec::new();
         for recipient in envelope.to() {
             let reply = session.command(&format!("RCPT TO:<{recipient}>")).await;
-            rejected.extend(check(reply, false, &format!("recipient {recipient}")).err());
+            rejected
+                .extend(check(reply, may_have_arrived, &format!("recipient {recipient}")).err());
         }
 
         // If all recipients are rejected, the mail is retried if any of the rejections is
@@ -101,7 +105,7 @@ impl SmtpNotifier {
             return Err(rejected.swap_remove(decisive));
         }
 
-        check(session.command("DATA").await, false, "DATA")?;
+        check(session.command("DATA").await, may_have_arrived, "DATA")?;
         for error in rejected {
             warn!(server = %self.server, %error, "mail is sent to the other recipients");
             self.warning.set(format!("not all got a mail: {error}"));

@@ -103,6 +103,8 @@ async fn notifications_of_a_finding_are_one_conversation_with_server() {
             .unwrap_or_default();
         line.trim_start_matches(": ").to_owned()
     };
+
+    // The headers that form a conversation are the same, but each mail has its own ID.
     for name in ["Subject", "In-Reply-To", "References"] {
         assert!(!header(&first, name).is_empty(), "{first}");
         assert_eq!(header(&first, name), header(&second, name));
@@ -112,6 +114,8 @@ async fn notifications_of_a_finding_are_one_conversation_with_server() {
         "<00000000-0000-0000-0000-000000001234@example.org>"
     );
     assert_ne!(header(&first, "Message-ID"), header(&second, "Message-ID"));
+
+    // The test server writes the recipients before the headers. Lines that vary are left out.
     let head: Vec<_> = first.lines().take_while(|line| !line.is_empty()).collect();
     let head: Vec<_> = head
         .into_iter()
@@ -162,6 +166,9 @@ async fn texts_of_alerts_stay_texts_with_server() {
     let Some(_server) = start(directory.path(), port, "none") else {
         return;
     };
+
+    // The texts try to add a header, to end the mail and send commands, to add HTML, and to use
+    // control characters.
     let attacks = [
         "x\r\nBcc: victim@example.org\r\n\r\nbody",
         "x\r\n.\r\nMAIL FROM:<forged@example.org>\r\n",
@@ -191,6 +198,8 @@ async fn texts_of_alerts_stay_texts_with_server() {
             "the mail is incomplete: {body}"
         );
     }
+
+    // The five mails are numbered from 0, so `5.eml` would be a sixth.
     assert!(
         !directory.path().join("5.eml").exists(),
         "an alert has sent a mail of its own"
@@ -208,6 +217,8 @@ async fn a_reply_decides_about_the_next_attempt_with_server() {
     let Some(_server) = start(directory.path(), port, "none") else {
         return;
     };
+
+    // The test server rejects `reject@` for good, `defer@` for now, and a mail with `TOO LARGE`.
     for (name, to, notification) in [
         (
             "some rejected",
@@ -331,7 +342,7 @@ async fn mailpit_decodes_the_mail_with_server() {
         .await
         .unwrap();
 
-    // It opens this port independently of the other.
+    // Mailpit opens the port of its API independently of its SMTP port.
     while tokio::net::TcpStream::connect(("127.0.0.1", api_port))
         .await
         .is_err()
@@ -406,6 +417,8 @@ async fn token_is_kept_and_renewed_with_server() {
         config.notifier(&tls, LINK).unwrap()
     };
     let login = || fs::read_to_string(directory.path().join("xoauth2")).unwrap();
+
+    // A token ends with its serial number. Two mails use token 0, so the token is kept.
     let mut oauth = crate::testing::serve_oauth(directory.path());
     let application = notifier(&oauth);
     for _ in 0..2 {
@@ -415,6 +428,8 @@ async fn token_is_kept_and_renewed_with_server() {
             "user=ada\x01auth=Bearer client_credentials-send-0\x01\x01"
         );
     }
+
+    // With a refresh token, the receiver requests another token, which the mail server rejects.
     let refresh_token = directory.path().join("refresh-token");
     fs::write(&refresh_token, "expired").unwrap();
     oauth["refresh_token_file"] = refresh_token.to_str().into();
@@ -437,6 +452,8 @@ async fn token_is_kept_and_renewed_with_server() {
         "{}",
         login()
     );
+
+    // With a wrong client secret, the token server issues no token.
     fs::write(directory.path().join("client-secret"), "wrong").unwrap();
     assert!(
         error()

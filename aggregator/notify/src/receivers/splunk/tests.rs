@@ -11,7 +11,8 @@ use crate::testing::{archive, serve, store};
 
 #[tokio::test]
 async fn batch_is_stored_when_the_indexer_has_confirmed_it() {
-    // Answers to the queries, the last one first. `None`: the server has restarted.
+    // The server answers the queries for an ack from the end of this list: it has restarted
+    // (`None`), the batch is not indexed yet, and the batch is indexed.
     let answers = Arc::new(Mutex::new(vec![Some(true), Some(false), None]));
     let remaining = answers.clone();
     let url = serve(0, move |request, body| {
@@ -48,6 +49,9 @@ async fn batch_is_stored_when_the_indexer_has_confirmed_it() {
         token.path().display()
     );
     let archive = archive("splunk", &options);
+
+    // The first attempt fails because of the restart. The second one asks until the batch is
+    // indexed.
     assert!(
         store(&*archive, [1])
             .await

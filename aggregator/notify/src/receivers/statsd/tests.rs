@@ -11,6 +11,8 @@ use crate::testing::archive;
 async fn alerts_are_counted_by_name_or_tags() {
     let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = server.local_addr().unwrap();
+
+    // Two alerts have the same rule. The rule of the third has the separators of StatsD.
     let alert = examples::archived(3);
     let other = Alert {
         rule: "a|b, c:d\n".into(),
@@ -48,6 +50,8 @@ async fn alerts_are_counted_by_name_or_tags() {
             assert_eq!(std::str::from_utf8(&datagram[..length]).unwrap(), expected);
         }
     }
+
+    // Storing fails if nobody listens on the port.
     drop(server);
     archive("statsd", &format!("address: '{address}'"))
         .store(&alerts)

@@ -21,6 +21,7 @@ use crate::{Archive, DeliveryError, Notifier, examples};
 fn start(directory: &TempDir, port: u16, protocol: Protocol) -> Option<Server> {
     let path = directory.path().display();
     let input = match protocol {
+        // The server also listens on TCP, because `Server::start` waits for a TCP connection.
         Protocol::Udp => format!(
             "module(load=\"imudp\")\ninput(type=\"imudp\" rcvbufSize=\"8m\" address=\"127.0.0.1\" port=\"{port}\")\nmodule(load=\"imtcp\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{port}\")"
         ),
@@ -103,11 +104,15 @@ async fn every_protocol_delivers_complete_batches_also_after_a_restart_with_serv
         let (directory, port) = (directory(), free_port());
         let syslog = syslog(&directory, port, protocol);
         let batch: Vec<ArchiveAlert> = (1..=1000).map(examples::archived).collect();
+
+        // The server does not run yet.
         let error = syslog.store(&batch).await.unwrap_err();
         assert!(
             matches!(error, DeliveryError::Retryable { .. }),
             "{protocol:?}: {error}"
         );
+
+        // Once the server runs, every alert arrives in order, with the end of its JSON.
         let Some(server) = start(&directory, port, protocol) else {
             return;
         };
@@ -121,6 +126,8 @@ async fn every_protocol_delivers_complete_batches_also_after_a_restart_with_serv
                 "{protocol:?}: {line}"
             );
         }
+
+        // Sending fails while the server is down, and works again after its restart.
         drop(server);
         syslog.store(&batch[..1]).await.unwrap_err();
         let Some(_server) = start(&directory, port, protocol) else {
@@ -157,6 +164,8 @@ async fn alert_that_does_not_fit_into_a_datagram_is_rejected() {
 #[test]
 fn texts_cannot_add_fields() {
     let alert = examples::archived(1).alert;
+
+    // The text has the separators of CEF, and the host name tries to start a new syslog message.
     let text = "a|b\\c=d\ne";
     let alert = Alert {
         rule: text.into(),
@@ -181,6 +190,8 @@ fn texts_cannot_add_fields() {
     }
     .render(&alert, "id", String::new())
     .replace(env!("CARGO_PKG_VERSION"), "VERSION");
+
+    // Each format stays on one line, in which the separators are escaped or replaced.
     expect![[r#"
         <84>1 2026-11-23T10:33:53.419Z web_1_<0> tiercel - - - {}
         <188>1 2026-11-23T10:33:53.419Z web_1_<0> Falco - - - CEF:0|Tiercel|Tiercel|VERSION|a\|b\\c=d e|a\|b\\c=d e|5|externalId=id start=1795430033419 cat=syscall dvchost=web 1\n<0> msg=a|b\\c\=d\ne tags=T1555,host proc_args_1_=a|b\\c\=d\ne sproc=sh"#]].assert_eq(&format!("{json}\n{cef}"));

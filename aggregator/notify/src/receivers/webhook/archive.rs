@@ -50,6 +50,7 @@ impl Service for AlertWebhook {
             })?;
             let body = documents(&bodies, self.batch_size);
 
+            // The ID of the request derives from its alerts, so a repeated request has the same ID.
             let ids: Vec<_> = items.iter().map(|item| &*item.id).collect();
             let id = uuid(&ids.join(","));
             let now = SystemTime::now()

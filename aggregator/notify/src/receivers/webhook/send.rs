@@ -123,6 +123,8 @@ impl Notifier for Webhook<Notifications> {
                 match self.update(updates, notification).await {
                     // The message was deleted or is too old to be changed, so a new one is sent.
                     Err(DeliveryError::Permanent { .. }) if is_alert => {}
+
+                    // The message is updated, and the change also gets a reply in its thread.
                     Ok(()) if updates.has_reply(notification) => {
                         return self
                             .create(notification)

@@ -84,6 +84,7 @@ async fn the_endpoint_gets_body_and_headers() {
 
 #[tokio::test]
 async fn a_response_decides_about_the_next_attempt() {
+    // A busy endpoint gets a retry after the time that it has asked for.
     let busy = || {
         (
             StatusCode::TOO_MANY_REQUESTS,
@@ -109,6 +110,7 @@ async fn a_response_decides_about_the_next_attempt() {
         "{error:?}"
     );
 
+    // An endpoint that is gone gets no retry.
     let (url, _) = serve(|| StatusCode::GONE.into_response());
     let error = notifier(&url)
         .deliver(&examples::finding())
@@ -161,12 +163,15 @@ async fn links_with_actions_can_be_omitted_and_updates_are_not_sent() {
             .deliver(&notification)
             .await
             .unwrap();
+
+        // The link to the alert is always sent, and links with actions only if they are enabled.
         let (_, body) = seen.lock().unwrap().pop().unwrap();
         assert!(
             body.contains("https://ui/alerts/") && body.contains("/actions/") == action_links,
             "{body}"
         );
 
+        // An update of the finding causes no request, because a webhook cannot change a message.
         let update = Notification {
             event: NotificationEvent::Open,
             ..notification.clone()

@@ -277,6 +277,8 @@ impl RuleBundles {
         self.reports.retain(|name, _| agents.get(name).is_some());
     }
 
+    /// Adds a bundle, which must have the next version number. It goes to its canary nodes first,
+    /// or is released at once if it names none.
     fn push(
         &mut self,
         bundle: Bundle,

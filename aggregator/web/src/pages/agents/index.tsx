@@ -52,6 +52,7 @@ function NoAgents() {
   );
 }
 
+/** Shows all agents: totals, one mark for each agent, and a table that is sorted by state. */
 function Fleet({ agents }: { agents: Agent[] }) {
   const version = commonVersion(agents);
   const rows = agents.map((agent): Row => ({ agent, state: stateOf(agent, version) }));
@@ -68,6 +69,7 @@ function Fleet({ agents }: { agents: Agent[] }) {
   const search = param("q");
   const wanted = param("state");
   const selected = path.value.slice("/agents/".length);
+  // In a large fleet, some states get one summary row instead of a row for each agent.
   const summarised = agents.length > SMALL_FLEET ? SUMMARISED : [];
 
   const order = STATES.map(([state]) => state);

@@ -212,6 +212,7 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
     alertsPath("/histogram", { steps: 180 }),
     isFollowed() ? 5_000 : 30_000,
   );
+  // Rows get headings with their day only if they are sorted by time.
   const isByTime = !isByFinding || ["", "last_seen"].includes(param("sort"));
 
   // The parameter `open` is the ID of the alert that is shown beside the list.
@@ -291,6 +292,7 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
               label={isByFinding ? "Findings" : "Alerts"}
               rows={pages.rows}
               columns={[
+                // Beside an opened alert there is room for only six columns.
                 ...columns.slice(0, opened ? 6 : undefined),
                 ...(opened ? [] : customColumns()),
               ]}

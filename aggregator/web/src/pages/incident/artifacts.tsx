@@ -112,6 +112,7 @@ function namesOrCount(total: number, names: string[], noun: string): string {
   return total > names.length ? plural(total, `other ${noun}`) : visible(names.join(", "));
 }
 
+/** Shows one artifact, since when it has been in alerts, and where else it was seen. */
 function Line(artifact: Artifact) {
   const {
     value,

@@ -216,6 +216,7 @@ function Step({
   const tactics = alert.tags
     .filter((tag) => tag.startsWith("mitre_"))
     .map((tag) => title(tag.slice("mitre_".length)));
+  // The remarks after the name of the rule. Those that are false or empty are left out.
   const about = [
     alerts > 1 && `until ${clockAfter(alert.time, last_time)}`,
     user,

@@ -96,6 +96,7 @@ function useSteadyLines(queue: Data<QueueType>, section: { current: HTMLElement 
   return { lines, held, showHeld };
 }
 
+/** The queue of incidents and findings that wait for a decision, with their counts as heading. */
 export function Queue() {
   const queue = useData<QueueType>(query("/v1/queue", { condition: param("q") }), REFRESH_MS);
   const section = useRef<HTMLElement>(null);
@@ -277,6 +278,7 @@ interface RowProps {
   onFocus: () => void;
 }
 
+/** One row of the queue. `isGone` marks a row that has left the queue but still keeps its place. */
 function Row({ line: { row, isGone }, index, isDrawn, onFocus }: RowProps) {
   const { id = "", name = "", findings = [], has_more_findings = false } = row.items[0] ?? {};
   const isIncident = row.kind === "incident";

@@ -27,6 +27,7 @@ export function RulesPage() {
     [];
 
   const bundle = bundles.find(({ version }) => String(version) === param("bundle"));
+  // Agents are expected to have different rules if a bundle is for a pool or on canary nodes.
   const mayDiffer = bundles.some(
     (other) => isInUse(other) && (other.selector || other.state === "canary"),
   );
@@ -88,6 +89,7 @@ function headline(rules: number, toReview: number): string {
   return rules > 0 ? plural(rules, "rule") : "Rules";
 }
 
+/** Lists the rules that match the search. Rules with a remark need a review and come first. */
 function RuleTable({
   rules,
   classified,

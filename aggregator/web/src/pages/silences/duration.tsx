@@ -68,11 +68,16 @@ function TimeInput({ time, onChange, ...limits }: TimeInputProps) {
   );
 }
 
+/**
+ * The inputs for the start, the length and the recurrence of a silence. Their values are parameters
+ * of the URL: `start`, `until`, `duration`, `every` and `period`.
+ */
 export function Duration() {
   const until = Date.parse(param("until"));
   const every = param("every");
   const period = every && param("period");
 
+  // For a silence that does not recur, an end and a duration replace each other.
   const setUntil = (time: number) =>
     time &&
     setParams({ until: new Date(time).toISOString(), ...(!every && { duration: null }) }, true);

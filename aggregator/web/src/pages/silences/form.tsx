@@ -33,9 +33,11 @@ async function exists({ endsAt }: { endsAt: string }): Promise<boolean | null> {
   return null;
 }
 
+/** Creates or edits a silence. The values are in the URL, so that a link can fill the form. */
 export function SilenceForm() {
   const comment = useRef<HTMLInputElement>(null);
   const matchers = params.value.getAll("new");
+  // The matcher that is being typed and is not yet in the list.
   const [added, setAdded] = useState("");
   const [confirmed, confirm] = useState(false);
   const [error, setError] = useState("");

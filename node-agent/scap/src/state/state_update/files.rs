@@ -64,6 +64,8 @@ struct OpenRequest<'a> {
 }
 
 impl<'a> OpenRequest<'a> {
+    /// Reads the arguments of an open from its enter event `entry` if that has a path, and
+    /// otherwise from its exit event `call`.
     fn new(call: Call<'a>, entry: Option<&'a CapturedEvent>) -> Self {
         let name = call
             .text("name")

@@ -118,6 +118,7 @@ fn family(end: Endpoint) -> FdKind {
     }
 }
 
+/// Marks a socket as connected and sets its endpoints, if the call succeeded or is in progress.
 pub(super) fn handle_connect(
     state: &mut CaptureState,
     call: Call<'_>,

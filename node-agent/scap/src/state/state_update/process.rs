@@ -112,6 +112,9 @@ fn link_caller(state: &mut CaptureState, call: Call<'_>) {
 /// just done so.
 fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
+
+    // A thread that was added recently comes from the parent's event. An older thread with this ID
+    // has exited unnoticed, and is replaced.
     if let Some(known) = state.threads.get(tid)
         && known.process.started_at.0 != 0
     {
@@ -237,6 +240,8 @@ fn set_resources(activity: &mut Activity, call: Call<'_>) {
     }
 }
 
+/// Updates a thread after a successful exec: its program, its attributes and its file descriptors.
+/// `entry` is the enter event, which has the path of the program in older files.
 pub(super) fn handle_exec(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
     let tid = call.event.tid;
     if !call.has_succeeded() || state.threads.get(tid).is_none() {
@@ -250,12 +255,18 @@ pub(super) fn handle_exec(state: &mut CaptureState, call: Call<'_>, entry: Optio
     let Some(thread) = state.threads.get_mut(tid) else {
         return;
     };
+
+    // The ID may be that of a main thread that has exited, which an exec in another thread takes
+    // over.
     thread.has_exited = false;
     set_program(thread, call, &mut state.containers);
     if let Some(path) = exe_path {
         thread.set_exe_path(&path);
     }
     thread.login_uid = call.word("loginuid").unwrap_or(thread.login_uid);
+
+    // An exec clears all flags of the clone. Only the mark `INVERTED` is kept, so that a late clone
+    // event of the parent does not add the thread again.
     thread.flags &= clone::INVERTED;
 
     let process = &mut thread.process;

@@ -88,8 +88,9 @@ pub(super) fn compile(
 }
 
 impl<'a> FilterBuilder<'a> {
-    /// Starts with tables that let every call pass. `bits` is the total number of bits that the
-    /// alternatives own.
+    /// Starts a filter that lets every call pass. Each table holds masks of the alternatives (the
+    /// ways in which a rule can match) that remain possible. `bits` is the total number of bits
+    /// that the alternatives own, so `all` is the mask of all alternatives.
     fn new(call: &'a Call, bits: usize, updates_state: bool) -> Self {
         let all = (1 << bits) - 1;
         let filter = ValueFilter {
@@ -365,6 +366,8 @@ impl<'a> FilterBuilder<'a> {
 
     /// Returns the filter, with its trigrams if it tests paths; `None` if it would filter nothing.
     fn finish(mut self) -> Option<(ValueFilter, Option<Box<PathTrigrams>>)> {
+        // A call that updates state always passes if it has succeeded (error number 0) or is in
+        // progress.
         if self.updates_state {
             self.filter.by_errno[0] = self.all;
             self.filter.by_errno[IN_PROGRESS] = self.all;
@@ -391,6 +394,7 @@ impl<'a> FilterBuilder<'a> {
             self.filter.choice = ARGUMENT_NONE;
         }
 
+        // An empty mask in `by_errno` means that no rule matches a call with that error.
         let excludes_calls = self.filter.by_errno.contains(&0)
             || tests_choice
             || self.bit_tests > 0
@@ -462,10 +466,12 @@ fn open_bits(any: u64) -> Option<u32> {
         return None;
     }
 
-    // Returns the flags in `any` that an open with these kernel flags gets.
+    // Returns the flags in `any` that an open with these kernel flags gets, if the open creates no
+    // file and the file is in no overlay.
     let tested_flags = |flags: u32| ppm_open_flags(flags, false, false, false) & any;
     let mut bits = 0;
 
+    // In the word that the filter tests, each access mode has one of the lowest bits.
     for mode in 0..ACCESS_MODES {
         if tested_flags(mode) & READ_WRITE != 0 {
             bits |= 1 << mode;

@@ -217,7 +217,9 @@ fn spool_with_an_unwritable_identity_uses_a_temporary_id() {
     let mut simulation = Simulation::new(1024 * 1024);
     simulation.append(Priority::Critical, 2, 10);
     let id = simulation.spool().id();
-    // Prevents writing the new identity, as on a full disk.
+
+    // A directory in place of the temporary file prevents writing the identity, as on a full disk.
+    // Each of two restarts then uses a new ID, and appends one alert.
     let obstacle = simulation.directory.path().join("identity.new");
     fs::create_dir(&obstacle).unwrap();
     let mut ids = vec![id];
@@ -230,12 +232,16 @@ fn spool_with_an_unwritable_identity_uses_a_temporary_id() {
         );
         ids.push(simulation.spool().id());
     }
+
+    // When the identity can be written again, the spool returns to its first ID.
     fs::remove_dir(obstacle).unwrap();
     simulation.open();
     assert_eq!(
         (simulation.spool().id(), simulation.spool().generation()),
         (id, Generation(2))
     );
+
+    // The cluster gets the four alerts of all runs.
     simulation.drain();
     assert_eq!(
         (simulation.cluster.counted.len(), simulation.cluster.skipped),
@@ -263,15 +269,20 @@ fn missing_segment_is_reported() {
 #[test]
 fn unreadable_segment_is_retried_until_a_timeout() {
     for recovers in [true, false] {
+        // An earlier run has left a segment with three alerts, and the current run adds a fourth.
         let mut simulation = Simulation::new(1024 * 1024);
         simulation.append(Priority::Critical, 3, 10);
         simulation.open();
         simulation.append(Priority::Critical, 1, 10);
+
+        // The earlier segment becomes unreadable.
         let file = simulation.segments().remove(0);
         let aside = file.with_extension("aside");
         fs::rename(&file, &aside).unwrap();
         // A directory can be opened, but not read.
         fs::create_dir(&file).unwrap();
+
+        // The lane sends nothing, and tries again only after the retry interval.
         let now = Instant::now();
         assert_eq!(
             simulation.spool().next_batch(Lane::Critical, LIMITS, now),
@@ -284,6 +295,9 @@ fn unreadable_segment_is_retried_until_a_timeout() {
             simulation.spool().next_batch(Lane::Critical, LIMITS, later),
             None
         );
+
+        // At the timeout, a segment that is readable again provides its three alerts. Otherwise the
+        // batch has one item, which reports them as skipped.
         if recovers {
             fs::remove_dir(&file).unwrap();
             fs::rename(&aside, &file).unwrap();
@@ -365,7 +379,10 @@ fn acked_alerts_are_reported_as_skipped_to_a_cluster_that_lost_them() {
 fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
     let mut simulation = Simulation::new(64 * 1024 * 1024);
     simulation.append(Priority::Critical, 1, 10);
-    // Without its directory the spool cannot create a segment.
+
+    // Moving the directory away simulates a disk failure: the spool cannot create a segment. Two
+    // further alerts are still available, from memory. The snapshot has one batch in each line:
+    // `GENERATION/LANE SEQUENCES: ALERTS`.
     let now = Instant::now();
     let moved = simulation.directory.path().with_extension("moved");
     fs::rename(simulation.directory.path(), &moved).unwrap();
@@ -378,6 +395,8 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
         1/important 1..3: #1 #2
     "#]],
     );
+
+    // 200 alerts of 100 kB exceed the limit for memory, so some of them are dropped.
     for _ in 0..20 {
         simulation.append(Priority::Warning, 10, 100_000);
         simulation.check_sums();
@@ -388,6 +407,8 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
         (100..150).contains(&lost),
         "{lost} of 202 alerts of 100 kB did not fit into 8 MiB"
     );
+
+    // The disk works again, and the spool notices that after its retry interval.
     fs::rename(&moved, simulation.directory.path()).unwrap();
     let late = [alert(simulation.produced, Priority::Warning, 10)];
     simulation.produced += 1;
@@ -400,6 +421,8 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
     );
     simulation.spool().sync(Lane::Important, now);
     assert!(!simulation.spool().counts().is_degraded);
+
+    // The cluster learns about every alert, either as received or as skipped.
     simulation.drain();
     assert_eq!(
         simulation.cluster.counted.len() as u64 + simulation.cluster.skipped,
@@ -410,11 +433,17 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
 #[test]
 fn alerts_in_memory_are_dropped_at_the_end_if_the_disk_still_fails() {
     let mut simulation = Simulation::new(64 * 1024 * 1024);
-    simulation.append(Priority::Critical, 1, 10);
+    let alert_bytes = 10;
+    simulation.append(Priority::Critical, 1, alert_bytes);
+
+    // One alert is on disk. Moving the directory away simulates a disk failure, so the next three
+    // alerts stay in memory. `save_memory`, which runs when the agent exits, cannot write them.
     let moved = simulation.directory.path().with_extension("moved");
     fs::rename(simulation.directory.path(), &moved).unwrap();
-    simulation.append(Priority::Warning, 3, 10);
+    simulation.append(Priority::Warning, 3, alert_bytes);
     simulation.spool().save_memory();
+
+    // The directory returns, so that the checkpoint can record the three alerts as dropped.
     fs::rename(&moved, simulation.directory.path()).unwrap();
     simulation.spool().checkpoint();
     assert_eq!(simulation.spool().counts().memory_bytes, 0);
@@ -422,6 +451,8 @@ fn alerts_in_memory_are_dropped_at_the_end_if_the_disk_still_fails() {
         simulation.spool().counts().skipped[&SkipReason::DiskFailed],
         3
     );
+
+    // The next run does not mistake the dropped alerts for damaged ones.
     simulation.open();
     let skipped = simulation
         .spool()
@@ -431,6 +462,8 @@ fn alerts_in_memory_are_dropped_at_the_end_if_the_disk_still_fails() {
         .copied()
         .unwrap_or_default();
     assert_eq!(skipped, 0, "no alert on disk is damaged");
+
+    // The cluster receives the one alert, and learns that three were skipped.
     simulation.drain();
     assert_eq!(
         (
@@ -474,12 +507,16 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
     let mut simulation = Simulation::new(64 * 1024 * 1024);
     let disk = SmallDisk::mount(simulation.directory.path());
     simulation.open();
+
+    // 100 alerts of 3,000 bytes fill the disk, so the spool keeps alerts in memory.
     let now = Instant::now();
     simulation.append(Priority::Warning, 100, 3000);
     assert!(
         simulation.spool().counts().is_degraded,
         "300 kB do not fit into 128 KiB"
     );
+
+    // For a minute, one alert arrives each second, and the spool keeps retrying the full disk.
     for second in 1..60 {
         let late = [alert(simulation.produced, Priority::Warning, 10)];
         simulation.produced += 1;
@@ -496,6 +533,8 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
         files <= 3,
         "{files} files: failed attempts on a full disk leave no files"
     );
+
+    // The cluster receives all alerts, and none is skipped.
     simulation.drain();
     assert_eq!(
         (
@@ -504,6 +543,8 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
         ),
         (simulation.produced, 0)
     );
+
+    // The spool is closed before its disk is unmounted.
     simulation.spool = None;
     drop(disk);
 }
@@ -520,8 +561,8 @@ fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
     let disk = SmallDisk::mount(simulation.directory.path());
     simulation.open();
     let mut lost = 0;
-    // The disk remains full, so the second run has to report the loss of the first one if that has
-    // not been sent.
+    // Each of three runs appends alerts of 3,000 bytes to the full disk, and is killed by the next
+    // `open`. The next run must count the alerts that were only in memory as lost.
     for (priority, count) in [
         (Priority::Warning, 100),
         (Priority::Critical, 40),
@@ -543,6 +584,8 @@ fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
         (120..160).contains(&lost),
         "{lost} of 160 alerts of 3 kB did not fit on a disk of 128 KiB"
     );
+
+    // The cluster learns about the losses of all three runs.
     simulation.drain();
     assert_eq!(
         (
@@ -561,6 +604,8 @@ fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
         None,
         "reported once"
     );
+
+    // The spool is closed before its disk is unmounted.
     simulation.spool = None;
     drop(disk);
 }

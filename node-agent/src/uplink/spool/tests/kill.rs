@@ -16,7 +16,9 @@ const DIRECTORY: &str = "TIERCEL_TEST_SPOOL_TO_KILL";
 
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Appends alerts until it is killed, and processes some acks. Prints a line after each append.
+/// The child process of `run_and_kill`; as an ordinary test it does nothing. Appends alerts until
+/// it is killed, and prints `appended NUMBER` for each alert and `counted ID NUMBER` for each alert
+/// that it sends to the cluster, which the parent simulates.
 #[test]
 fn process_to_kill() {
     let Some(directory) = env::var_os(DIRECTORY) else {
@@ -35,6 +37,8 @@ fn process_to_kill() {
         spool.append(&[alert(number, priority, 300)], Instant::now());
         writeln!(output, "appended {number}").unwrap();
         output.flush().unwrap();
+
+        // Once in 100 alerts, a batch of critical alerts is sent and acked.
         if number % 100 == 50 {
             let batch = spool
                 .next_batch(Lane::Critical, LIMITS, Instant::now())
@@ -75,6 +79,7 @@ fn killed_process_loses_no_appended_alert() {
     simulation.spool = None;
     let mut appended = 0;
     for run in 0..RUNS {
+        // The number of alerts and the delay differ, so that each run is killed at another point.
         let goal = appended + 60 + 37 * run;
         appended = run_and_kill(
             &mut simulation,
@@ -85,9 +90,11 @@ fn killed_process_loses_no_appended_alert() {
         // The next alert may have been appended before the kill, so its number is not reused.
         appended += 1;
     }
+
     simulation.open();
     simulation.drain();
-    // `drain` has checked that every alert was counted once.
+    // `drain` has checked that no alert was counted twice. The one number that was left out after
+    // each run may or may not belong to an alert.
     let counted = simulation.cluster.counted.len() as u64;
     assert_eq!(simulation.cluster.skipped, 0);
     assert!(

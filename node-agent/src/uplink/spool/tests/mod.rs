@@ -49,7 +49,9 @@ struct Cluster {
 type AlertNumber = u64;
 
 impl Cluster {
-    /// Adds a batch and returns the acked sequence.
+    /// Counts the alerts and the skipped sequences of a batch that the cluster has not seen yet,
+    /// and returns the sequence to ack. Fails if the batch follows a gap, or if an alert is counted
+    /// twice.
     fn add(&mut self, batch: &Batch) -> Sequence {
         let next = self.next.entry(batch.stream).or_insert(Sequence::FIRST);
         assert!(
@@ -116,6 +118,8 @@ impl Simulation {
         simulation
     }
 
+    /// Opens the spool. An open spool is dropped first without a shutdown, as if the agent was
+    /// killed.
     fn open(&mut self) {
         self.spool = None;
         let options = SpoolOptions {
@@ -129,6 +133,7 @@ impl Simulation {
         self.spool.as_mut().unwrap()
     }
 
+    /// Appends `count` alerts, each with a text of `size` bytes.
     fn append(&mut self, priority: Priority, count: u64, size: usize) {
         let alerts: Vec<_> = (0..count)
             .map(|index| alert(self.produced + index, priority, size))
@@ -154,6 +159,7 @@ impl Simulation {
         true
     }
 
+    /// Sends all pending alerts to the cluster, which acks them.
     fn drain(&mut self) {
         for lane in Lane::ALL {
             self.spool().rewind(lane);

@@ -44,12 +44,14 @@ fn simulation(directory: TempDir, cluster: Cluster, produced: u64) -> Simulation
     }
 }
 
-/// Performs random operations. Returns the expected state after each one.
+/// Performs random operations on the spool. Returns, for the time after each operation, what a
+/// power failure must not lose. `steps` returns how many steps the journal of the disk has so far.
 fn run(
     simulation: &mut Simulation,
     steps: &dyn Fn() -> usize,
     random: &mut StdRng,
 ) -> Vec<Expectation> {
+    // The numbers of the alerts that are not synced yet, by lane, and of those that are synced.
     let mut unsynced = [(); 3].map(|()| Vec::new());
     let mut synced = BTreeSet::new();
     let mut expectations = vec![Expectation {
@@ -151,14 +153,18 @@ fn check_restart(
     produced: u64,
     random: &mut StdRng,
 ) {
+    // Rebuilds the disk as a power failure after `steps` steps of the journal could have left it.
     let directory = TempDir::new().unwrap();
     journal.replay(steps, directory.path(), random).unwrap();
     let mut simulation = simulation(directory, expected_state.cluster.clone(), produced);
     simulation.open();
+
+    // The restarted agent appends three new alerts of each priority, and sends everything.
     PRIORITIES
         .iter()
         .for_each(|priority| simulation.append(*priority, 3, 10));
     simulation.drain();
+
     let expected: BTreeSet<_> = expected_state
         .synced
         .iter()

@@ -164,7 +164,8 @@ proptest! {
     }
 }
 
-/// Acked segments stay on the disk until the next checkpoint.
+/// Acked segments stay on the disk until the next checkpoint, and this test requests none. The
+/// spool must stay within its limit all the same.
 #[test]
 fn acked_segments_count_towards_the_limit() {
     let mut simulation = Simulation::new(128 * 1024);
@@ -184,8 +185,12 @@ fn acked_segments_count_towards_the_limit() {
                     size: 500,
                 },
             );
+
+            // Each of the three lanes may exceed its share by one segment.
             assert!(simulation.spool().counts().disk_bytes <= 128 * 1024 + 3 * SEGMENT_BYTES_MIN);
         }
+
+        // Two batches of each lane are sent and acked.
         for lane in [Lane::ALL; 2].concat() {
             perform(
                 &mut simulation,
