@@ -67,8 +67,9 @@ impl RunMarker {
         })?;
 
         // The file is empty unless an earlier run has left it behind.
-        let mut previous = String::new();
-        file.read_to_string(&mut previous)?;
+        let mut previous = Vec::new();
+        file.read_to_end(&mut previous)?;
+        let previous = String::from_utf8_lossy(&previous);
         let (previous_boot_id, limits) = previous.split_once('\n').unwrap_or_default();
         let is_same_boot = previous_boot_id == boot_id;
         let limits = serde_json::from_str::<Limits>(limits)
@@ -201,5 +202,18 @@ mod tests {
         drop(third);
         let (_fourth, unclean) = RunMarker::create(folder.path(), "boot-2").unwrap();
         assert!(!unclean.unwrap().is_same_boot);
+    }
+
+    #[test]
+    fn damaged_marker_is_an_unclean_shutdown_and_is_replaced() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join(FILE_NAME), b"\xff\xfe").unwrap();
+
+        let (first, unclean) = RunMarker::create(folder.path(), "boot-1").unwrap();
+        assert!(!unclean.unwrap().is_same_boot);
+        drop(first);
+
+        let (_second, unclean) = RunMarker::create(folder.path(), "boot-1").unwrap();
+        assert!(unclean.unwrap().is_same_boot);
     }
 }

@@ -109,6 +109,10 @@ pub(super) fn support(config: &Value, rules: &[(PathBuf, String)]) -> Value {
         .iter()
         .map(|(name, text)| json!({"name": name, "variants": [{"content": text}]}))
         .collect();
+    let arguments: Vec<_> = std::env::args_os()
+        .map(|argument| argument.to_string_lossy().into_owned())
+        .collect();
+
     json!({
         "version": FALCO_VERSION,
         "system_info": {
@@ -119,7 +123,7 @@ pub(super) fn support(config: &Value, rules: &[(PathBuf, String)]) -> Value {
             "machine": part(|names| names.machine()),
         },
         "engine_info": {"engine_version": ENGINE_VERSION},
-        "cmdline": std::env::args().collect::<Vec<_>>().join(" "),
+        "cmdline": arguments.join(" "),
         "config": config,
         "rules_files": rules,
     })

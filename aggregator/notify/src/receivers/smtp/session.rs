@@ -93,13 +93,17 @@ impl<S: Connection> Session<S> {
             }
         };
 
-        // PLAIN is used unless the server offers only LOGIN.
+        // PLAIN is used unless the server offers only LOGIN. Keywords of SMTP can have any case.
         let mechanisms = extensions
             .lines
             .iter()
-            .find(|line| line.starts_with("AUTH"));
+            .map(|line| line.to_ascii_uppercase())
+            .find(|line| line.starts_with("AUTH"))
+            .unwrap_or_default();
         let supports = |name| {
-            mechanisms.is_some_and(|line| line.split([' ', '=']).any(|mechanism| mechanism == name))
+            mechanisms
+                .split([' ', '='])
+                .any(|mechanism| mechanism == name)
         };
         let reply = if supports("LOGIN") && !supports("PLAIN") {
             self.command("AUTH LOGIN").await?.expect("AUTH LOGIN")?;
