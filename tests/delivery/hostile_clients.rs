@@ -100,6 +100,33 @@ impl Target {
         open_all(connections, send).await
     }
 
+    /// Fills the table for header compression on many connections with HTTP/2, which are then idle.
+    async fn fill_header_tables(&self, connections: usize) -> Vec<Held> {
+        let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+        let fill = async |_| {
+            let mut stream = self.connect().await?;
+            stream.write_all(preface_and_settings).await.ok()?;
+
+            // Each request waits for a response, so that few requests are in progress at once. The
+            // server may close the connection at any time.
+            let mut response = vec![0; 4096];
+            for stream_id in (1..).step_by(2).take(90) {
+                let exchange = async {
+                    stream
+                        .write_all(&request_with_indexed_path(stream_id))
+                        .await?;
+                    stream.flush().await?;
+                    stream.read(&mut response).await
+                };
+                if !matches!(timeout(PATIENCE, exchange).await, Ok(Ok(1..))) {
+                    break;
+                }
+            }
+            Some(Box::new(stream) as Held)
+        };
+        open_all(connections, fill).await
+    }
+
     /// Begins requests with HTTP/2 on many connections, and neither ends them nor reads responses.
     async fn begin_streams(&self, connections: usize, requests: &Streams) -> Vec<Held> {
         let begin = async |_| {
@@ -211,6 +238,35 @@ fn compressed_request(path: &str, text: &str) -> Vec<u8> {
     )
 }
 
+/// Returns records of TLS with the beginning of a ClientHello, nearly as long as rustls accepts.
+fn incomplete_client_hello() -> Vec<u8> {
+    const RECORD_BYTES: u16 = 16_000;
+
+    // The message has the type 1, and announces 0xfff0 bytes.
+    let mut message = vec![1, 0, 0xff, 0xf0];
+    message.resize(4 * usize::from(RECORD_BYTES), 0);
+
+    // Each record has the content type 22, the version 3.1, and its length.
+    message
+        .chunks(RECORD_BYTES.into())
+        .flat_map(|part| [&[22, 3, 1][..], &RECORD_BYTES.to_be_bytes(), part].concat())
+        .collect()
+}
+
+/// Returns a frame of HTTP/2 with a whole request of 16 kB, whose path the server must add to its
+/// table for header compression (RFC 7541, section 6.2.1).
+fn request_with_indexed_path(stream_id: u32) -> Vec<u8> {
+    let get_with_https = b"\x82\x87";
+    let indexed_path = b"\x44\x07/readyz";
+    // The header `x` is not added to the table. The last three bytes encode its length, 16,000.
+    let filler = b"\x00\x01x\x7f\x81\x7c";
+    let headers = [&get_with_https[..], indexed_path, filler, &[b'x'; 16_000]].concat();
+
+    // The frame has the type HEADERS, and the flags END_STREAM and END_HEADERS.
+    let [_, length @ ..] = u32::try_from(headers.len()).unwrap().to_be_bytes();
+    [&length[..], &[1, 5], &stream_id.to_be_bytes(), &headers].concat()
+}
+
 /// A process under attack.
 struct Victim<'a> {
     pid: u32,
@@ -273,9 +329,7 @@ impl<'a> Victim<'a> {
         let outsider = Target::plain(insider.address);
         self.withstand("silent connections", outsider.send_on(MANY, b""));
 
-        // This is the beginning of a ClientHello that fills a record of TLS.
-        let mut hello = vec![22, 3, 1, 0x40, 0, 1, 0, 0x3f, 0xfc];
-        hello.resize(16 << 10, 0);
+        let hello = incomplete_client_hello();
         self.withstand("slow handshakes", outsider.send_on(MANY, &hello));
 
         self.withstand("idle connections", insider.send_on(500, b""));
@@ -418,6 +472,8 @@ fn api_withstands_hostile_clients() {
             http2.begin_streams(100, &downloads),
         );
 
+        victim.withstand("full header tables", http2.fill_header_tables(120));
+
         let http1 = Target::with_tls(address, &aggregator.anonymous, "http/1.1");
         victim.withstand_http(&http1, "/api/v1/session", 256 << 10, &script);
     });
@@ -465,6 +521,24 @@ fn ingest_withstands_hostile_clients() {
 
     aggregator
         .attack(|victim| victim.withstand_grpc(&target, "/tiercel.v1.Ingest/Forward", 2 << 20));
+}
+
+#[test]
+fn agents_that_share_a_certificate_keep_their_connections() {
+    let aggregator = Aggregator::start("shared-certificate");
+    let address = aggregator.cluster.ingest_addresses()[0];
+    let target = Target::with_tls(address, &aggregator.agent, "h2");
+
+    // The cluster accepts alerts from 64 agents with one certificate.
+    let held = aggregator.runtime.block_on(target.send_on(64, b""));
+    aggregator.check_service();
+
+    assert_eq!(held.len(), 64);
+    let metrics = aggregator.cluster.metrics(0).unwrap();
+    assert_eq!(
+        metric_sum(&metrics, "tiercel_aggregator_connections_rejected_total"),
+        0
+    );
 }
 
 #[test]

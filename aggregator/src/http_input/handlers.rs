@@ -144,7 +144,7 @@ async fn respond(
     request: &Parts,
     input: &HttpInput,
     alerts: Vec<StoredAlert>,
-    mut rejected: Vec<Rejection>,
+    rejected: Vec<Rejection>,
 ) -> Response {
     let stored = alerts.len();
     let (rule, hostname) = alerts
@@ -152,23 +152,30 @@ async fn respond(
         .map(|alert| (alert.rule.clone(), alert.hostname.clone()))
         .unwrap_or_default();
 
+    // The rejections can take megabytes, so they are freed before the request waits for the cluster.
+    let success = if rejected.is_empty() {
+        StatusCode::OK.into_response()
+    } else {
+        invalid(stored, &rejected)
+    };
+    report(request, input, rejected);
+
     let response = match input.spool.store(alerts).await {
-        Ok(()) if rejected.is_empty() => StatusCode::OK.into_response(),
-        Ok(()) => invalid(stored, &rejected),
+        Ok(()) => success,
         Err(error) => {
             // One rejection stands for all alerts of the request, and names the first.
-            rejected.push(Rejection {
+            let rejection = Rejection {
                 reason: RejectionReason::NotStored,
                 message: error.to_string(),
                 rule: excerpt(&rule),
                 hostname: excerpt(&hostname),
                 alerts: stored as u64,
-            });
+            };
+            report(request, input, vec![rejection]);
             unavailable(&error)
         }
     };
 
-    report(request, input, rejected);
     input
         .metrics
         .inputs

@@ -35,9 +35,9 @@ const LIMITS: Limits = Limits {
         keep_alive_interval: Duration::from_secs(15),
     },
     anonymous_connections_max: PENDING_MAX,
-    // An agent has one stream for its alerts, and sometimes renews its certificate. These two
-    // limits keep the incomplete messages of one agent below 32 MiB.
-    connections_per_certificate_max: 4,
+    // Up to 64 agents can share a certificate, and each may have left a connection behind.
+    connections_per_certificate_max: 128,
+    // An agent has one stream for its alerts, and sometimes renews its certificate.
     streams_max: 4,
     // A full batch takes this long at 35 kbit/s.
     body_timeout: Duration::from_mins(2),

@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -18,6 +18,7 @@ use hyper_util::server::conn::auto::Builder;
 use tiercel_tls::{Handshakes, Peer, PendingPeer, PendingPeers, Rejections};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 use tracing::{Instrument as _, Span, debug};
@@ -63,6 +64,39 @@ pub fn remote_address(request: &Parts) -> SocketAddr {
     address.expect("the server adds it to each request").0
 }
 
+/// The charge for all bytes that an anonymous client has sent on a connection with HTTP/2.
+///
+/// The crate h2 keeps up to 107 paths in its table for header compression, and each path keeps the
+/// whole buffer in which it was received. So these bytes can stay in memory after their requests.
+#[derive(Debug, Clone)]
+struct ReceivedBytes(Arc<Mutex<Option<Charge>>>);
+
+impl ReceivedBytes {
+    /// Starts to charge all that is read from `stream`, and returns the stream to read from.
+    fn meter(stream: Box<dyn Stream>, account: Arc<Account>) -> (Box<dyn Stream>, Self) {
+        let received = Self(Arc::new(Mutex::new(Some(Charge::new(account, 0)))));
+        let shared = received.clone();
+        let stream = InspectReader::new(stream, move |data| {
+            if let Some(charge) = &mut *shared.lock() {
+                charge.add(data.len());
+            }
+        });
+        (Box::new(stream), received)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Charge>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Tells the server that a request has a valid token or session. From then on, its connection is
+/// charged only for requests in progress. Otherwise the charge of a browser would grow all day.
+pub fn mark_authenticated(request: &Parts) {
+    if let Some(received) = request.extensions.get::<ReceivedBytes>() {
+        *received.lock() = None;
+    }
+}
+
 /// What all connections of a server share.
 pub(crate) struct Shared {
     /// Adds the name of the listener to the log lines about its connections.
@@ -104,6 +138,7 @@ struct Connection {
     address: SocketAddr,
     peer: Option<Peer>,
     account: Arc<Account>,
+    received: Option<ReceivedBytes>,
     has_had_request: AtomicBool,
 }
 
@@ -182,11 +217,20 @@ impl Shared {
         } = established;
 
         let (account, evicted) = credential.open_account(&self.ledger, address);
+        let account = Arc::new(account);
+        let (stream, received) = if has_chosen_http2 && matches!(credential, Credential::None(_)) {
+            let (stream, received) = ReceivedBytes::meter(stream, account.clone());
+            (stream, Some(received))
+        } else {
+            (stream, None)
+        };
+
         let connection = Arc::new(Connection {
             shared: self.clone(),
             address,
             peer: credential.peer().cloned(),
-            account: Arc::new(account),
+            account,
+            received,
             has_had_request: AtomicBool::new(false),
         });
 
@@ -342,6 +386,9 @@ impl Connection {
             head.extensions.insert(RemoteAddress(self.address));
             if let Some(peer) = &self.peer {
                 head.extensions.insert(peer.clone());
+            }
+            if let Some(received) = &self.received {
+                head.extensions.insert(received.clone());
             }
 
             let Shared { limits, router, .. } = &*self.shared;

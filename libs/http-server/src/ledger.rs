@@ -15,6 +15,9 @@ use tokio::sync::oneshot;
 
 use crate::limits::{Excess, Limits};
 
+/// The limit for the bytes of one client, on a listener whose limit for all clients is higher.
+const CLIENT_BYTES_MAX: usize = 64 << 20;
+
 /// Who has opened a connection, as far as the server can tell.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Client<'a> {
@@ -94,6 +97,12 @@ impl Charge {
             ledger.lock().change(*key, previous, bytes);
         }
     }
+
+    /// Increases the charge, with the same consequences as [`Self::set`].
+    pub(crate) fn add(&mut self, bytes: usize) {
+        let total = *self.bytes.get_mut() + bytes;
+        self.set(total);
+    }
 }
 
 impl Drop for Charge {
@@ -157,7 +166,8 @@ impl Accounts {
         key
     }
 
-    /// Replaces a charge of `previous` bytes by one of `bytes`, and makes room for it.
+    /// Replaces a charge of `previous` bytes by one of `bytes`, and evicts connections until the
+    /// limits are kept again.
     fn change(&mut self, key: AccountKey, previous: usize, bytes: usize) {
         let connections = self.by_client.get_mut(&key.client);
         let Some(entry) = connections.and_then(|all| all.get_mut(&key.connection)) else {
@@ -167,11 +177,17 @@ impl Accounts {
         entry.bytes = entry.bytes - previous + bytes;
         self.buffered_bytes = self.buffered_bytes - previous + bytes;
 
-        while self.buffered_bytes > self.buffered_bytes_max
+        while self.exceeds_limits(key.client)
             && let Some(victim) = self.victim()
         {
             self.evict(victim, Excess::BufferedBytes);
         }
+    }
+
+    fn exceeds_limits(&self, client: ClientKey) -> bool {
+        let of_client = || self.by_client.get(&client).map_or(0, total);
+        self.buffered_bytes > self.buffered_bytes_max
+            || (self.buffered_bytes > CLIENT_BYTES_MAX && of_client() > CLIENT_BYTES_MAX)
     }
 
     /// Chooses the connection that makes room. It belongs to the client that occupies the most.
@@ -180,9 +196,6 @@ impl Accounts {
     /// that client, those far below the average are spared, and of the others the oldest is chosen:
     /// a request that only occupies memory grows old, while one that is served is soon gone.
     fn victim(&self) -> Option<AccountKey> {
-        let total = |connections: &BTreeMap<u64, Entry>| -> usize {
-            connections.values().map(|entry| entry.bytes).sum()
-        };
         let (client, connections) = self.by_client.iter().max_by_key(|(_, all)| total(all))?;
 
         let busy = connections.values().filter(|entry| entry.bytes > 0).count();
@@ -213,6 +226,11 @@ impl Accounts {
         self.buffered_bytes -= entry.bytes;
         Some(entry)
     }
+}
+
+/// Returns the bytes that the connections of a client occupy together.
+fn total(connections: &BTreeMap<u64, Entry>) -> usize {
+    connections.values().map(|entry| entry.bytes).sum()
 }
 
 #[cfg(test)]
@@ -293,6 +311,22 @@ mod tests {
         assert_eq!(
             connections.each_mut().map(Connection::eviction),
             [evicted, evicted, None, None]
+        );
+    }
+
+    #[test]
+    fn one_client_cannot_fill_a_large_listener() {
+        let ledger = Ledger::new(&Limits {
+            buffered_bytes_max: 8 * CLIENT_BYTES_MAX,
+            ..LIMITS
+        });
+        let mut connections = [b"a", b"b", b"b"].map(|identity| {
+            Connection::open(&ledger, Client::Certified(identity), CLIENT_BYTES_MAX)
+        });
+
+        assert_eq!(
+            connections.each_mut().map(Connection::eviction),
+            [None, Some(Excess::BufferedBytes), None]
         );
     }
 

@@ -3,7 +3,7 @@
 //! Opening a connection costs a peer nothing, so these connections have a limit of their own. When
 //! the limit is reached, a new connection replaces the oldest connection of the network that has
 //! the most connections. Known networks, whose last peer was authenticated, lose their connections
-//! last.
+//! last, unless they have more than an eighth of all.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-/// Limit for a listener of the aggregator. A handshake needs at most 30 KiB, so all of them need at
-/// most 60 MiB.
-pub const PENDING_MAX: usize = 2048;
+/// Limit for a listener of the aggregator. rustls buffers up to 64 KiB of a handshake, so all
+/// handshakes together need about 80 MiB at most.
+pub const PENDING_MAX: usize = 1024;
 
 /// How long a connection is protected from eviction after its ClientHello: the time for
-/// [`PENDING_MAX`] handshakes of 1 ms each. Without this protection, no handshake would finish
+/// [`PENDING_MAX`] handshakes of 2 ms each. Without this protection, no handshake would finish
 /// while all agents reconnect at once.
 const HANDSHAKE_PROTECTION: Duration = Duration::from_secs(2);
 
@@ -148,7 +148,11 @@ impl Table {
     fn victim(&self, newcomer: IpAddr, now: Instant) -> Option<(IpAddr, u64)> {
         // The network with the highest rank loses a connection. Among networks with the same rank,
         // it is the network with the oldest connection.
-        let rank = |network: &IpAddr, count: usize| (!self.known.contains(network), count);
+        let rank = |network: &IpAddr, count: usize| {
+            // Without the limit, a single known network could push out all unknown networks.
+            let is_spared = self.known.contains(network) && count <= self.connections_max / 8;
+            (!is_spared, count)
+        };
         let (network, connections) =
             self.networks.iter().max_by_key(|(network, connections)| {
                 (
@@ -286,7 +290,11 @@ mod tests {
     #[test]
     fn known_networks_are_replaced_last() {
         let now = Instant::now();
-        let (mut table, mut added) = full(&["192.0.2.1", "192.0.2.1", "192.0.2.2"], now);
+        // The known network has twice as many connections as each of 30 unknown networks.
+        let unknown: Vec<String> = (0..30).map(|n| format!("10.0.0.{n}")).collect();
+        let mut networks = vec!["192.0.2.1", "192.0.2.1"];
+        networks.extend(unknown.iter().map(String::as_str));
+        let (mut table, mut added) = full(&networks, now);
         table.add_known(network("192.0.2.1"));
         assert!(table.add(network("192.0.2.3"), now).is_some());
         assert!(is_evicted(&mut added[2]) && !is_evicted(&mut added[0]));
@@ -295,6 +303,17 @@ mod tests {
         assert!(table.add(network("192.0.2.3"), now).is_some());
         assert!(table.add(network("192.0.2.3"), now).is_some());
         assert!(is_evicted(&mut added[1]));
+    }
+
+    #[test]
+    fn known_network_with_most_connections_is_not_spared() {
+        let now = Instant::now();
+        let (mut table, mut added) = full(&["192.0.2.1", "192.0.2.1", "192.0.2.2"], now);
+        table.add_known(network("192.0.2.1"));
+
+        assert!(table.add(network("192.0.2.3"), now).is_some());
+
+        assert!(is_evicted(&mut added[0]) && !is_evicted(&mut added[2]));
     }
 
     #[test]

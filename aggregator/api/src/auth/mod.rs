@@ -23,7 +23,7 @@ use axum::http::{HeaderMap, Method};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use tiercel_alert::Text;
 use tiercel_detection::search::{SearchCondition, SearchError};
-use tiercel_http_server::remote_address;
+use tiercel_http_server::{mark_authenticated, remote_address};
 use tiercel_rest::Secret;
 use tiercel_state::{Access, AccountChange, Author, AuthorKind, SecretHash, UserAction};
 use tiercel_tls::Peer;
@@ -294,6 +294,12 @@ pub(crate) async fn authorize(
 ) -> Result<Request, ApiError> {
     let (mut head, body) = request.into_parts();
 
+    // axum would pass HEAD to the handler of GET, which may create a backup that nobody receives.
+    if head.method == Method::HEAD {
+        let method = head.method.to_string();
+        return Err(ApiError::MethodNotAllowed { method });
+    }
+
     let only_reads = head.method == Method::GET
         && matches!(guard.permission, Permission::Public | Permission::Read);
     if !only_reads {
@@ -302,6 +308,7 @@ pub(crate) async fn authorize(
 
     if guard.permission != Permission::Public {
         let principal = authenticate(&guard.api, &head).await?;
+        mark_authenticated(&head);
         check_permission(&principal, guard.permission, guard.obeys_scope)?;
         head.extensions.insert(principal);
     }

@@ -763,6 +763,11 @@ async fn mistakes_are_answered_in_json() {
         (status, &error["error"]["code"]),
         (StatusCode::METHOD_NOT_ALLOWED, &json!("method_not_allowed"))
     );
+
+    // HEAD must not run the handler of GET.
+    let url = format!("{}/api/v1/cluster/backup", server.url);
+    let response = server.operator().head(url).send().await.unwrap();
+    assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
 }
 
 #[tokio::test]
