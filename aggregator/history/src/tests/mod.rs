@@ -1331,7 +1331,7 @@ fn alerts_are_counted_over_time() {
 
 #[test]
 fn alerts_are_counted_by_value() {
-    // There are five notices on web-1, five warnings on db-1, and texts critical alert on web-1.
+    // There are five notices on web-1, five warnings on db-1, and one critical alert on web-1.
     let (_directory, store) = store_with(&ten(), 4);
     store.append(&[record(
         11,
