@@ -86,8 +86,8 @@ fn main() {
     figure("decoding it", milliseconds(decoding), "ms");
 }
 
-/// Measures wall-clock time: a copy is shorter than the milliseconds in which the kernel counts
-/// processor time.
+/// Returns how long a copy of the state takes. It uses the wall clock, because the kernel's
+/// processor time is too coarse for such a short operation.
 fn copying_time(state: &State) -> Duration {
     let began_at = Instant::now();
     let copy = state.clone();
@@ -123,7 +123,7 @@ fn command(alerts: u64) -> Command {
     let items = (alerts..alerts + ALERTS_PER_COMMAND)
         .map(|number| Item::Alert(alert(number)))
         .collect();
-    // About the highest rate that a cluster accepts.
+    // 17 alerts per millisecond is about the highest rate that a cluster accepts.
     let received_at = UnixMillis(alerts / 17);
     Command::Admit(Admission {
         received_at,

@@ -105,8 +105,8 @@ struct Passes {
     /// A difference that an earlier pass has found. It is kept until a pass has compared all blocks
     /// with all members.
     difference: Option<String>,
-    /// The members that the previous pass did not reach. Each has the reason, and a flag that is
-    /// set if the pass before did not reach the member either.
+    /// The members that the previous pass did not reach. Each value is the error, and whether the
+    /// member was unreachable in two consecutive passes.
     failures: BTreeMap<u64, (String, bool)>,
 }
 
@@ -132,7 +132,7 @@ impl<M: Members> Keeper<M> {
     async fn round(&mut self) -> Result<Duration, HistoryError> {
         let repair = self.replica.repair().await?;
         self.announce(&repair);
-        let (reason, mut pause) = match &repair {
+        let (repair_problem, mut pause) = match &repair {
             Repair::Copied { missing, bytes } => (
                 Some(format!(
                     "it lacks {missing}, and copies them from other members"
@@ -151,12 +151,13 @@ impl<M: Members> Keeper<M> {
             if !has_more_blocks {
                 self.check_at = Instant::now() + self.passes.finish(self.check_interval);
             }
-            if reason.is_none() {
+            if repair_problem.is_none() {
                 pause = CHECK_PAUSE;
             }
         }
 
-        let problem = reason.or_else(|| self.passes.problem(&Peers(self.cluster.clone()).others()));
+        let problem =
+            repair_problem.or_else(|| self.passes.problem(&Peers(self.cluster.clone()).others()));
         let components = self.cluster.components();
         match problem {
             Some(reason) => components.set(COMPONENT, State::Degraded, &reason),

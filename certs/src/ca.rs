@@ -57,8 +57,8 @@ impl Ca {
         )];
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        // With this purpose, other programs that trust the root CA, such as browsers, accept no
-        // server certificate from the agent CA.
+        // Limiting the agent CA to client authentication keeps programs that trust the root CA,
+        // such as browsers, from accepting server certificates that it signs.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
 
@@ -125,9 +125,9 @@ impl Ca {
         })
     }
 
-    /// Takes over the CA of another tool. If its certificate cannot be used as it is, creates a new
-    /// one for the same name and key, which also verifies all certificates issued before, and
-    /// returns the reason. The default of `trust_domain` is that of the certificate.
+    /// Imports a CA that another tool created. If its certificate is not usable, creates a new one
+    /// with the same name and key, and also returns the reason. Certificates issued earlier stay
+    /// valid. `trust_domain` defaults to the one in the CA's certificate.
     pub fn take_over(
         files: &KeyPairFiles,
         trust_domain: Option<&str>,
@@ -154,8 +154,10 @@ impl Ca {
             )
         })?;
 
-        let present = trust_domain_of(&certificate);
-        let trust_domain = trust_domain.or(present).unwrap_or(DEFAULT_TRUST_DOMAIN);
+        let in_certificate = trust_domain_of(&certificate);
+        let trust_domain = trust_domain
+            .or(in_certificate)
+            .unwrap_or(DEFAULT_TRUST_DOMAIN);
 
         if let Some(reason) = reason_to_replace(&certificate, trust_domain) {
             let ca = Self::self_signed(params, key, trust_domain, validity)?;

@@ -93,7 +93,8 @@ fn create_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
     })
 }
 
-/// Replaces a certificate and its key as a unit. They can be one file, and need not exist.
+/// Replaces a certificate and its key as a unit. Both paths may name the same file, and the files
+/// need not exist yet.
 ///
 /// While the key is replaced, the certificate file contains both the new and the old certificate.
 /// Our programs use the one that matches the key, so they find a pair at any moment, and after a
@@ -117,8 +118,8 @@ pub(crate) fn replace(
     )?;
     let replaced = replace_file(&key, key_pem, KEY_MODE);
 
-    // In the end only the certificate of the key on the disk is kept. The key can be new despite an
-    // error, if only the sync after the rename has failed.
+    // Keep only the certificate that matches the key on disk. That can be the new key even after an
+    // error: the rename may have succeeded, and only the sync failed.
     let has_new_key =
         replaced.is_ok() || fs::read_to_string(&key).is_ok_and(|text| text == key_pem);
     let matching = if has_new_key { certificate_pem } else { &old };
@@ -155,8 +156,8 @@ fn replace_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
         .map_err(|source| write_error(path, source))
 }
 
-/// Renames `fresh` to `path`, with the owner and mode of the file that it replaces. They are kept
-/// because root may renew the files of a service.
+/// Renames `fresh` to `path`, with the owner and mode of the file that it replaces. Otherwise a
+/// renewal by root would leave a service unable to read its own key.
 fn move_into_place(fresh: &Path, path: &Path, default_mode: u32) -> io::Result<()> {
     let old = fs::metadata(path).ok();
     let new = fs::metadata(fresh)?;

@@ -124,9 +124,8 @@ fn read_ca(
     Ok((ca, reason.is_some()))
 }
 
-/// Returns the Secret of the aggregators with valid certificates. The tokens in it are never
-/// replaced, because aggregators read them only at their start, and other senders have one in their
-/// configuration.
+/// Returns the Secret of the aggregators with valid certificates. Its tokens are never replaced:
+/// aggregators read them only at startup, and external senders have copies.
 fn renew(
     mut data: Data,
     ca: &Ca,
@@ -287,8 +286,8 @@ impl Secrets {
         })?))
     }
 
-    /// Creates or replaces a Secret by server-side apply. Unlike a POST, that request can be
-    /// permitted for single names.
+    /// Creates or replaces a Secret by server-side apply. Unlike a POST, an apply can be restricted
+    /// by RBAC to Secrets with certain names.
     async fn write(&self, name: &str, data: &Data) -> anyhow::Result<()> {
         let data: BTreeMap<_, _> = data
             .iter()

@@ -1,5 +1,5 @@
-//! Tokens with which hosts join as agents: `SECRET:CA`. `CA` are the certificates that the host
-//! verifies aggregators with, so that it sends the secret to no other server.
+//! Tokens with which hosts join as agents: `SECRET:CA`. `CA` holds the CA certificates. The host
+//! uses them to verify an aggregator before it sends the secret.
 
 use std::path::Path;
 

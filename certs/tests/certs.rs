@@ -331,7 +331,8 @@ fn errors_name_the_cause() {
 }
 
 /// Each case has a script that creates a CA with `openssl`, further options of `init`, and the
-/// reason why `init` must replace the CA's certificate. With an empty reason it keeps it.
+/// reason why `init` must replace the CA's certificate. An empty reason means that the certificate
+/// is kept.
 #[test]
 fn existing_ca_is_taken_over() {
     let replacement_notice = "is a new certificate for the same name and key as ca.crt: ";

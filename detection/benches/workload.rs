@@ -171,12 +171,9 @@ fn open(process: Arc<Process>, file: &str, write: bool) -> Event {
     let at_fdcwd = -100;
     let read_only = 0;
     let write_create = 0o101; // O_WRONLY | O_CREAT
-    let flags = ppm_open_flags(
-        if write { write_create } else { read_only },
-        false,
-        false,
-        false,
-    );
+    let linux_flags = if write { write_create } else { read_only };
+    let (created, upper_layer, lower_layer) = (false, false, false);
+    let flags = ppm_open_flags(linux_flags, created, upper_layer, lower_layer);
     let number = ParameterValue::Fd {
         number: descriptor,
         kind: Some(FdKind::File),
@@ -316,7 +313,8 @@ pub(crate) fn mix() -> Vec<Event> {
     events.extend(execs().into_iter().take(15));
     events.extend(connects().into_iter().take(15));
     events.extend(renames);
-    // Distributes the kinds evenly: 37 and the number of events have no common divisor.
+    // Interleave the kinds with a stride of 37. It has no common divisor with the number of events,
+    // so each event is taken once.
     let count = events.len();
     (0..count)
         .map(|at| events[at * 37 % count].clone())

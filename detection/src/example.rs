@@ -133,7 +133,8 @@ impl FieldMap {
         Ok(map)
     }
 
-    /// Stores the JSON value of one field. The type and the time of the event are also kept apart.
+    /// Stores the JSON value of one field. The type and the time of the event are also copied to
+    /// `self.kind` and `self.time`.
     fn set(&mut self, field: FieldRef, value: &Json) -> Result<(), ExampleError> {
         if field.id == FieldId::EvtType {
             let name = value.as_str().unwrap_or_default();

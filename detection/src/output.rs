@@ -59,8 +59,9 @@ impl Format {
         Self::parse_with(text, |_| None)
     }
 
-    /// Parses a format string that may also use names that are not fields, whose values are given
-    /// to [`Self::render_with`]. `given` returns the length of such a name at the start of a text.
+    /// Parses a format string that may use extra names besides fields, such as `step1.fd.name`.
+    /// `given` recognises them: it returns the length of the extra name at the start of a text, if
+    /// any. The caller later passes their values to [`Self::render_with`].
     pub(crate) fn parse_with(
         text: &str,
         given: impl Fn(&str) -> Option<usize>,
@@ -91,7 +92,7 @@ impl Format {
 
         Ok(Self {
             tokens,
-            tolerant: start > 0,
+            tolerant: text.starts_with('*'),
         })
     }
 
@@ -126,7 +127,7 @@ impl Format {
                     key,
                     source,
                     width,
-                    fields: inner,
+                    fields: transformer_fields,
                 } => {
                     let value = source.value(fields);
                     if value.is_none() && !self.tolerant {
@@ -138,7 +139,7 @@ impl Format {
                     rendered
                         .fields
                         .push((key.clone(), output_value(source, value, fields)));
-                    for (key, field) in inner {
+                    for (key, field) in transformer_fields {
                         let value = fields
                             .value(field)
                             .map_or(FieldValue::Missing, |value| value.to_field_value());

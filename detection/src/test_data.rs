@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-/// Returns a part of the directory in `TIERCEL_COMPAT_DIR` or the default one; prints `SKIPPED` if
-/// it does not exist.
+/// Returns the subdirectory `part` of the test data, which is in `TIERCEL_COMPAT_DIR` or in the
+/// default location. If it does not exist, prints `SKIPPED` and returns `None`.
 pub(crate) fn directory(part: &str) -> Option<PathBuf> {
     let named = std::env::var_os("TIERCEL_COMPAT_DIR").map(PathBuf::from);
     let default = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");

@@ -228,7 +228,7 @@ structures! {
         mode: u16,
         /// Address family of a socket, otherwise 0.
         family: u16,
-        /// Start of the name of a file outside a directory tree, filled with zero bytes.
+        /// The start of the name of an anonymous file, such as an eventfd, padded with zero bytes.
         name: [u8; 14],
     }
 
@@ -441,7 +441,8 @@ structures! {
     CallRow = "call_row", 24 bytes {
         /// The plan of the 64-bit call whose number is the index of this row.
         plan: CallPlan,
-        /// For the 32-bit call whose number is the index of this row: the row with its plan.
+        /// The index of the row that has the plan for a 32-bit call. The number of that 32-bit call
+        /// is the index of this row.
         compat: u16,
         padding: u16,
     }
@@ -512,8 +513,9 @@ structures! {
     /// The alternatives of a [`ValueFilter`] that are possible for a path, by the trigrams (three
     /// consecutive bytes) that the path contains.
     PathTrigrams = "path_trigrams", 32768 bytes {
-        /// Indexed by the hash of a trigram. Each path pattern requires two trigrams: the lower
-        /// half of an entry is the mask for the first trigram, the upper half for the second.
+        /// Masks of alternatives, indexed by the hash of a trigram. Each path pattern is
+        /// represented by two trigrams. The low 32 bits are the alternatives that have this trigram
+        /// as their first one, and the high 32 bits those that have it as their second one.
         alternatives: [u64; 4096],
     }
 
@@ -659,7 +661,8 @@ pub const VALUE_FILTERS_MAX: u32 = 256;
 /// Size of the map of trigrams: one half is in use while the agent writes the other half.
 pub const TRIGRAMS_MAX: u32 = 16;
 
-/// A bit that the filter adds to the flags of an open unless the call certainly opened a directory.
+/// A pseudo flag of opens for the filter to test. It is set unless the call certainly opened a
+/// directory.
 pub const BIT_NO_DIRECTORY: u32 = 1 << 4;
 
 /// Size of the table for socketcall.

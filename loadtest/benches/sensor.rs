@@ -47,8 +47,8 @@ const IDLE_PROCESSES: u64 = 10_000;
 const ALERTS: usize = 100;
 const ALERT_PAUSE: Duration = Duration::from_millis(23);
 
-/// Part of every variant. Alone, it shows the cost of the hooks without any rule about files or
-/// sockets.
+/// A rule that every variant loads. The variant with only this rule shows what the hooks cost when
+/// no rule is about files or sockets.
 const MARKER_RULE: &str = "- {rule: marker, desc: x, priority: CRITICAL, output: x, condition: evt.type = execve and proc.name = marker}";
 
 const EVERYDAY: &str = r#"#!/bin/sh -e
@@ -179,7 +179,7 @@ fn variants(scratch: &Scratch) -> anyhow::Result<Vec<Variant>> {
 impl Bench {
     /// Runs the loads without an agent, and then all measurements with one.
     fn measure(&self, variant: &Variant, directory: &Path) -> anyhow::Result<Round> {
-        let bare = self
+        let bare_times_ns = self
             .loads
             .iter()
             .map(|load| self.fastest_ns(load))
@@ -195,9 +195,10 @@ impl Bench {
         let pid = agent.daemon().pid();
         let idle_mib = resident_mib(pid)?;
 
-        // The part of a name before a tab keeps the name unique, and is not printed.
+        // Each load adds three rows. In a row's name, the text before a tab only makes the name
+        // unique, and is not printed.
         let mut round = Round::new();
-        for (load, bare_ns) in self.loads.iter().zip(bare) {
+        for (load, bare_ns) in self.loads.iter().zip(bare_times_ns) {
             let before = processor_ns(pid)?;
             round.push((
                 format!("{}, ratio", load.name),
@@ -386,13 +387,16 @@ fn attach_empty_program() -> anyhow::Result<OwnedFd> {
         anyhow::Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
     };
 
-    // The two instructions are `r0 = 0` and `exit`. The attributes are the words of `bpf_attr`: the
-    // type with the number of instructions, the code, the licence, three unused words and the name.
-    let (code, name) = ([0xb7_u64, 0x95], u64::from_le_bytes(*b"empty\0\0\0"));
+    // The two instructions are `r0 = 0` and `exit`.
+    let code = [0xb7_u64, 0x95];
+    let type_and_instruction_count = TYPE_RAW_TRACEPOINT | 2 << 32;
+    let name = u64::from_le_bytes(*b"empty\0\0\0");
+
+    // The array is a `bpf_attr` as 64-bit words. The zeros are unused fields.
     let program = bpf(
         PROG_LOAD,
         &[
-            TYPE_RAW_TRACEPOINT | 2 << 32,
+            type_and_instruction_count,
             code.as_ptr() as u64,
             c"GPL".as_ptr() as u64,
             0,
@@ -443,12 +447,10 @@ fn print(variants: &[Variant], results: &[Vec<Round>]) {
         .iter()
         .for_each(|variant| print!("{:>24}", variant.name));
     println!("   Falco 0.44.1, recorded");
-    for (name, _) in results
-        .last()
-        .and_then(|rounds| rounds.first())
-        .into_iter()
-        .flatten()
-    {
+
+    // The first round of the last variant provides the names of the rows.
+    let template = results.last().and_then(|rounds| rounds.first());
+    for (name, _) in template.into_iter().flatten() {
         print!("{:<40}", name.rsplit('\t').next().unwrap_or_default());
         for rounds in results {
             let values: Vec<_> = rounds

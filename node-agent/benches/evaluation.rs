@@ -50,8 +50,8 @@ const ROUND_TIME_MIN: Duration = Duration::from_millis(150);
 /// Rounds per measurement. The best one counts.
 const ROUNDS: u32 = 5;
 
-/// Rounds with one and two threads. There are more of them, so that in one round no other program
-/// uses the cores.
+/// Rounds for comparing one and two cores. This needs more rounds, to get at least one in which no
+/// other program uses the cores.
 const SCALING_ROUNDS: u32 = 7;
 
 /// Rounds for the cost of correlations and Sigma rules, which is a few percent.
@@ -72,7 +72,7 @@ const EVALUATED_MAX: usize = 50_000;
 /// first event.
 const SCAP: (&str, usize) = ("scap/sf-collector/namespaces/setns.scap", 410_156);
 
-/// How often its 9,947 events are repeated, so that the start of the replay does not count.
+/// How often the 9,947 events of [`SCAP`] are repeated, to make the start-up time negligible.
 const SCAP_REPETITIONS: usize = 100;
 
 /// The workload for a new capture file: process, file and network events, similar to a build, and
@@ -244,9 +244,9 @@ fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
     );
 }
 
-/// Measures what the default correlations and SigmaHQ's rules cost. All sets take turns in each
-/// round, and a ratio is the median of those of the rounds, so that a change of the machine's speed
-/// affects all alike.
+/// Measures how much the default correlations and SigmaHQ's rules slow down detection. Each round
+/// runs every rule set once, so that a change of the machine's speed affects all sets alike. The
+/// printed ratios are medians over the rounds.
 fn additions(recording: &Path) -> anyhow::Result<()> {
     let sigma = rules::read_with_sigma(&[data_folder().join("correlation/sigmahq")]);
     let (Some(official), Ok(sigma)) = (workload::official(workload::ALL), sigma) else {
@@ -260,8 +260,8 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
         "recorded, 1 core", "rules", "events/s", "speed: evaluate", "whole replay"
     );
 
-    // Each base gets five rows. The first row is the base alone, with which the others are
-    // compared.
+    // There are two base rule sets: Falco's official rules, and our default rules. Each gets five
+    // rows: the base alone as the reference, and then the base with additions.
     for (base, official) in [("official", &official[..]), ("default", &[])] {
         let mut rows = Vec::new();
         for (name, has_correlations, sigma, muted) in [
@@ -271,8 +271,9 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
             (" + both", true, &sigma, &SIGMA_MATCHES),
             (" + both, with alerts", true, &sigma, &[]),
         ] {
-            // The default rules are always loaded. Their correlations are enabled as the row says,
-            // and their other rules only if the base is not the official rules.
+            // The default rules are always loaded, because they contain the correlations. Disable
+            // the correlations unless the row has them, and disable the other default rules if the
+            // base is the official rules.
             let is_unwanted = |rule: &&Rule| {
                 if rule.correlation.is_some() {
                     !has_correlations
@@ -608,7 +609,7 @@ fn make_recording(path: &Path) -> anyhow::Result<()> {
         .stdout(Stdio::null())
         .spawn()
         .context("failed to start the workload")?;
-    let mut go = workload.stdin.take();
+    let mut start_pipe = workload.stdin.take();
     let recorder = Recorder {
         ring_buffer_size: KernelOptions::default().ring_buffer_size,
         scope: Scope::ProcessTree(workload.id()),
@@ -618,7 +619,7 @@ fn make_recording(path: &Path) -> anyhow::Result<()> {
     };
     let summary = recorder.record(path, || {
         // The hooks are attached now. Closing the pipe starts the workload.
-        drop(go.take());
+        drop(start_pipe.take());
         workload.try_wait().is_ok_and(|status| status.is_some())
     });
     if summary.is_err() {

@@ -16,12 +16,13 @@ use nix::sys::time::TimeValLike;
 use tiercel_agent::capture::{KernelOptions, KernelSource, OpenError, RequiredSyscalls, Source};
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-/// Names the process that makes the calls: the sensor does not record its own.
+/// The environment variable that marks the worker process. A separate process makes the system
+/// calls, because the sensor ignores those of its own process.
 const WORKER: &str = "TIERCEL_BENCH_WORKER";
-/// Enough for a quiet minimum on a busy machine, within some seconds.
+/// Number of rounds: enough to get one undisturbed round on a busy machine, within a few seconds.
 const ROUNDS: usize = 5;
 
-/// A loop of one act.
+/// An operation that the worker repeats in a loop.
 #[derive(Debug, Clone, Copy)]
 enum Load {
     Getppid,
@@ -75,7 +76,7 @@ impl Load {
     }
 }
 
-/// Under what the loop runs.
+/// The configuration of the sensor while a load runs.
 #[derive(Debug, Clone, Copy)]
 enum Variant {
     Bare,
@@ -112,7 +113,7 @@ impl Variant {
     }
 }
 
-/// The calls that a rule about opens needs.
+/// Returns the system calls and filters that a rule about opens with this condition needs.
 fn wanted_by(condition: &str) -> RequiredSyscalls {
     let condition = format!("evt.type in (open, openat) and {condition}");
     let text = format!("- {{rule: r, desc: x, priority: INFO, output: x, condition: {condition}}}");
@@ -150,7 +151,7 @@ impl Worker {
         })
     }
 
-    /// Runs one loop; returns nanoseconds a repetition.
+    /// Runs one load, and returns the nanoseconds per repetition.
     fn run(&mut self, load: usize) -> io::Result<f64> {
         writeln!(self.orders, "{load}")?;
         let mut line = String::new();
@@ -159,8 +160,8 @@ impl Worker {
     }
 }
 
-/// Nanoseconds of CPU that this process and its ended children have used: other load of the machine
-/// counts little.
+/// Returns the CPU time of this process and its exited children, in nanoseconds. Unlike wall time,
+/// it hardly depends on other load on the machine.
 fn cpu_ns() -> io::Result<f64> {
     let mut total = 0.0;
     for who in [UsageWho::RUSAGE_SELF, UsageWho::RUSAGE_CHILDREN] {

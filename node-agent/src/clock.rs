@@ -14,7 +14,7 @@ pub fn now() -> Timestamp {
 }
 
 /// Returns the nanoseconds since boot, the clock of kernel events. If the clock cannot be read,
-/// returns the largest value: capture then delays no event.
+/// returns the largest value, so that capture does not hold events back for sorting.
 pub fn boot_ns() -> u64 {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(u64::MAX, |now| {
         let seconds = u64::try_from(now.tv_sec()).unwrap_or_default();

@@ -101,10 +101,10 @@ fn cgroup_forbids_swapping() -> bool {
         .any(|cgroup| Path::new(&cgroup.pathname).ancestors().any(forbids))
 }
 
-/// Unmaps most of the second copy of each ring buffer. The kernel maps a ring buffer twice in a
-/// row, so that a record that wraps around can be read in one piece, and counts both copies as
-/// resident memory. Called before the capture is handed to another thread, which could drop the
-/// ring buffers meanwhile.
+/// Lowers the reported resident memory by unmapping most of the second copy of each ring buffer.
+/// The kernel maps a ring buffer twice in a row, so that a record that wraps around can be read in
+/// one piece, and counts both copies. Must be called before capture moves to another thread, which
+/// could drop the ring buffers meanwhile.
 pub(crate) fn unmap_ring_copies() {
     let Ok(page_bytes) = usize::try_from(procfs::page_size()) else {
         return;
@@ -132,8 +132,8 @@ fn addresses(text: &str) -> Option<Range<usize>> {
     Some(usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?)
 }
 
-/// Returns the addresses that are never read, if the line describes a ring buffer: a page with the
-/// position of the writer, and two copies of the data.
+/// If a line of /proc/self/maps describes a ring buffer, returns the part that is never read. Such
+/// a mapping consists of one page with the position of the writer, and two copies of the data.
 fn unused_part(line: &str, page_bytes: usize) -> Option<Range<usize>> {
     let mapping = line.strip_suffix("anon_inode:bpf-map")?;
     let (range, _) = mapping.split_once(&format!(" r--s {page_bytes:08x} "))?;

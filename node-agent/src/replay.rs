@@ -20,8 +20,8 @@ const BATCHES: usize = 8;
 /// The result of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replayed {
-    /// Events that were read. In older `.scap` files, most enter events are part of their exit
-    /// events.
+    /// Events that were read. In older `.scap` files, most enter events are merged into their exit
+    /// events, and are not counted separately.
     pub events: u64,
     /// Events that are missing in a `.tcap` file.
     pub dropped: u64,
@@ -125,6 +125,7 @@ fn read_ahead<T: Send>(
         let (to_evaluation, filled) = crossbeam_channel::bounded(BATCHES);
         let (to_reader, used) = crossbeam_channel::bounded(BATCHES);
         let reader = scope.spawn(move || {
+            // The reader fills `BATCHES` new batches, and after that the ones that come back.
             for mut batch in std::iter::repeat_with(Vec::new).take(BATCHES).chain(used) {
                 let has_more = read(&mut batch);
                 if to_evaluation.send(batch).is_err() || !has_more? {
@@ -147,7 +148,8 @@ fn read_ahead<T: Send>(
 mod tests {
     use super::*;
 
-    /// Reads the numbers from 1, one per batch. Both sides fail after the given number.
+    /// Passes the batches `[1]`, `[2]`, ... through `read_ahead`. Reading fails at the batch
+    /// `last_read`, and evaluation at `last_evaluated`. `expected` is the resulting error.
     #[track_caller]
     fn check(last_read: usize, last_evaluated: usize, expected: &str) {
         for threads in [1, 2] {

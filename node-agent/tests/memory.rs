@@ -11,8 +11,8 @@ use tiercel_agent::enrich::{Enricher, HostRecording, Options, ScannedProcess, Sn
 /// Processes of a large node.
 const PROCESSES: u32 = 10_000;
 
-/// The goal is 60 MiB for the whole agent with so many processes; this leaves the table a third of
-/// it.
+/// The whole agent should need at most 60 MiB with [`PROCESSES`] processes. This limit gives the
+/// process table a third of that.
 const BYTES_PER_PROCESS_MAX: usize = 2_000;
 
 static BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -36,7 +36,8 @@ unsafe impl GlobalAlloc for Weighing {
     }
 }
 
-/// What glibc takes for a piece of memory: a head of eight bytes, and all in steps of sixteen.
+/// Returns the bytes that glibc uses for an allocation: it adds an 8-byte header, and rounds up to
+/// a multiple of 16.
 fn taken(layout: Layout) -> usize {
     (layout.size() + 8).next_multiple_of(16).max(32)
 }
@@ -64,7 +65,7 @@ fn kernel_event(pid: u32, data: KernelEventData) -> KernelEvent {
     }
 }
 
-/// A worker in a pod: every fifty of them have a cgroup of their own.
+/// Returns a worker process in a pod. Each pod has fifty workers and its own cgroup.
 fn worker(pid: u32) -> TaskIdentity {
     let pod = pid / 50;
     TaskIdentity {
@@ -190,7 +191,7 @@ fn weigh_scanned() -> usize {
     (BYTES.load(Ordering::Relaxed) - before) / PROCESSES as usize
 }
 
-/// One test, because others beside it would be weighed too.
+/// All measurements are in one test, because the allocator would also count concurrent tests.
 #[test]
 fn ten_thousand_processes_leave_most_of_the_memory_to_others() {
     let (observed, scanned) = (weigh_observed(), weigh_scanned());

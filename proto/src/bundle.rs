@@ -22,12 +22,12 @@ const COMPRESSED_BYTES_MAX: usize = 180 << 10;
 /// Limit for a bundle before compression. All official rule files together have 140 kB.
 pub const BUNDLE_BYTES_MAX: u64 = 4 << 20;
 
-/// This text is signed together with the content, so that nothing else that the key has signed can
-/// pass for a bundle.
+/// Domain separator: this text is signed together with the content, so that a signature made for
+/// another purpose is never valid for a bundle.
 const PURPOSE: &[u8] = b"tiercel rule bundle\n";
 
-/// The bytes of an Ed25519 key in PKCS #8 before its 32 bytes of seed (RFC 8410, section 10.3). We
-/// write the format ourselves, because OpenSSL 3.0 does not read the one that ring generates.
+/// The PKCS #8 prefix that precedes the 32-byte seed of an Ed25519 key (RFC 8410, section 10.3). We
+/// encode keys ourselves, because OpenSSL 3.0 cannot read those that the `ring` crate generates.
 const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 /// Labels of a node.

@@ -290,7 +290,7 @@ mod tests {
             "7pSo2b9TNg1cedavCe7z-+7-1-42",
             "07pSo2b9TNg1cedavCe7z-7-1-42",
             "7pSo2b9TNg1cedavCe7z/7/1/42",
-            // The spool ID is one more than the largest.
+            // The spool ID is 2^128, which overflows 16 bytes by one.
             "7n42DGM5Tflk9n8mt7Fhc8-7-1-42",
         ];
         for text in wrong {

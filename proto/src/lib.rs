@@ -20,8 +20,8 @@ pub use envelope::{AlertId, Envelope, Generation, Lane, Sequence, SpoolId};
 pub use error::{ErrorCode, WireError};
 pub use truncate::{ALERT_BYTES_MAX, NAME_BYTES_MAX, TRUNCATED_FIELD};
 
-/// Limit for the description of a rule set, of which every member keeps several. The description of
-/// the default rules has 45 KiB.
+/// Size limit for the description of a rule set. Every cluster member stores several descriptions.
+/// The description of the default rules has 45 KiB.
 pub const RULES_BYTES_MAX: usize = 256 << 10;
 
 /// Messages and services of Tiercel's own protocols, version 1.

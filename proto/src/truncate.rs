@@ -1,6 +1,7 @@
 //! Truncation of alerts that are too large to store.
 //!
-//! Whoever causes an event chooses the size of its values, so a limit must never lose the alert.
+//! An attacker controls the size of the values in an event. Oversized alerts are therefore
+//! truncated, and never rejected.
 
 use prost::Message as _;
 
@@ -44,7 +45,8 @@ impl v1::Alert {
         self.truncate_names(&mut truncated);
         self.truncate_processes();
 
-        // Each round halves the limit for values, and finally the number of fields and tags.
+        // Each round halves the size limit for values. Once that limit is at its minimum, each
+        // round removes half of the fields and tags.
         let mut value_bytes_max = ALERT_BYTES_MAX / 2;
         while self.encoded_len() > alert_bytes_max(&truncated) {
             self.truncate_values(value_bytes_max, &mut truncated);
@@ -118,9 +120,9 @@ impl v1::Alert {
     }
 }
 
-/// Returns the limit for the encoded alert. Room for the list of truncated parts is left only if
-/// there are any, or an alert just below the limit would be truncated for a list that it does not
-/// need.
+/// Returns the limit for the encoded alert. Space for [`TRUNCATED_FIELD`] is reserved only once
+/// something has been truncated. Otherwise, an alert just below the limit would be truncated to
+/// make room for a field that it does not need.
 fn alert_bytes_max(truncated: &[String]) -> usize {
     if truncated.is_empty() {
         ALERT_BYTES_MAX
@@ -291,7 +293,7 @@ mod tests {
             "(output_fields)",
         );
 
-        // Processes are shortened without being named.
+        // Processes are truncated too, but are not listed as truncated.
         let long = || "é".repeat(9_000);
         let process = v1::Process {
             exe_path: long(),

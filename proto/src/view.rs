@@ -1,4 +1,4 @@
-//! Reads encoded alerts without copying their texts, for code that every alert passes.
+//! Reads encoded alerts without copying their texts. This is for hot paths that handle every alert.
 
 use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
@@ -108,13 +108,13 @@ fn field(bytes: &[u8]) -> Option<(&str, ValueView<'_>)> {
         }
         Some(())
     })?;
-    let [name, encoded] = parts;
+    let [name, encoded_value] = parts;
 
     // A text is borrowed, and any other value is decoded. If a value has several variants, the last
     // one counts, as always in protobuf.
-    let mut borrowed = None;
-    visit(encoded, |tag, _, bytes| {
-        borrowed = if tag == TEXT_TAG {
+    let mut borrowed_text = None;
+    visit(encoded_value, |tag, _, bytes| {
+        borrowed_text = if tag == TEXT_TAG {
             Some(text(bytes)?)
         } else {
             None
@@ -123,9 +123,9 @@ fn field(bytes: &[u8]) -> Option<(&str, ValueView<'_>)> {
     })?;
 
     let name = text(name)?;
-    let value = match borrowed {
+    let value = match borrowed_text {
         Some(text) => ValueView::Text(text),
-        None => ValueView::Other(v1::FieldValue::decode(encoded).ok()?.into()),
+        None => ValueView::Other(v1::FieldValue::decode(encoded_value).ok()?.into()),
     };
     Some((name, value))
 }

@@ -81,9 +81,9 @@ fn reads_through_other_paths_are_reported() {
     );
 }
 
-/// The inode of `secret`, which a rule names, passes to the file `other` and back to a new
-/// `secret`. Account tools do the same with `/etc/group` and `/etc/gshadow`, which they replace
-/// several times.
+/// A rule names the file `secret`. That file is deleted, and a new file `other` reuses its inode.
+/// Then `other` is deleted, and a new `secret` reuses the inode again. Account tools cause the same
+/// sequence when they replace `/etc/group` and `/etc/gshadow` several times.
 #[test]
 fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
     const TEST: &str = "inode-in-between";
@@ -109,9 +109,10 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
     );
     let test = AttackTest::start(TEST, Vec::new(), &rule, "first").unwrap();
 
-    // `take FILE` creates files until one has the inode. Without a journal, ext4 reuses an inode at
-    // once only within the second of its removal, so `free FILE` waits for the start of a second.
-    // The agent is stopped meanwhile, and sees the events only afterwards.
+    // `take FILE` creates files until one gets the inode of `secret`, and renames it to FILE. `free
+    // FILE` removes FILE at the start of a second, because ext4 without a journal reuses a freed
+    // inode immediately only within the same second. The agent is stopped during these steps, so it
+    // sees their events only afterwards.
     let script = format!(
         r#"cd {}; inode=$(stat -c %i secret); agent={}
         take() {{ for i in {{1..200}}; do : > $1$i; [ $(stat -c %i $1$i) != $inode ] || {{ mv $1$i $1; return; }}; done; false; }}

@@ -108,7 +108,8 @@ fn delayed_event_keeps_its_place() {
     );
 }
 
-/// ext4 gives the inode of a deleted file to the next new one.
+/// Returns whether the temporary directory is on ext4, which gives the inode of a deleted file to
+/// the next new file. Otherwise reports the test as skipped.
 pub(crate) fn reuses_inodes(test: &str) -> bool {
     let file_system = Command::new("stat")
         .args(["-f", "-c", "%T"])
@@ -122,7 +123,8 @@ pub(crate) fn reuses_inodes(test: &str) -> bool {
     file_system.starts_with(b"ext")
 }
 
-/// `First` shows that an inode was reused.
+/// The step `reused` triggers the rule `First` once an inode was really reused. It must not trigger
+/// `Run`, because the executed file only has the inode of the download.
 #[test]
 fn key_of_a_file_follows_a_rename_but_not_its_inode() {
     if !reuses_inodes("file-key") {

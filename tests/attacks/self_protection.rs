@@ -224,7 +224,7 @@ fn benign_accesses_trigger_no_alert() {
     let outputs: Vec<_> = alerts.iter().map(|alert| &alert["output"]).collect();
     assert_eq!(alerts.len(), 2, "{outputs:#?}");
     assert_eq!(alerts[0]["output_fields"]["file"], "mem");
-    // The parent may stop the agent, so the priority is only notice.
+    // This test is the agent's parent, which may stop the agent. So the SIGTERM is only a notice.
     assert_eq!(
         (&alerts[1]["rule"], &alerts[1]["priority"]),
         (&json!(SIGNAL), &json!("Notice")),
@@ -240,7 +240,8 @@ fn without_syscalls_only_signals_are_reported() {
     let Some(setup) = Setup::with_config(test, without_syscalls) else {
         return;
     };
-    // Alerts are in order: an alert about the open would precede that about the signal.
+    // Alerts arrive in order. If the open caused an alert, it would precede the alert about
+    // SIGSTOP.
     setup.python("open(f'/proc/{agent}/mem', 'r+b'); os.kill(agent, 19); os.kill(agent, 18)");
     setup.wait_for_alert(SIGNAL, "sent SIGSTOP");
     let rules: Vec<_> = setup
@@ -568,7 +569,7 @@ fn enforcement_denies_accesses_except_by_the_parent() {
         "{enter}; open('other', 'w'); open('rule.yaml'); os.kill(agent, 0); os.kill(agent, 1)"
     ));
 
-    // The rule file is not writable. The Debian package recognises the protection in this way.
+    // The rule file is not writable. The Debian package uses this test to detect enforcement.
     setup.shell(&format!(
         "[ ! -w {} ]",
         setup.scratch.join("rule.yaml").display()

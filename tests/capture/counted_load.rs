@@ -1,5 +1,5 @@
-//! Received and dropped events together are exactly the system calls made by programs with a known
-//! number of calls, under the official rules.
+//! Runs programs that make a known number of system calls, under the official rules. The received
+//! and the dropped events must add up to exactly that number.
 //!
 //! The default counts are small; `TIERCEL_LOAD_FULL=1` runs 2,000,000 opens, 5,000 forks with exec
 //! and 50,000 connections.
@@ -34,12 +34,15 @@ const COUNTED_RULE: &str = "
 /// Time limit of a load, and of the start of a program.
 const LOAD_LIMIT: Duration = Duration::from_secs(120);
 
-/// Load with the expected number of events, in the bulk class and in the others.
+/// A program that makes a known number of system calls.
 struct Load {
     name: &'static str,
+    /// How often the program repeats its operation.
     count: u64,
     program: StaticProgram,
+    /// Expected number of all events other than opens.
     rare: u64,
+    /// Expected number of open events, which have the class bulk.
     bulk: u64,
 }
 
@@ -74,8 +77,7 @@ fn every_call_is_received_or_counted_as_dropped() {
     }
 }
 
-/// Returns the loads with their expected numbers of events: `bulk` in the bulk class, which has the
-/// opens, and `rare` in the other classes.
+/// Returns the loads, each with the number of events that it must cause.
 fn loads(scratch: &Scratch) -> [Load; 3] {
     let is_full = std::env::var_os("TIERCEL_LOAD_FULL").is_some();
     let [opens, execs, connections] = if is_full {
@@ -143,7 +145,8 @@ fn run(load: Load, agent: &Agent, scope: &Scope, scratch: &Scratch) {
         rare + bulk,
         "{name}: captured events"
     );
-    // While the bulk ring buffer is nearly full, a few opens use the reserve in another one.
+    // Up to 1% of the opens may count as another class: while the bulk ring buffer is nearly full,
+    // a few opens use the reserve of another ring buffer.
     assert!(
         (bulk - bulk / 100..=bulk).contains(&counts.captured_bulk),
         "{name}: bulk events"

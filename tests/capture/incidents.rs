@@ -20,8 +20,8 @@ const RULES: &str = "
   priority: WARNING
 ";
 
-/// Each step is a finding: in the shell, twelve shells below it, and in a daemon whose parents have
-/// exited.
+/// An SSH session that causes three findings: in the login shell, in a shell nested twelve levels
+/// deep, and in a daemon whose parents have exited.
 const SESSION: &str = r#"
 nest() { if [ $1 = 0 ]; then : > step-nested; else bash -c "nest $(($1 - 1)); true"; fi; }; export -f nest
 cd "${0%/*}/steps"; : > step-first; nest 12

@@ -121,35 +121,35 @@ fn every_member_shows_who_started_a_process() {
 
         // The parents lead from the alerted `cat` through the second shell to the server.
         let alerted = usize::try_from(tree["alerted"].as_u64().unwrap()).unwrap();
-        assert_eq!(
-            (&*processes[alerted].1, processes[alerted].2),
-            ("cat /etc/passwd", 1)
-        );
-        let shell = usize::try_from(processes[alerted].0.unwrap()).unwrap();
+        let parent_of = |index: usize| processes[index].0;
+        let command_of = |index: usize| processes[index].1.as_str();
+        let alert_count = processes[alerted].2;
+        assert_eq!((command_of(alerted), alert_count), ("cat /etc/passwd", 1));
+        let shell = usize::try_from(parent_of(alerted).unwrap()).unwrap();
         assert!(
-            processes[shell].1.starts_with("sh -c cat /etc/passwd"),
+            command_of(shell).starts_with("sh -c cat /etc/passwd"),
             "{processes:#?}"
         );
-        let server = usize::try_from(processes[shell].0.unwrap()).unwrap();
+        let server = usize::try_from(parent_of(shell).unwrap()).unwrap();
         assert!(
-            processes[server].1.starts_with("sh -c sh -c"),
+            command_of(server).starts_with("sh -c sh -c"),
             "{processes:#?}"
         );
         assert!(
-            processes[server].0.is_some(),
+            parent_of(server).is_some(),
             "the runtime started the container"
         );
 
         // The tree also has the later `cat`, below the second shell.
-        let other = processes
+        let (later_cat_parent, ..) = processes
             .iter()
             .find(|(_, command, _)| command == "cat /etc/group")
             .unwrap();
         // Some shells replace the subshell by its last command.
-        let starter = usize::try_from(other.0.unwrap()).unwrap();
-        let is_known = starter == shell || processes[starter].0 == Some(shell as u64);
+        let starter = usize::try_from(later_cat_parent.unwrap()).unwrap();
+        let is_below_shell = starter == shell || parent_of(starter) == Some(shell as u64);
         assert!(
-            is_known,
+            is_below_shell,
             "the shell that has exited is missing: {processes:#?}"
         );
 

@@ -31,12 +31,13 @@ const PENDING: u64 = 300;
 /// Alerts added afterwards.
 const LATER: u64 = 20;
 
-/// Makes an alert as long as a typical real one, which contains it twice.
+/// Length of the request URI in an event. An alert contains the URI twice, which makes it as large
+/// as a typical real alert.
 const URI_BYTES: usize = 600;
 
 const SPOOL_BYTES: &str = "1MiB";
 
-/// Several times the spool.
+/// Size of the disk for the spool, several times [`SPOOL_BYTES`].
 const DISK_BYTES: u64 = 4 << 20;
 
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
@@ -61,7 +62,7 @@ enum Damage {
     Unreadable,
     /// The disk is full until the agent has run for a while.
     FullDisk,
-    /// None: the disk has free space again, which the previous run may not have detected.
+    /// No damage. This case follows `FullDisk`, whose agent may not have noticed the free space.
     None,
     /// All files are deleted.
     Wiped,
@@ -88,7 +89,7 @@ fn damaged_spool_loses_only_reported_alerts() {
     // If mounts are possible, the spool gets a small disk of its own, which the test can fill.
     let disk = match Network::missing_requirement() {
         None => {
-            // No hosts, only private mounts.
+            // A network without hosts is created only for its private mount namespace.
             let _lan = Network::create(0, scratch.path()).unwrap();
             Some(SmallDisk::mount(&spool, DISK_BYTES).unwrap())
         }
@@ -160,7 +161,7 @@ impl Setup<'_> {
     fn run(&mut self, damage: Damage) {
         // While the cluster is down, the alerts stay in the spool.
         self.cluster.node_mut(0).kill().unwrap();
-        let first = self.events + 1;
+        let first_event = self.events + 1;
         self.send_events(PENDING);
         match damage {
             Damage::FlippedBit => self.agent.kill().unwrap(),
@@ -191,7 +192,7 @@ impl Setup<'_> {
             twice.is_empty(),
             "{damage:?}: counted more than once: {twice:?}"
         );
-        let missing: Vec<u64> = (first..=self.events)
+        let missing: Vec<u64> = (first_event..=self.events)
             .filter(|number| !seen.contains_key(number))
             .collect();
         println!(
@@ -199,7 +200,7 @@ impl Setup<'_> {
             missing.len()
         );
         assert!(
-            missing.iter().all(|number| *number < first + PENDING),
+            missing.iter().all(|number| *number < first_event + PENDING),
             "{damage:?}: lost after the restart: {missing:?}"
         );
 
@@ -217,12 +218,15 @@ impl Setup<'_> {
 
         // The agent reports each lost alert, except that it cannot know what deleted files
         // contained.
-        let known = if damage == Damage::Wiped {
+        let expected_reported = if damage == Damage::Wiped {
             0
         } else {
             missing.len() as u64
         };
-        assert_eq!(reported, known, "{damage:?}: missing {missing:?}");
+        assert_eq!(
+            reported, expected_reported,
+            "{damage:?}: missing {missing:?}"
+        );
         let counters = self.cluster.get(0, "/api/v1/counters").unwrap();
         let dropped: u64 = counters["dropped"]
             .as_object()

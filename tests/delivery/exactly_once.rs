@@ -32,11 +32,12 @@ const EVENTS: u64 = 10_000;
 /// Events per command to the program.
 const CHUNK: u64 = 500;
 
-/// The agent is killed during the chunk after this number of events.
+/// The agent is killed during the chunk that follows this number of events.
 const AGENT_KILLED_AFTER: u64 = 3_000;
 
-/// The aggregator is killed during the first of these chunks and restarted after the second.
+/// The aggregator is killed during the chunk that follows this number of events.
 const AGGREGATOR_KILLED_AFTER: u64 = 6_000;
+/// The aggregator is restarted at the end of the chunk that follows this number of events.
 const AGGREGATOR_RESTARTED_AFTER: u64 = 8_000;
 
 /// Number of events of a chunk before the kill.
@@ -195,7 +196,7 @@ fn wait_for_accepted(cluster: &Cluster, count: u64) {
 /// Checks that the cluster has counted each event once, except for events that the killed agent had
 /// not spooled yet.
 fn check_sums(cluster: &Cluster, agent: &Agent) {
-    let agent_sums = wait_until_acked(agent);
+    let second_run = wait_until_acked(agent);
     let counters = cluster.get(0, "/api/v1/counters").unwrap();
     println!("cluster: {counters}");
     let accepted = counters["accepted"].as_u64().unwrap();
@@ -244,14 +245,14 @@ fn check_sums(cluster: &Cluster, agent: &Agent) {
         .filter(|event| !seen.contains_key(event))
         .collect();
     // The counters of the agent cover only its second run.
-    let first_run = accepted - agent_sums.spooled;
+    let spooled_by_first_run = accepted - second_run.spooled;
     println!(
         "events {EVENTS} = counted {counted} + in memory of the killed agent {}",
         unseen.len()
     );
     println!(
-        "counted {accepted} = spooled by the first run {first_run} + by the second run {}",
-        agent_sums.spooled
+        "counted {accepted} = spooled by the first run {spooled_by_first_run} + by the second run {}",
+        second_run.spooled
     );
     assert_eq!(counted + unseen.len() as u64, EVENTS);
 
@@ -263,7 +264,10 @@ fn check_sums(cluster: &Cluster, agent: &Agent) {
     );
 
     // The second run can have found in the spool only what the first run had written.
-    assert!(agent_sums.recovered <= first_run, "{agent_sums:?}");
+    assert!(
+        second_run.recovered <= spooled_by_first_run,
+        "{second_run:?}"
+    );
 }
 
 /// Spool counters of the second run of the agent.

@@ -138,7 +138,7 @@ impl Target {
 
             let mut streams = Vec::new();
             for _ in 0..requests.count {
-                // The server limits the streams, and then no further one becomes ready.
+                // Once the server's stream limit is reached, no further stream becomes ready.
                 let ready = futures::future::poll_fn(|context| client.poll_ready(context));
                 if !matches!(timeout(PATIENCE / 20, ready).await, Ok(Ok(()))) {
                     break;
@@ -281,7 +281,8 @@ impl<'a> Victim<'a> {
         let (_, permitted) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
         setrlimit(Resource::RLIMIT_NOFILE, permitted, permitted).unwrap();
 
-        // The peak of the start, and of the first login, is not caused by an attack.
+        // Startup and the first login cause memory peaks that must not count as an attack. So log
+        // in once, and then reset the peak by writing 5 to `clear_refs`.
         check_service();
         std::fs::write(format!("/proc/{pid}/clear_refs"), "5").unwrap();
         Self {
@@ -446,8 +447,8 @@ fn api_withstands_hostile_clients() {
 
     aggregator.attack(|victim| {
         let http2 = Target::with_tls(address, &aggregator.anonymous, "h2");
-        // These are `count` logins on each connection, whose bodies of 240 KiB never end. The first
-        // argument of `begin_streams` is the number of connections.
+        // Returns `count` login requests for one connection. Each has a body of 240 KiB that never
+        // ends. The first argument of `begin_streams` below is the number of connections.
         let logins = |count| {
             Streams::posting(
                 count,

@@ -225,9 +225,10 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
     // The canary is back at version 1.
     fleet.wait_for_versions([1, 1, 2]);
     detect(&canary, "First", &scope);
-    let flood = alerts(&canary, "Every open");
+    let alerts_at_withdrawal = alerts(&canary, "Every open");
 
-    // The good version 4 reaches all agents, also `gpu` once version 2 is withdrawn.
+    // The good version 4 reaches all agents. `gpu` gets it because version 2, the bundle of the GPU
+    // pool, is rolled back.
     fleet.run(
         "rule Second > rules/b.yaml; tiercelctl rules push rules --canary canary=true --trial 1s",
     );
@@ -238,7 +239,7 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
     // Only the canary ever ran the bad rule, and it has had no such alert since the withdrawal.
     assert_eq!(
         [&canary, &web, &gpu].map(|agent| alerts(agent, "Every open")),
-        [flood, 0, 0]
+        [alerts_at_withdrawal, 0, 0]
     );
     assert_eq!(
         metric_sum(
@@ -372,7 +373,7 @@ fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
     );
 }
 
-/// Uploads `$file` to `$repository` as falcoctl does, with the header `$login`.
+/// Uploads `$file` to `$repository` as falcoctl does. `$login` is the authorization header.
 const UPLOAD: &str = r#"
 send() { curl -fsS --noproxy '*' -H "Authorization: $login" "$@"; }
 blob() {
@@ -387,7 +388,7 @@ echo "{\"schemaVersion\": 2, \"config\": $(blob config config.v1+json), \"layers
 send -T manifest -H 'Content-Type: application/vnd.oci.image.manifest.v1+json' "$repository/manifests/5"
 "#;
 
-/// As ghcr.io, the registry requires a token and redirects downloads to another host.
+/// Like ghcr.io, the test registry requires a token and redirects downloads to another host.
 #[test]
 fn artifact_of_falcoctl_is_pulled_from_a_registry() {
     if Command::new("docker-registry")
@@ -614,8 +615,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     agent.restart().unwrap();
     detect(&agent, "Newer", &scope);
     wait_for_state(&agent, "the last copy is active: failed to pull");
-    // If the first heartbeat preceded the failure, the cluster records the change only 10 s after
-    // that one.
+    // The cluster may show the failure late: if the first heartbeat was sent before the failure,
+    // the change is recorded only 10 s after that heartbeat.
     let agents = || fleet.run("tiercelctl agents list");
     assert!(
         wait_for("the cluster", LIMIT, || agents()
@@ -647,8 +648,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         "{doctor:?}"
     );
 
-    // When the registry returns, that agent pulls the rules and reports what its settings name in
-    // vain, also after a restart.
+    // When the registry returns, the agent `second` pulls the rules. It reports the missing file,
+    // rule and tag that its settings name, even after a restart.
     let _registry = start_registry();
     detect(&new, "Newer", &scope);
     wait_for_state(&new, "no artifact contains absent.yaml");

@@ -58,20 +58,23 @@ const RULES: &str = "
 const RING: &str = "256KiB";
 
 const PROBES: [&str; 4] = ["Probe ptrace", "Probe bpf", "Probe module", "Probe mount"];
-/// Rounds with one probe of each kind.
+/// Number of rounds of the victim. Each round makes every privileged system call once.
 const ROUNDS: u64 = 25;
 const EXECS_PER_ROUND: u64 = 40;
 
-/// Size of the storm: processes that open files, opens per process; processes that fork, forks per
-/// process.
+/// Number of storm processes that open files.
 const OPENERS: u64 = 3;
+/// Opens per such process.
 const OPENS: u64 = 400_000;
+/// Number of storm processes that fork.
 const FORKERS: u64 = 2_000;
+/// Forks per such process.
 const FORKS: u64 = 4;
 /// Limit for concurrent processes of the storm, if the pids controller is available.
 const PROCESSES_MAX: &str = "256";
 
-/// The execs of the victim meanwhile do not fit into the critical ring buffer.
+/// How long detection is paused. In this time, the victim makes more execs than the critical ring
+/// buffer holds.
 const DETECTION_PAUSE: Duration = Duration::from_secs(2);
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -145,7 +148,7 @@ fn below(scope: &Scope, name: &str) -> Option<Scope> {
     };
     let directory = directory.join(name);
     std::fs::create_dir(&directory).ok()?;
-    // Only if the controller is enabled for this cgroup.
+    // Limit the processes of the storm, if the pids controller is enabled for its cgroup.
     if name == "stormy" && directory.join("pids.max").exists() {
         std::fs::write(directory.join("pids.max"), PROCESSES_MAX).unwrap();
     }

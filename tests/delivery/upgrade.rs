@@ -91,7 +91,7 @@ impl Setup {
         let len = |list: &Value| list.as_array().map_or(0, Vec::len);
         let is_complete = get("/api/v1/counters")["accepted"].as_u64() >= Some(self.alerts)
             && get("/api/v1/notifications")["total"].as_u64() >= Some(self.alerts);
-        // Both were created after the first alert.
+        // The silence and the acknowledgement do not exist yet when the first alert is checked.
         let has_decisions = len(&get("/api/v2/silences")) == 1
             && get("/api/v1/findings?status=acknowledged")["total"] == 1;
         is_complete && (has_decisions || self.alerts == 1)

@@ -1,4 +1,5 @@
-//! Planted faults appear in all places within a minute, go after their repair, and cost no alert.
+//! An injected fault is shown everywhere within a minute, disappears after its repair, and loses no
+//! alert.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -18,8 +19,8 @@ use tiercel_tests::harness::{
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Each is the path of a receiver and of an archive, with a part of the reason. Nothing listens for
-/// the first.
+/// Pairs of a fault to simulate and a part of the reason that the cluster must show. The fault is
+/// the end of a receiver's URL path, except that `refused` uses a port without a listener.
 const FAULTS: [(&str, &str); 5] = [
     ("refused", "refused"),
     ("400", "400"),
@@ -56,27 +57,27 @@ fn answer(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
         .take_while(|line| !line.is_empty())
         .collect();
     let path = head.first()?.split([' ', '/']).nth(2)?;
-    let mut body = vec![
-        0;
-        head.iter()
-            .find_map(|line| line.strip_prefix("content-length: "))?
-            .parse()
-            .ok()?
-    ];
+    let content_length: usize = head
+        .iter()
+        .find_map(|line| line.strip_prefix("content-length: "))?
+        .parse()
+        .ok()?;
+    let mut body = vec![0; content_length];
     reader.read_exact(&mut body).ok()?;
     let rule = serde_json::from_slice::<Value>(&body).ok()?["rule"]
         .as_str()?
         .to_owned();
 
     let mut server = server.lock().unwrap();
-    let status = match (server.is_repaired, path.split('-').nth(1)?) {
+    let fault = path.split('-').nth(1)?;
+    let status = match (server.is_repaired, fault) {
         (true, _) if server.rejects_poison && rule == "Poison" => "400",
         (true, _) => "200",
         (false, fault) => fault,
     };
-    server
-        .stored
-        .extend((status == "200").then(|| (path.to_owned(), rule)));
+    if status == "200" {
+        server.stored.push((path.to_owned(), rule));
+    }
     drop(server);
 
     // To hang, wait until the client closes the connection.
@@ -150,7 +151,8 @@ fn check(
     Ok(())
 }
 
-/// Checks that all components have this state and an alert about it.
+/// Waits until each component has its expected state and an alert about it. A component is given as
+/// (member to ask, name, state, part of the reason).
 #[track_caller]
 fn expect(cluster: &Cluster, components: &[(usize, String, &str, &str)]) {
     let mut pending: Vec<_> = components.iter().collect();

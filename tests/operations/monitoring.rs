@@ -27,8 +27,8 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/prometheus")
 }
 
-/// Returns all metrics used in the rules, and those used with `increase`; `pattern` selects those
-/// of one program.
+/// Returns two sets of metrics that match `pattern`: all that the alerting rules use, and those
+/// that the rules pass to `increase`.
 fn used_metrics(pattern: &str) -> [BTreeSet<String>; 2] {
     let rules = fs::read_to_string(directory().join("tiercel-rules.yaml")).unwrap();
     let end = Regex::new("labels:|record:").unwrap();
@@ -221,8 +221,8 @@ fn has_data(prometheus: SocketAddr, query: &str) -> bool {
     }
 }
 
-/// Starts a cluster with a receiver that works, one that rejects notifications, one that is
-/// unreachable, one that hangs at `silent`, and an archive.
+/// Starts a cluster with five receivers: one works, one rejects notifications, one is unreachable,
+/// one hangs, and one is an archive. `silent` is the address of a server that never answers.
 fn start_cluster(
     scratch: &Scratch,
     pki: &Pki,
@@ -303,7 +303,7 @@ fn cause_alerts(cluster: &Cluster, number: usize) {
         });
         assert_eq!(cluster.post_alert(0, &alert).unwrap(), 200);
     }
-    // Without TLS.
+    // The aggregator rejects this connection, because it does not use TLS.
     drop(get(cluster.ingest_addresses()[0], "/"));
 }
 

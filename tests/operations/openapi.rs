@@ -6,8 +6,8 @@ use serde_json::json;
 use tiercel_tests::harness::{Cluster, ClusterSetup, Pki, Scratch, WebhookReceiver, skip, tool};
 use tiercel_tls::Role;
 
-/// The stream never ends. `TIERCEL_SCHEMATHESIS` adds options, such as
-/// `--max-examples 500 --seed 7`.
+/// Options of Schemathesis. `/api/v1/stream` is excluded, because its response never ends.
+/// `TIERCEL_SCHEMATHESIS` adds options, such as `--max-examples 500 --seed 7`.
 const OPTIONS: &str = "--checks not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance \
     --phases fuzzing --max-examples 10 --seed 1 --suppress-health-check all --request-timeout 60 --no-shrink \
     --warnings off --exclude-path /api/v1/stream";

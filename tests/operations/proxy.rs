@@ -1,4 +1,4 @@
-//! The web UI without TLS: a port of its own for proxies, and a redirect on the other one.
+//! Plain HTTP for the web UI: proxies have a separate port, and the TLS port redirects to HTTPS.
 
 use std::process::Command;
 use std::time::Duration;

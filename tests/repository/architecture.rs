@@ -131,7 +131,7 @@ const RULES: &[Rule] = &[
             "aggregator/config",
             "aggregator/history",
         ],
-        // Sets its log level.
+        // This file only sets the log level of openraft.
         except: &["aggregator/src/cli/mod.rs"],
         words: &["openraft::", "use openraft", "openraft.workspace"],
     },
@@ -357,16 +357,19 @@ fn crates_depend_only_on_those_below_them() {
             .skip_while(|line| *line != "[dependencies]")
             .skip(1);
         let section = section.take_while(|line| !line.starts_with('['));
-        let for_tests = section
+        let test_only_dependency = section
             .clone()
             .find(|line| line.starts_with("proptest") || line.starts_with("expect-test"));
-        assert_eq!(for_tests, None, "move it to [dev-dependencies] of {member}");
-        let ours = section.filter_map(|line| line.strip_prefix("tiercel-"));
-        let ours: Vec<String> = ours
+        assert_eq!(
+            test_only_dependency, None,
+            "move it to [dev-dependencies] of {member}"
+        );
+        let workspace_crates = section.filter_map(|line| line.strip_prefix("tiercel-"));
+        let workspace_crates: Vec<String> = workspace_crates
             .filter_map(|rest| rest.split(['.', ' ']).next())
             .map(str::to_owned)
             .collect();
-        direct.insert(name.clone(), ours);
+        direct.insert(name.clone(), workspace_crates);
         names.insert(member, name);
     }
 
@@ -400,7 +403,8 @@ fn crates_depend_only_on_those_below_them() {
 /// Limit for the source files in a folder.
 const FILES_MAX: usize = 20;
 
-/// Folders with one file for each of many like things.
+/// Folders that may exceed [`FILES_MAX`], because they are flat lists, such as one file per
+/// command.
 const LISTS: [&str; 4] = [
     "aggregator/web/src/components",
     "aggregator/api/src/v1",

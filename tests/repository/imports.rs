@@ -140,7 +140,7 @@ struct Import {
     place: String,
 }
 
-/// Where one module first imports one of its siblings.
+/// Maps each pair of sibling modules (importer, imported) to the file and line of the first import.
 type Graph<'a> = BTreeMap<(&'a str, &'a str), &'a str>;
 
 /// Returns the shortest circle between the children of each module. Files of one folder may import
@@ -234,18 +234,20 @@ fn imports(source: &Path) -> Vec<Import> {
                 shown.display(),
                 code[..tree.start()].matches('\n').count() + 1
             );
-            let is_at_top = found.get(1).is_some() && !found[0].starts_with(' ');
+            let is_top_level_use = found.get(1).is_some() && !found[0].starts_with(' ');
             for (path, name) in flatten(tree.as_str()) {
                 let to = absolute(&from, &path);
 
                 // Skip imports from other crates.
-                if !is_module(&to[..to.len().min(from.len() + 1)])
-                    && !["crate", "super"].contains(&path[0])
-                {
+                let starts_at_child = is_module(&to[..to.len().min(from.len() + 1)]);
+                let starts_at_ancestor = ["crate", "super"].contains(&path[0]);
+                if !starts_at_child && !starts_at_ancestor {
                     continue;
                 }
-                if is_at_top && !is_module(&[&from[..], &[name.to_owned()]].concat()) {
-                    aliases.insert([&from[..], &[name.to_owned()]].concat(), to.clone());
+
+                let alias = [&from[..], &[name.to_owned()]].concat();
+                if is_top_level_use && !is_module(&alias) {
+                    aliases.insert(alias, to.clone());
                 }
                 imports.push(Import {
                     from: from.clone(),

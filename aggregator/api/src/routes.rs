@@ -37,7 +37,7 @@ const PUT: Method = Method::PUT;
 const PATCH: Method = Method::PATCH;
 const DELETE: Method = Method::DELETE;
 
-/// Our own API, by its tags in the OpenAPI document.
+/// The endpoints of our own API, grouped by their tags in the OpenAPI document.
 pub(crate) fn v1() -> Vec<Endpoint> {
     let tags = [
         ("alerts", alerts()),
@@ -617,7 +617,8 @@ pub(crate) fn router(api: &Arc<Api>) -> Router {
         }
     }
 
-    // A layer applies only to the routes before it, so a quarantined node still serves the rest.
+    // A layer applies only to the routes that were added before it. So a quarantined node still
+    // serves the probes and the web UI.
     let require_no_quarantine =
         map_request_with_state(api.clone(), readiness::require_no_quarantine);
     router

@@ -260,9 +260,8 @@ impl Config {
     }
 }
 
-/// Reads the sections that all members share, and ignores all others. With errors in the section of
-/// a receiver, for example because this node lacks a file, the rest of the configuration can be
-/// used.
+/// Reads the sections that all members share, and ignores all others. An error in one receiver,
+/// such as a file that this node lacks, leaves the rest of the configuration usable.
 pub fn read_shared(
     file: &str,
     text: &str,

@@ -103,11 +103,11 @@ impl SharedConfig {
         let body = message.encode_to_vec();
         let alert = Alert::try_from(message)?;
 
-        // The name of a client of the HTTP input is only its address, which may be that of a proxy.
-        // It is therefore part of the identity only if the alert names no host.
-        let is_named = sender.kind == SenderKind::Agent || alert.hostname.is_empty();
+        // For the HTTP input, the sender's name is only an address, possibly that of a proxy. So
+        // this name identifies the alert only if the alert has no host name.
+        let uses_sender_name = sender.kind == SenderKind::Agent || alert.hostname.is_empty();
         let kind = sender.kind.name();
-        let name = if is_named { &*sender.name } else { "" };
+        let name = if uses_sender_name { &*sender.name } else { "" };
         let Identity {
             resource,
             fingerprint,

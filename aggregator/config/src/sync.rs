@@ -17,8 +17,8 @@ use tracing::{debug, error, info, warn};
 
 use crate::{Config, ConfigStatus, CurrentConfig, SharedConfig};
 
-/// How often the file is read, and unusable receivers are tried again. A change is used when the
-/// file was the same twice, because editors do not write it at once.
+/// How often the file is read, and unusable receivers are tried again. A changed file is used only
+/// when two reads in a row agree, because an editor may still be writing it.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How often a changed file is submitted while there is no leader, for example after a start.
@@ -47,7 +47,7 @@ pub fn start(
         file: file.to_owned(),
         keys: config.keys.clone(),
         text: config.text.clone(),
-        is_read: true,
+        is_parsed: true,
         unsubmitted: Some(config.shared.clone()),
     };
 
@@ -144,11 +144,11 @@ pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: 
     };
 
     let errors = errors.lines();
-    let before = std::mem::replace(&mut current.status().errors, errors.clone());
-    // A version that cannot be read at all is from a newer release, so there is nothing to switch
-    // to.
-    let is_used = config.is_none() || current.status().version == number;
-    if is_used && before == errors && !is_reload {
+    let previous_errors = std::mem::replace(&mut current.status().errors, errors.clone());
+    // `config` is `None` if the version is from a newer release, and cannot be read at all.
+    let has_new_version = config.is_some() && current.status().version != number;
+    let has_new_errors = previous_errors != errors;
+    if !has_new_version && !has_new_errors && !is_reload {
         return;
     }
 
@@ -174,7 +174,7 @@ struct FileWatcher {
     keys: KeyHashes,
     text: String,
     /// Whether `text` has been parsed without errors, and its warnings have been logged.
-    is_read: bool,
+    is_parsed: bool,
     /// The shared sections, until the cluster has received them.
     unsubmitted: Option<Arc<SharedConfig>>,
 }
@@ -206,7 +206,7 @@ impl FileWatcher {
             Ok(text) if text == self.text => {}
             Ok(text) => {
                 self.text = text;
-                self.is_read = false;
+                self.is_parsed = false;
                 self.unsubmitted = None;
                 // An editor may still be writing, so the text is used only if the next check finds
                 // it unchanged. SIGHUP says that the file is complete.
@@ -215,7 +215,7 @@ impl FileWatcher {
                 }
             }
             Err(error) => {
-                self.is_read = false;
+                self.is_parsed = false;
                 return self.reject(vec![format!(
                     "failed to read {}: {error}",
                     self.file.display()
@@ -223,7 +223,7 @@ impl FileWatcher {
             }
         }
 
-        if !self.is_read {
+        if !self.is_parsed {
             self.read().await;
         }
         if let Some(config) = self.unsubmitted.take()
@@ -246,7 +246,7 @@ impl FileWatcher {
             Err(_) => return,
         };
 
-        self.is_read = true;
+        self.is_parsed = true;
         self.current.status().file_errors.clear();
         config.log_warnings();
 
@@ -287,7 +287,8 @@ impl FileWatcher {
 
         if !is_known {
             if !has_version && self.cluster.leads().is_err() {
-                // The first version is the file of the first leader.
+                // The first leader submits the first version from its own file. Other nodes wait
+                // for it.
                 return false;
             }
 

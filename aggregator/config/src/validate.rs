@@ -35,15 +35,17 @@ const fn seconds(seconds: u64) -> TimeSpan {
 }
 
 const SHORTEST: TimeSpan = TimeSpan(Duration::from_millis(1));
-/// Findings are kept in memory for twice the longest window or interval.
+/// Limit for windows and intervals. It bounds memory, because findings are kept for twice as long
+/// as their window or interval.
 const LONGEST: TimeSpan = seconds(24 * 3600);
 const WINDOWS: RangeInclusive<TimeSpan> = SHORTEST..=LONGEST;
 
 /// The defaults of heartbeat and election timeout are long, because an unnecessary election costs
 /// more than a late one: a slow fsync or a busy machine must not cause one.
 const HEARTBEAT_INTERVAL_DEFAULT: TimeSpan = TimeSpan(Duration::from_millis(250));
-/// The lease of a leader is half of the longest election timeout. Between the end of the lease and
-/// the shortest timeout, a vote must reach two disks before the next node becomes a candidate.
+/// The default must be well above the leader's lease, which is half of the longest election
+/// timeout. A vote needs the time in between to reach two disks, before another node becomes a
+/// candidate.
 const ELECTION_TIMEOUT_MIN_DEFAULT: TimeSpan = seconds(2);
 const ELECTION_TIMEOUT_MAX_DEFAULT: TimeSpan = seconds(3);
 /// An election timeout must outlast some lost heartbeats.
@@ -61,9 +63,8 @@ const RATE_LIMIT_DEFAULT: u32 = 60;
 const SUMMARY_INTERVAL_DEFAULT: TimeSpan = seconds(60);
 
 const OFFLINE_AFTER_DEFAULT: TimeSpan = seconds(60);
-/// A healthy agent can be silent for 45 seconds: it notices after 25 seconds that its aggregator
-/// has failed, may try another failed one for 10, and sent its last heartbeat up to 10 seconds
-/// before.
+/// A healthy agent can be silent for 45 seconds: 10 between heartbeats, 25 to notice that its
+/// aggregator has failed, and 10 to try a second failed aggregator.
 const OFFLINE_AFTER_MIN: TimeSpan = seconds(45);
 
 /// The first finding of a group is sent at once, because every delay helps an attacker.
@@ -72,7 +73,7 @@ const GROUP_INTERVAL_DEFAULT: TimeSpan = seconds(300);
 const REPEAT_INTERVAL_DEFAULT: TimeSpan = seconds(4 * 3600);
 const ROUTE_DEPTH_MAX: usize = 16;
 /// Properties that an alert gets only after routing, so that conditions of routes cannot test them.
-const RESULTS: [&str; 3] = ["outcome", "notified", "fingerprint"];
+const ROUTING_RESULTS: [&str; 3] = ["outcome", "notified", "fingerprint"];
 const RESOLVE_TIMEOUT_DEFAULT: TimeSpan = seconds(300);
 
 /// Each backup needs memory for a copy of the whole state.
@@ -313,22 +314,22 @@ fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
     );
 
     let timeout = raw.election_timeout;
-    let place = timeout.min.clone().or_else(|| timeout.max.clone());
+    let configured_key = timeout.min.clone().or_else(|| timeout.max.clone());
     let TimeSpan(min) = document.in_range(timeout.min, SHORTEST.., ELECTION_TIMEOUT_MIN_DEFAULT);
     let TimeSpan(max) = document.in_range(timeout.max, SHORTEST.., ELECTION_TIMEOUT_MAX_DEFAULT);
 
     // The timeouts are compared only if one of them is configured. Errors are shown at that key.
-    if let Some(place) = place {
+    if let Some(configured_key) = configured_key {
         if min >= max {
             document.error(
-                &place,
+                &configured_key,
                 "`min` must be below `max`, or all nodes become candidates at the same time",
             );
         }
         if min < interval * HEARTBEATS_PER_ELECTION_MIN {
             let message =
                 format!("`min` must be at least {HEARTBEATS_PER_ELECTION_MIN} heartbeat intervals");
-            document.error(&place, message);
+            document.error(&configured_key, message);
         }
     }
 
@@ -473,8 +474,8 @@ fn route(
         ),
         labels: match raw.group_by {
             None => parent.labels.clone(),
-            // `...` means all labels, as in Alertmanager, and no two findings are equal in all of
-            // them.
+            // As in Alertmanager, `...` groups by all labels. Each finding is then a group of its
+            // own, so grouping is turned off.
             Some(labels) if labels.iter().any(|label| label.value == "...") => None,
             Some(names) => Some(labels(&names, document)),
         },
@@ -539,7 +540,7 @@ fn condition(
     if let Some(field) = condition
         .fields()
         .iter()
-        .find(|field| RESULTS.contains(&field.name()))
+        .find(|field| ROUTING_RESULTS.contains(&field.name()))
     {
         document.error(
             text,

@@ -31,7 +31,7 @@ const RANGE_MS: u64 = 30 * 24 * 3_600_000;
 /// Repetitions of each search, with different values, unless given as argument.
 const REPETITIONS: u64 = 40;
 
-/// The slowest of twenty searches may take this long.
+/// The goal for the 95th percentile of the search time.
 const GOAL: Duration = Duration::from_millis(300);
 
 /// Fills a history, and prints how long lists, histograms and facets take with various conditions.
@@ -164,7 +164,8 @@ fn main() {
 
 /// Returns a random alert with the fields of Falco's default rules.
 fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
-    // The smaller of two numbers: some rules, hosts and programs are more frequent than others.
+    // Taking the smaller of two random numbers makes some rules, hosts and programs more frequent
+    // than others.
     let mut choose = |count: usize| {
         random
             .random_range(0..count)

@@ -6,11 +6,12 @@ use rustc_hash::FxHashMap;
 use crate::HistoryAlert;
 use crate::record::Key;
 
-/// Limit for the cache: some thousand alerts, and a page has up to 600. A full cache is emptied.
+/// Limit for the cache, which is emptied when it is full. It holds a few thousand alerts; a page of
+/// the web UI needs up to 600.
 const BYTES_MAX: usize = 8 << 20;
 
-/// More alerts than this from one block are not cached: they are worth the decompression, and an
-/// export must not empty the cache.
+/// A read of more alerts than this from one block bypasses the cache. Decompression costs little
+/// per alert then, and an export would otherwise flush the cache.
 const BLOCK_ALERTS_MAX: usize = 64;
 
 /// Alerts by position. They never change, so nothing is invalidated. Callers must take the

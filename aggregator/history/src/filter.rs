@@ -88,8 +88,8 @@ impl Filter {
             return rows;
         }
 
-        // Parts with different fields are tested separately, because there are far more
-        // combinations of values.
+        // Subconditions without common fields are tested separately. Together they would have far
+        // more combinations of values to evaluate.
         match condition.independent_parts() {
             Some(Parts::All(conditions)) => {
                 return conditions
@@ -136,14 +136,16 @@ fn retain(rows: &mut Vec<u32>, column: &Column<'_>, accepts: impl Fn(&Option<Val
 /// Groups rows with the same values, so that a condition is evaluated once for each combination.
 /// Returns the group of each row, and one row of each group.
 fn group(columns: &[Column<'_>], rows: &[u32]) -> (Vec<u32>, Vec<u32>) {
+    const NO_GROUP: u32 = u32::MAX;
+
     let mut groups = vec![0; rows.len()];
     if let [column] = columns {
-        // The usual case needs no hash table.
-        let mut known = vec![u32::MAX; column.values.len()];
+        // A single column, the usual case, needs no hash table.
+        let mut group_by_value = vec![NO_GROUP; column.values.len()];
         let mut examples = Vec::new();
         for (group, row) in groups.iter_mut().zip(rows) {
-            let known = &mut known[column.numbers[*row as usize] as usize];
-            if *known == u32::MAX {
+            let known = &mut group_by_value[column.numbers[*row as usize] as usize];
+            if *known == NO_GROUP {
                 *known = u32::try_from(examples.len()).expect("a part has some thousand rows");
                 examples.push(*row);
             }

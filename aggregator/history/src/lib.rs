@@ -134,7 +134,8 @@ impl History {
     ) -> Result<(), HistoryError> {
         let segments = Store::open(data_dir, retention)?.segments;
         if segments.set_aside_after(now)? {
-            // The counts of the series also have a position, which would be in the future too.
+            // The file with the metric series stores the position of the last counted alert, which
+            // would be in the future too.
             let series = data_dir.join(DIRECTORY).join(series::FILE_NAME);
             drop(std::fs::remove_file(series));
         }
@@ -247,9 +248,9 @@ impl AlertSink for History {
         self.store.queue.exceeds(QUEUED_BYTES_MAX)
     }
 
-    /// If the alerts cannot be written, the snapshot waits, so that a restart gets them from the
-    /// log. It stops waiting once the queue drops alerts, because the log would otherwise grow
-    /// forever.
+    /// Called before a Raft snapshot. If the alerts cannot be written, the snapshot must wait, so
+    /// that a restart still finds them in the log. Once the queue drops alerts, the snapshot may
+    /// proceed, because the log would otherwise grow forever.
     fn flush(&self) -> bool {
         if self.store.queue.flush() {
             return true;

@@ -48,7 +48,7 @@ struct QueueState {
 struct Requests {
     /// How often alerts were left out, so that the writer must leave a gap.
     skips: u64,
-    /// How often all alerts were to be written to disk.
+    /// How often a flush to disk was requested.
     flushes: u64,
 }
 
@@ -107,16 +107,16 @@ impl Queue {
         }
     }
 
-    /// Returns the latest position if the writer is stalled or has a gap to record. Searches then
-    /// lack alerts up to that position for longer than the usual short delay.
+    /// Returns the latest position if the writer is stalled or has not yet recorded a gap. Searches
+    /// then cannot expect to see the alerts up to that position soon.
     pub(crate) fn out_of_reach(&self) -> Option<ArchiveCursor> {
         let state = lock(&self.state);
         (state.requested.skips > state.done.skips || self.is_stalled(&state))
             .then_some(state.latest)
     }
 
-    /// Returns the work of the writer. Waits for `pause`, so that more alerts share a round, and
-    /// then for at most `timeout`.
+    /// Returns the next work for the writer. First waits for `pause` to collect a larger batch, and
+    /// then up to `timeout` if the queue is still empty. Urgent work ends both waits.
     pub(crate) fn take(&self, pause: Duration, timeout: Duration) -> Work {
         let is_urgent = |state: &QueueState| {
             state.is_closed || state.requested != state.done || state.bytes >= CONGESTED_BYTES

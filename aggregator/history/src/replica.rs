@@ -1,8 +1,8 @@
 //! The history as one of several copies: it fills its gaps from the other members, and compares
 //! itself with them.
 //!
-//! Members store the same alerts at the same positions, but in other blocks, and their retention
-//! removes different ones.
+//! All members store the same alerts at the same positions. But they divide them into blocks
+//! differently, and their retention removes different alerts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ const RESPONSE_BYTES: u64 = 4 << 20;
 
 /// Limit for encoded alerts in one page for an archive, in bytes.
 const ARCHIVE_PAGE_BYTES_MAX: usize = 2 << 20;
-/// A page for more than a thousand alerts has this much for each: twice the usual size.
+/// The bytes per alert that a page may have if that exceeds [`ARCHIVE_PAGE_BYTES_MAX`]. This is
+/// twice the size of a usual alert.
 const ARCHIVE_ALERT_BYTES: usize = 2 << 10;
 
 /// The other members of the cluster.
@@ -187,9 +188,13 @@ impl<M: Members> Replica<M> {
         };
         check.through = own.through;
 
-        // An empty or damaged block has no digest, so no member is asked about it.
+        // An empty or damaged block has no digest to compare.
+        if own.digest.is_none() {
+            return Ok(true);
+        }
+
         let mut others = self.members.others();
-        others.retain(|node| own.digest.is_some() && !check.failures.contains_key(node));
+        others.retain(|node| !check.failures.contains_key(node));
         for node in others {
             let response = self
                 .ask::<Option<Digest>>(node, Request::Digest(own.span))
@@ -341,7 +346,8 @@ impl<M: Members> Replica<M> {
 
 /// Verifies the first block after a position. Returns `None` if there is no such block.
 fn verify_next(store: &Store, after: ArchiveCursor) -> Result<Option<Verified>, HistoryError> {
-    // The last block grows. It is not checked again for its new alerts.
+    // The last block keeps growing. It begins before `after` once it was checked, so it is not
+    // checked again.
     let is_next = |block: &Arc<Block>| block.span().after >= after && block.span().through > after;
     let Some(block) = store.blocks().into_iter().find(is_next) else {
         return Ok(None);
@@ -489,8 +495,9 @@ pub(crate) fn respond(store: &Store, request: &[u8]) -> Result<Bytes, String> {
     }
 }
 
-/// Reads the first of `blocks` that overlaps the span, and further ones up to `bytes_max`. Returns
-/// them oldest first, or `None` if there are none because the history only reaches up to `head`.
+/// Reads blocks that overlap the span, up to `bytes_max` but at least one, and returns them oldest
+/// first. Returns `None` if there are none and this node, whose latest position is `head`, has not
+/// applied the span yet.
 fn read_blocks(
     blocks: &[Arc<Block>],
     span: Span,

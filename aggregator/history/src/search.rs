@@ -44,8 +44,9 @@ impl Backend for Store {
         self.page(query, PAGE_TIME_MAX)
     }
 
-    /// Returns the alerts with these IDs that match the filter. Alerts without a spool can get the
-    /// same ID again after a new log has started; the later alert with that ID is returned.
+    /// Returns the alerts with these IDs that match the filter. If two alerts have the same ID, the
+    /// later one is returned. That can happen to alerts without a spool after a new Raft log has
+    /// started.
     fn find(
         &self,
         alert_ids: &[AlertId],
@@ -172,8 +173,8 @@ impl Store {
             })
         })?;
 
-        // A full page continues after its last alert, and a search that ran out of time where it
-        // stopped.
+        // If the page is full, the next page begins after its last alert. If the search ran out of
+        // time, the next page begins where it stopped.
         let next_cursor = alerts
             .last()
             .filter(|_| alerts.len() >= query.limit)

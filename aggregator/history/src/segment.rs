@@ -210,7 +210,8 @@ impl Segments {
 
             // A block that loses nothing is reused as it is, unless it is small.
             let is_small = block.length < SMALL_BLOCK_BYTES && rows.len() < ROWS_MAX / 4;
-            if rows.len() == entries.len() && part == block.span() && !is_small {
+            let loses_nothing = rows.len() == entries.len() && part == block.span();
+            if loses_nothing && !is_small {
                 writer.jump_to(part.through);
                 writer.blocks.push(Arc::clone(block));
                 continue;
@@ -220,8 +221,9 @@ impl Segments {
             let Some(alerts) = block.read(|reader| reader.alerts(&rows))? else {
                 continue;
             };
-            if writer.span() == Span::default() || writer.span().through.number != part.after.number
-            {
+            let is_first = writer.span() == Span::default();
+            let follows_gap = writer.span().through.number != part.after.number;
+            if is_first || follows_gap {
                 writer.jump_to(part.after);
             }
             for (cursor, alert) in alerts {

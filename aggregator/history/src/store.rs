@@ -53,7 +53,7 @@ pub struct HistoryStats {
 pub struct Totals {
     /// Number of alerts.
     pub records: u64,
-    /// Size of all files. The newest alerts are in none yet.
+    /// Size of all files. It excludes the newest alerts, which are only in memory.
     pub bytes: u64,
     /// Position of the newest alert.
     pub head: Option<Cursor>,
@@ -164,8 +164,8 @@ impl Store {
             return Ok(());
         }
 
-        // The counts of the series are written first: after a crash, alerts that are in a segment
-        // are not counted again.
+        // Write the metric series before the segment. After a crash, alerts that are in a segment
+        // are not replayed, so they would otherwise never be counted.
         let series = lock(&self.series).encode();
         self.segments
             .write_file(&self.segments.directory.join(series::FILE_NAME), [&*series])?;

@@ -22,7 +22,7 @@ pub(crate) struct Removed {
     pub(crate) expired: u64,
     /// Alerts removed to make room.
     pub(crate) evicted: u64,
-    /// The sender that lost most to make room.
+    /// The sender that lost the most data in the last eviction.
     pub(crate) top_sender: Option<Sender>,
 }
 
@@ -74,9 +74,8 @@ impl Segments {
             && first.bytes + second.bytes <= self.retention.segment_bytes()
     }
 
-    /// If the history is full, returns the index of the segment to rewrite next and what it must
-    /// lose. That is the segment that loses the largest part of its alerts, which frees the most
-    /// space.
+    /// If the history is full, chooses the segment to rewrite next: the one that must lose the
+    /// largest fraction of its alerts. Returns its index, and how much each sender must lose in it.
     fn next_eviction(
         &self,
         segments: &[Arc<Segment>],
@@ -98,14 +97,15 @@ impl Segments {
             .map(|segment| usage(segment))
             .collect::<Result<Vec<_>, _>>()?;
 
-        // Shares are measured before compression, so the limit is converted to that scale. The goal
-        // is an eighth below the limit, so that each rewritten segment loses enough to be worth it.
+        // `usages` counts uncompressed bytes, so the limit on disk is scaled to that unit. The
+        // target is an eighth below the limit, so that each rewrite frees enough to be worth its
+        // cost.
         let total: u64 = usages.iter().map(|usage| usage.total()).sum();
         let total_max =
             u128::from(total) * u128::from(bytes_max - bytes_max / 8) / u128::from(bytes);
         let excess = shares::excess(&usages, total_max.try_into().unwrap_or(u64::MAX));
 
-        // Among segments that lose the same part, in thousandths, the oldest is chosen.
+        // Fractions are compared in thousandths. `rev` makes the oldest segment win a tie.
         let losers = excess
             .into_iter()
             .enumerate()

@@ -47,8 +47,8 @@ impl Writer {
         }
     }
 
-    /// Does what is queued, without waiting for more. With `must_flush`, all alerts are on disk
-    /// afterwards.
+    /// Processes the queue without waiting for more alerts. With `must_flush`, all alerts are on
+    /// disk afterwards.
     pub fn catch_up(&mut self, must_flush: bool) {
         let mut work = self.store.queue.take(Duration::ZERO, Duration::ZERO);
         work.must_flush |= must_flush;

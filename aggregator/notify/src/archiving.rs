@@ -56,7 +56,7 @@ pub async fn store_or_give_up(
     store_once(archive, &alerts).await
 }
 
-/// Makes one attempt to store an alert that does not continue the last batch. Returns the
+/// Makes one attempt to store a single alert outside the ordered sequence of batches. Returns the
 /// rejection, if the archive rejects the alert.
 ///
 /// # Errors
@@ -104,9 +104,9 @@ async fn rejected_by(
     }
 }
 
-/// Creates the alert that tests whether an archive accepts anything at all, after it has rejected
-/// the alert with the ID `rejected`. The message tells readers of the archive which alert may be
-/// missing. `first` is the first alert of the batch, and is only the template for a new ID.
+/// Creates a test alert, which shows whether an archive accepts any alert at all. Its message names
+/// `rejected`, the ID of the rejected alert, so that readers of the archive learn of the gap.
+/// `first` only serves as the template for the ID of the test alert.
 fn test_alert(first: &ArchiveAlert, rejected: &str) -> ArchiveAlert {
     let message = format!(
         "This archive has rejected alert {rejected}. If it is missing, the history has it."
@@ -215,12 +215,12 @@ mod tests {
             check(|_, name, _| name == "2").await,
             (vec!["stored", "given up", "stored"], "1t3".to_owned())
         );
-        // The server is repaired between the alert and the test, or breaks after it has accepted an
-        // alert.
+        // The server rejects only the first request, so the second attempt stores alert 1.
         assert_eq!(
             check(|request, _, _| request == 1).await,
             (vec!["stored"; 3], "t123".to_owned())
         );
+        // The server breaks after the first request, so alerts 2 and 3 wait and are not skipped.
         assert_eq!(
             check(|request, _, _| request > 1).await,
             (vec!["stored", "waits", "waits"], "1".to_owned())

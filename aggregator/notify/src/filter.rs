@@ -26,7 +26,8 @@ pub fn read_matchers(texts: &[Located<String>], document: &mut Document) -> Vec<
         let (label, operator, _) = matcher.parts();
         check_label(text, label, document);
 
-        // YAML turns a line break within a regular expression into a space.
+        // The operators that end with `~` take a regular expression. Warn if it spans several
+        // lines, because YAML turns each line break into a space.
         if operator.ends_with('~')
             && let Some((_, pattern)) = text.value.split_once('~')
         {

@@ -1,5 +1,5 @@
-//! Every receiver that uses HTTP sends to a server that answers as real ones do when they work, are
-//! busy, fail, hang, move or talk without end. Prints what was seen.
+//! Tests every HTTP receiver against servers that accept, throttle, fail, hang, redirect or respond
+//! without end. The observations form a table of capabilities.
 
 use std::fmt::Write as _;
 use std::io::Read as _;
@@ -41,7 +41,7 @@ enum Behaviour {
     TalksForever,
 }
 
-/// Results of attempts, as the dispatcher needs them.
+/// The expected result of a delivery for each behaviour of a server.
 const EXPECTED: [(Behaviour, &str); 7] = [
     (Behaviour::IsBusy, "retry after 7s"),
     (Behaviour::Fails, "retry, may have arrived"),
@@ -52,7 +52,8 @@ const EXPECTED: [(Behaviour, &str); 7] = [
     (Behaviour::TalksForever, "delivered"),
 ];
 
-/// The limit for a response, with the buffers of both sockets.
+/// The most bytes of an endless response that a server may get to send: the limit of the client,
+/// plus the buffers of both sockets.
 const READ_BYTES_MAX: usize = 48 << 20;
 
 /// The response of each service to a batch of two alerts. Each receiver reads the keys that it
@@ -88,7 +89,7 @@ impl TestServer {
     async fn answer(&self, mut stream: TcpStream, behaviour: Behaviour) -> std::io::Result<()> {
         let mut received = Vec::new();
         loop {
-            let end = loop {
+            let head_length = loop {
                 if let Some(end) = received.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
                     break end + 4;
                 }
@@ -96,7 +97,7 @@ impl TestServer {
                     return Ok(());
                 }
             };
-            let head = String::from_utf8(received.drain(..end).collect()).unwrap();
+            let head = String::from_utf8(received.drain(..head_length).collect()).unwrap();
             // `policy_report` first asks whether its report exists.
             if head.starts_with("GET ") {
                 stream
@@ -240,8 +241,8 @@ fn hostile_alert() -> Arc<Alert> {
     })
 }
 
-/// Documented limits in characters, or of the whole body (`""`) in bytes. Longer requests are
-/// rejected.
+/// The documented length limits of services: kind of receiver, JSON pointer into the body, and
+/// limit in characters. The pointer `""` means the whole body, whose limit is in bytes.
 const LIMITS: [(&str, &str, usize); 23] = [
     ("cliq", "/text", 5000),
     ("datadog", "/text", 4000),
@@ -268,7 +269,7 @@ const LIMITS: [(&str, &str, usize); 23] = [
     ("webex", "", 7439),
 ];
 
-/// Returns the characters of all texts and keys.
+/// Counts the characters in all strings and keys of a JSON value.
 fn characters(value: &Value) -> usize {
     match value {
         Value::String(text) => text.chars().count(),
@@ -366,7 +367,7 @@ fn http_kinds() -> impl Iterator<Item = &'static dyn Kind> {
     })
 }
 
-/// Returns the options with which the first request has the alerts.
+/// Returns options that turn off setup requests, so that the first request contains the alerts.
 fn options(kind: &dyn Kind) -> &'static [&'static str] {
     if kind.name() == "elasticsearch" {
         &["create_index_template: false"]
@@ -404,7 +405,7 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         "delivered",
     );
 
-    // The name of each file in the directory stands for a secret (see `from_example`).
+    // `from_example` writes each secret to a file, and most secrets equal the name of their file.
     let secrets = std::fs::read_dir(directory.path())
         .unwrap()
         .map(|entry| entry.unwrap().file_name());
@@ -450,9 +451,9 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     let has_id = ids
         .iter()
         .any(|id| format!("{text}{content:?}").contains(id));
-    let content = content.len();
+    let value_count = content.len();
 
-    // `send` gives an archive two alerts, and one request was taken from the server above.
+    // An archive got two alerts. If its only request is the one removed above, it sends batches.
     let is_batch =
         receivers.archive("test").is_some() && server.requests.lock().unwrap().is_empty();
     let [batch, id, resolve] = [is_batch, has_id, resolves(&receivers, &server).await]
@@ -504,6 +505,7 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     for (_, pointer, limit) in LIMITS.into_iter().filter(|(limited, ..)| *limited == name) {
         let length = match sent.first().and_then(|value| value.pointer(pointer)) {
             _ if pointer.is_empty() => body.len(),
+            // ntfy counts bytes, not characters.
             Some(Value::String(text)) if name == "ntfy" => text.len(),
             Some(value) => characters(value),
             None => usize::MAX,
@@ -520,14 +522,14 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     }
     let template = if has_text { "yes" } else { "-" };
     let line = format!(
-        "{name:16}{request:76}{content:>4}  yes    7s           {auth:14}{template:10}{batch:7}{id:12}{resolve:9}{size}\n"
+        "{name:16}{request:76}{value_count:>4}  yes    7s           {auth:14}{template:10}{batch:7}{id:12}{resolve:9}{size}\n"
     );
     (line, problems)
 }
 
 #[tokio::test]
 async fn every_http_receiver_survives_what_servers_do() {
-    // Not all at once, so that none is slow because of the others.
+    // Only eight kinds run at a time, so that they do not slow each other down.
     let checks = futures::stream::iter(http_kinds().map(check)).buffered(8);
     let checked = tokio::time::timeout(Duration::from_secs(300), checks.collect::<Vec<_>>())
         .await
@@ -551,7 +553,7 @@ async fn every_http_receiver_survives_what_servers_do() {
     assert_eq!(problems.concat(), "");
 }
 
-/// All at once, because each waits for its time limit.
+/// All receivers run concurrently, because each has to wait for its timeout.
 #[tokio::test]
 async fn every_http_receiver_gives_up_on_a_server_that_hangs() {
     let (url, server) = TestServer::start(Behaviour::Hangs).await;

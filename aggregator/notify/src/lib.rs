@@ -99,8 +99,8 @@ pub trait Notifier: Receiver {
         None
     }
 
-    /// The key that verifies calls from the service, if the service reports what people do with
-    /// their messages.
+    /// The HMAC key that verifies webhook calls from the service to Tiercel. With these calls, a
+    /// service reports what people have done with a message.
     fn webhook_key(&self) -> Option<&hmac::Key> {
         None
     }
@@ -115,7 +115,7 @@ pub trait Archive: Receiver {
         alerts: &'a [ArchiveAlert],
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>>;
 
-    /// Stores one alert that does not continue the last batch. The implementation must not
+    /// Stores a single alert outside the ordered sequence of batches. The implementation must not
     /// overwrite or skip other alerts because of it.
     fn store_out_of_order<'a>(
         &'a self,
@@ -180,8 +180,8 @@ pub enum DeliveryError {
     Retryable {
         /// Pause that the receiver asked for.
         after: Option<Duration>,
-        /// Whether the receiver may have processed it all the same. The retry is then marked as a
-        /// possible duplicate.
+        /// Whether the receiver may have processed the request despite the error. The retry is then
+        /// marked as a possible duplicate.
         may_have_arrived: bool,
         source: anyhow::Error,
     },

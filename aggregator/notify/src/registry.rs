@@ -498,7 +498,8 @@ documentation of the service. No test uses an account of a hosted service.
                 });
                 let with = |new: &[String]| [&lines[..index], new, &lines[end.unwrap()..]].concat();
 
-                // Without the key, `errors_in` asserts that there is a receiver or else an error.
+                // Removing the key must leave a working receiver or give an error. `errors_in`
+                // asserts that.
                 errors_in(kind.name(), &with(&[]));
 
                 // A misspelt key and a wrong type must each be reported in the line of the key.

@@ -283,7 +283,7 @@ pub(crate) fn archive_of(kind: &str, options: &Value) -> Arc<dyn Archive> {
     archive(kind, options.to_string().trim_matches(['{', '}']))
 }
 
-/// Stores examples. An error is one after which they are sent again.
+/// Stores the example alerts with these sequence numbers. Returns the text of a retryable error.
 pub(crate) async fn store(
     archive: &dyn Archive,
     sequences: impl IntoIterator<Item = u64>,
@@ -308,8 +308,9 @@ pub(crate) fn certify(directory: &Path) {
     .unwrap();
 }
 
-/// Serves tokens of OAuth 2 to the client `tiercel`, if its secret is in the body. A token names
-/// its grant, its scope and its number. Returns the option `oauth2`.
+/// Starts an OAuth 2 token server, and returns the option `oauth2` for it. The server accepts only
+/// the client `tiercel`, with its secret in the request body. Each token consists of the grant
+/// type, any refresh token, the scope and a serial number.
 #[cfg(any(feature = "kafka", feature = "smtp"))]
 pub(crate) fn serve_oauth(directory: &Path) -> Value {
     let issued = Arc::new(std::sync::atomic::AtomicU32::new(0));

@@ -4,8 +4,9 @@ use std::time::{Instant, SystemTime};
 
 use tiercel_state::UnixMillis;
 
-/// Continues the time of the log while the wall clock of this node is behind it. This happens if an
-/// earlier leader had a clock that was ahead, or if the local clock was set back.
+/// A clock that keeps advancing from the time of the log while the local wall clock is behind that
+/// time. This happens if an earlier leader had a clock that was ahead, or if the local clock was
+/// set back.
 #[derive(Debug)]
 pub(crate) struct Clock {
     /// The last time that was adopted from the log.

@@ -57,7 +57,8 @@ pub(crate) async fn open(
         return Ok((log, machine));
     };
 
-    // The snapshot must name the disk of this log, and end with an entry that this log agrees with.
+    // The snapshot and the log must have the same disk ID for this node. If the log still has the
+    // last entry of the snapshot, their log IDs must match too.
     let membership = membership.membership();
     let other_disk = membership
         .get_node(&node)
@@ -82,7 +83,8 @@ pub(crate) async fn open(
     Ok((log, machine))
 }
 
-/// Returns an error if the log was purged up to a later entry than the snapshot contains.
+/// Returns an error if entries are missing between the end of the snapshot and the start of the
+/// log.
 pub(crate) fn check_no_gap(
     log: &LogStore,
     applied: Option<LogId>,

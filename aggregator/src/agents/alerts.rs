@@ -31,21 +31,23 @@ impl AgentAlerts {
         last_heartbeat_at: UnixMillis,
         now: UnixMillis,
     ) -> Option<StoredAlert> {
-        let before = rfc3339(known.last_heartbeat_at);
-        let last = rfc3339(last_heartbeat_at);
+        let previous_heartbeat = rfc3339(known.last_heartbeat_at);
+        let last_heartbeat = rfc3339(last_heartbeat_at);
         let (rule, priority, message) = match change {
             AgentChange::Missed {
                 was: AgentState::Stopped,
             } => (
                 STOPPED,
                 Priority::Notice,
-                format!("Agent {name} has not restarted after its clean shutdown at {last}."),
+                format!(
+                    "Agent {name} has not restarted after its clean shutdown at {last_heartbeat}."
+                ),
             ),
             AgentChange::Missed {
                 was: AgentState::Connected | AgentState::Offline,
             } => {
                 let message = format!(
-                    "Agent {name} is offline: last heartbeat at {last}, no clean shutdown. Check the node and its \
+                    "Agent {name} is offline: last heartbeat at {last_heartbeat}, no clean shutdown. Check the node and its \
                      network."
                 );
                 (OFFLINE, Priority::Critical, message)
@@ -53,7 +55,9 @@ impl AgentAlerts {
             AgentChange::Heartbeat(_) if known.is_notified => (
                 ONLINE,
                 Priority::Notice,
-                format!("Agent {name} is online again. Its previous heartbeat was at {before}."),
+                format!(
+                    "Agent {name} is online again. Its previous heartbeat was at {previous_heartbeat}."
+                ),
             ),
             AgentChange::Heartbeat(_) | AgentChange::Stopped => return None,
         };
@@ -62,7 +66,11 @@ impl AgentAlerts {
 
         // `is_notified` means that the agent was reported as gone. The alert about its return names
         // the heartbeat before the gap.
-        let reported_heartbeat = if known.is_notified { &before } else { &last };
+        let reported_heartbeat = if known.is_notified {
+            &previous_heartbeat
+        } else {
+            &last_heartbeat
+        };
         let fields = vec![
             text("agent.boot_id", &known.report.boot_id),
             text("agent.last_heartbeat_at", reported_heartbeat),

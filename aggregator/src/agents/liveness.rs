@@ -110,8 +110,8 @@ impl LivenessTracker {
             let known = agents.get(name);
             let last_seen = last.as_ref().map_or(since, |last| last.at.max(since));
             let is_missed = now.here.saturating_duration_since(last_seen) >= offline_after;
-            if is_missed && known.is_none_or(|known| known.is_notified) {
-                // The agent was removed from the state, or was already reported as gone.
+            let is_removed_or_reported = known.is_none_or(|known| known.is_notified);
+            if is_missed && is_removed_or_reported {
                 return false;
             }
 
@@ -127,10 +127,10 @@ impl LivenessTracker {
             };
 
             if let Some(change) = change {
-                let written = known.map_or(UnixMillis(0), |known| known.last_heartbeat_at);
+                let committed_at = known.map_or(UnixMillis(0), |known| known.last_heartbeat_at);
                 let last_heartbeat_at = last
                     .as_ref()
-                    .map_or(written, |last| last.log_time(now).max(written));
+                    .map_or(committed_at, |last| last.log_time(now).max(committed_at));
                 let alert = known.and_then(|known| {
                     alerts.alert_for(name, known, &change, last_heartbeat_at, now.log)
                 });
@@ -142,8 +142,8 @@ impl LivenessTracker {
                 });
             }
 
-            // If the state has no room for a new agent, the agent is forgotten here. It then causes
-            // one update for each heartbeat, and not one at each check.
+            // Forget a new agent if the replicated state has no room for it. Otherwise every check
+            // would propose that agent again.
             known.is_some() || !agents.are_full()
         });
         updates

@@ -1,4 +1,4 @@
-//! Reports an agent whose rules no longer are those of any other agent.
+//! Reports an agent that once shared its rules with other agents, and now differs from all of them.
 //!
 //! Pools of nodes have different rules on purpose. So an agent is not compared with the majority,
 //! but with its companion: another agent that had the same rules before. Every member tracks the
@@ -90,7 +90,7 @@ impl RuleDrift {
             self.pair_up(names, now);
         }
 
-        let agents_with_rules_of = |agent: &Agent| {
+        let count_with_same_rules = |agent: &Agent| {
             by_digest
                 .get(&agent.report.rules_sha256)
                 .map_or(0, Vec::len)
@@ -104,8 +104,8 @@ impl RuleDrift {
             let pair = agents.get(name).zip(agents.get(&companion.name));
             let drifting_pair = pair.filter(|(agent, other)| {
                 bundle_of(name) == bundle_of(&companion.name)
-                    && agents_with_rules_of(agent) == 1
-                    && agents_with_rules_of(other) > 1
+                    && count_with_same_rules(agent) == 1
+                    && count_with_same_rules(other) > 1
                     && are_peers(agent, other)
             });
             let Some((agent, other)) = drifting_pair else {
@@ -125,7 +125,8 @@ impl RuleDrift {
         outliers
     }
 
-    /// Arranges agents with the same rules in a ring, in which each is accompanied by the next.
+    /// Assigns companions among agents with the same rules: each agent gets the next one in
+    /// `names`, and the last gets the first.
     fn pair_up(&mut self, names: &[&Text], now: Instant) {
         for (name, next) in names.iter().zip(names.iter().cycle().skip(1)) {
             let companion = Companion {

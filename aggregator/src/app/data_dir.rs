@@ -38,8 +38,8 @@ pub(super) struct NodeIdentity {
     pub(super) has_joined: bool,
 }
 
-/// Returns the node ID from `data_dir`. A new node takes it from its configuration or receives it
-/// when it joins a cluster.
+/// Returns the identity that is stored in `data_dir`. A new node has none yet: it joins a cluster
+/// if it has a join token, and otherwise takes its ID from the configuration.
 pub(super) async fn identify(
     config: &Config,
     credentials: &Credentials,
@@ -55,10 +55,11 @@ pub(super) async fn identify(
         ..
     }) = owner
     {
-        // `recover` and `restore` write a new log, in which the node no longer counts as joined.
-        // A node that `cluster.members` does not list must still ignore that list.
+        // `recover` and `restore` write a new log, which no longer records that the node has
+        // joined. So a node that is missing from `cluster.members` counts as joined too.
         let founders = &config.cluster.members;
-        let has_joined = has_joined || (!founders.is_empty() && !founders.contains_key(&node));
+        let is_unlisted = !founders.is_empty() && !founders.contains_key(&node);
+        let has_joined = has_joined || is_unlisted;
         return Ok(NodeIdentity {
             node: config.node_id.unwrap_or(node),
             has_joined,

@@ -41,7 +41,7 @@ pub(super) struct Node {
     pub(super) spool: MemorySpool,
     pub(super) http_input: RunningServer,
     pub(super) api: Vec<RunningServer>,
-    /// Event streams of the API, which end only when this is closed.
+    /// Closing this ends the event streams of the API, which never end by themselves.
     pub(super) streams: StreamPermits,
 }
 
@@ -102,17 +102,17 @@ async fn wait_for_end(cluster: &Cluster, credentials: &Credentials) -> anyhow::R
     let mut hangup = signal(SignalKind::hangup()).context("failed to listen for SIGHUP")?;
     let mut ticks = tokio::time::interval(CERTIFICATE_POLL_INTERVAL);
 
-    // The same error of a changed certificate is logged only once.
-    let mut reported = String::new();
+    // A broken certificate fails at every poll, so an error is logged only when it changes.
+    let mut last_logged_error = String::new();
     loop {
         tokio::select! {
             _ = ticks.tick() => match credentials.refresh() {
                 Ok(true) => info!(identity = %credentials.identity(), "certificates changed, reloaded"),
                 Ok(false) => {}
-                Err(error) if error.to_string() == reported => {}
+                Err(error) if error.to_string() == last_logged_error => {}
                 Err(error) => {
                     warn!(%error, "failed to reload changed certificates, keeping the previous ones");
-                    reported = error.to_string();
+                    last_logged_error = error.to_string();
                 }
             },
             _ = terminate.recv() => {

@@ -101,8 +101,9 @@ impl BackupScheduler {
             .max()
     }
 
-    /// Whether this member writes the backups: the leader if it has a schedule, because it has the
-    /// latest state, otherwise the member with the lowest ID that has one.
+    /// Whether this member writes the backups. The leader is preferred, because it has the latest
+    /// state. If it has no backup schedule, the member with a schedule and the lowest ID writes
+    /// them.
     fn is_chosen(&self) -> bool {
         let records = self.cluster.backup_records();
         let own = self.cluster.node();
@@ -148,8 +149,8 @@ impl BackupScheduler {
         let schedule = self.schedule.clone();
 
         let work = move || {
-            // The history is copied first. After a restart, an existing backup file counts as a
-            // success, even if the history is missing.
+            // Copy the history before writing the backup file. After a restart, an existing backup
+            // file counts as a success, so it must not exist without the history.
             if schedule.include_history {
                 back_up_history(&schedule.directory, &history, &components)?;
             }

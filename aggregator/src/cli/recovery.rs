@@ -79,8 +79,8 @@ pub(super) fn describe(summary: &RestoreSummary) -> String {
 fn options(config: &Config, node: NodeId) -> anyhow::Result<RestoreOptions> {
     let identity = load_credentials(&config.tls)?.identity();
     let listen = Member::at(&config.listen.raft, &config.listen.ingest);
-    // In the Helm chart, `node.id` is the number of the pod, even if the node has joined with
-    // another ID.
+    // Look up the addresses by the configured `node.id` first. The Helm chart lists them by pod
+    // number, which differs from `node` if the node has joined with another ID.
     let member = config
         .cluster
         .members

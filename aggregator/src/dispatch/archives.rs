@@ -159,10 +159,10 @@ impl<M: Members> ArchiveWorker<M> {
         } = archive.batching();
         self.batch_alerts_max = self.batch_alerts_max.min(alerts_max);
 
-        // A batch that is not full may have to wait for further alerts. Its oldest alert decides
-        // that, so only this alert is read at each poll.
-        let is_small = accepted.saturating_sub(after.number) < self.batch_alerts_max as u64;
-        if is_small
+        // A partial batch waits for further alerts until its oldest alert is `interval` old. Read
+        // only that alert first, to avoid reading the whole batch at each poll.
+        let is_partial_batch = accepted.saturating_sub(after.number) < self.batch_alerts_max as u64;
+        if is_partial_batch
             && !interval.is_zero()
             && self.must_wait(&self.read(Some(after), 1).await?.alerts, interval)
         {
@@ -197,11 +197,15 @@ impl<M: Members> ArchiveWorker<M> {
                 self.batch_alerts_max = alerts.len() / 2;
                 return Ok(Duration::ZERO);
             }
-            Err(DeliveryError::Retryable { after, source, .. }) => {
-                // The retry sends the same alerts. The failed request may still arrive, and must
-                // not replace an object that has more alerts.
+            Err(DeliveryError::Retryable {
+                after: retry_after,
+                source,
+                ..
+            }) => {
+                // Retry with exactly the same alerts. If the retry had more, the failed request
+                // could arrive late and overwrite the stored object with a shorter one.
                 self.batch_alerts_max = alerts.len().max(1);
-                return Ok(self.record_failure(after, &source));
+                return Ok(self.record_failure(retry_after, &source));
             }
         };
 

@@ -58,8 +58,8 @@ impl CircuitBreaker {
     pub(super) fn failed(&mut self, asked: Option<Duration>, now: Instant, random: &mut impl Rng) {
         self.failures = self.failures.saturating_add(1);
 
-        // Attempts that fail during a pause started before it, and have the same cause. Only a
-        // failure after the pause prolongs the next one.
+        // Only a failure outside a pause increases the backoff. An attempt that fails during a
+        // pause started before that pause, and fails for the same cause.
         let mut backoff = None;
         if self.failures >= FAILURES_TO_OPEN && self.pause(now).is_none() {
             self.pauses = self.pauses.saturating_add(1);

@@ -188,19 +188,19 @@ impl ReceiverWorker {
         let attempts_max = self.circuit_breaker.attempts_max(Instant::now());
         // If this node fails, the results of all its claims are unknown. So nothing is claimed in
         // advance for a receiver that is failing, or that must not get a notification twice.
-        let is_careful = attempts_max < ATTEMPTS_MAX || notifier.is_at_most_once();
-        let claims_max = if is_careful {
+        let avoids_advance_claims = attempts_max < ATTEMPTS_MAX || notifier.is_at_most_once();
+        let claims_max = if avoids_advance_claims {
             attempts_max
         } else {
             self.window.claims_max()
         };
 
-        // To get large log entries, the worker waits until half of its claims are completed, unless
-        // an attempt could start right now.
+        // Claim many notifications per log entry: wait until half of the window is free, unless the
+        // receiver would be idle meanwhile.
         let claimed = self.ready.len() + self.under_way.len();
         let room = claims_max.saturating_sub(claimed);
-        let could_begin = self.ready.is_empty() && self.under_way.len() < attempts_max;
-        if room == 0 || (claimed > claims_max / 2 && !could_begin) {
+        let has_idle_slot = self.ready.is_empty() && self.under_way.len() < attempts_max;
+        if room == 0 || (claimed > claims_max / 2 && !has_idle_slot) {
             return;
         }
 
@@ -210,7 +210,7 @@ impl ReceiverWorker {
         }
 
         self.claiming = true;
-        let fills_window = due.len() == room && !is_careful;
+        let fills_window = due.len() == room && !avoids_advance_claims;
         let valid = notifier.timeout() + CLAIM_MARGIN;
         let valid_until = Instant::now() + valid;
         let claim = self.claim_store.clone().claim(owner, valid, due);
@@ -265,8 +265,8 @@ impl ReceiverWorker {
             Err(failure) => failure,
         };
 
-        // `after` is the pause that the receiver has asked for. A rejected alert may be tried
-        // again, but any other rejected notification is final.
+        // `after` is the pause that the receiver has asked for. A rejected alert may be retried,
+        // because the receiver may be at fault. A rejected update of an earlier message is final.
         let error = cut(failure.to_string());
         let (after, may_have_arrived, rejection) = match failure {
             DeliveryError::Retryable {
@@ -368,8 +368,8 @@ impl ReceiverWorker {
         let now = self.claim_store.now();
         let mut completions = Vec::with_capacity(self.ended.len());
         for mut finished in self.ended.drain(..) {
-            // If the clock was set back since the retry was scheduled, the retry moves back too.
-            // Otherwise it would be late by the whole step of the clock.
+            // If the clock was set back since the retry was scheduled, move the due time back by
+            // the same amount, so that the delay stays the same.
             if let AttemptResult::Retry { due, .. } = &mut finished.completion.result {
                 let clock_step_ms = finished.scheduled_at.since_ms(now);
                 due.0 = due.0.saturating_sub(clock_step_ms);
@@ -466,7 +466,7 @@ impl Handler<Shutdown> for ReceiverWorker {
 /// The result of an attempt.
 struct End {
     result: Result<Option<Text>, DeliveryError>,
-    /// Whether the receiver was contacted. It is not for an update that it does not support.
+    /// Whether the receiver was contacted. False for an update that the receiver does not support.
     is_sent: bool,
     /// Whether the notification is an alert, not an update of an earlier message. A rejected update
     /// is not retried, because its message may have been deleted.
@@ -489,8 +489,8 @@ impl End {
     }
 }
 
-/// Sends a claimed notification with one configuration, even if it is replaced meanwhile. Returns
-/// `None` if the claim is no longer valid.
+/// Sends a claimed notification, and uses `config` throughout even if the configuration is reloaded
+/// meanwhile. Returns `None` if the claim is no longer valid.
 async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Claim) -> Option<End> {
     let Claim {
         owner,
@@ -510,8 +510,9 @@ async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Clai
 
     let notifier = config.notifier(&notification.receiver)?;
     if config.receivers.get(&notification.receiver).is_none() {
-        // The receiver was removed from the configuration, and no other receiver can update its
-        // messages or reply to them.
+        // The receiver was removed from the configuration, so a substitute gets the notification.
+        // The substitute cannot edit earlier messages or reply to them: drop updates, and send
+        // alerts as new messages.
         if notification.event != NotificationEvent::Alert {
             return Some(End::unsent(Ok(None), notification.renewed_at()));
         }

@@ -42,8 +42,8 @@ impl Rejections {
 
     pub(super) fn rejected(&mut self, id: NotificationId) -> Rejection {
         if self.0.len() >= WAITING_MAX {
-            // Makes room. A notification that was cancelled is never attempted again, so its entry
-            // would otherwise stay for ever.
+            // Make room by forgetting the other notifications whose next rejection would be final.
+            // Some may have been cancelled, and their entries would otherwise stay for ever.
             self.0
                 .retain(|other, has_accepted| *other == id || !*has_accepted);
         }

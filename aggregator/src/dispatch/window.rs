@@ -40,8 +40,9 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// Claims whenever half of the window is free. Each claim takes the time in which the receiver
-    /// takes that many.
+    /// Simulates a worker that claims whenever half of its window is free, and returns the final
+    /// size of the window. The receiver processes `taken_meanwhile` notifications while one claim
+    /// is being committed.
     fn settle(taken_meanwhile: usize) -> usize {
         let mut window = Window::default();
         let mut claimed = 0_usize;

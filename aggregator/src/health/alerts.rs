@@ -47,7 +47,8 @@ impl Outages {
         // and is replaced below if its agent still reports it.
         for ((owner, name), outage) in &self.0 {
             if matches!(owner, Owner::Agent(agent) if agents.get(agent).is_some_and(is_connected)) {
-                let since_ms = if outage.component.state == State::Ok {
+                let has_recovered_before = outage.component.state == State::Ok;
+                let since_ms = if has_recovered_before {
                     outage.component.since_ms
                 } else {
                     now.0

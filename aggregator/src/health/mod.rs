@@ -129,8 +129,8 @@ impl Monitor {
         let components = self.cluster.components();
         let receivers = &self.parser.config().get().receivers;
 
-        // Only the leader sends notifications. The other members copy its states of the receivers,
-        // so that they show the same and can continue as the leader.
+        // Only the leader sends notifications, so only it knows which receivers work. The other
+        // members copy these states, to show them and to have them after a failover.
         let leader = self.cluster.status().leader;
         let leader_info =
             leader.and_then(|leader| health.peers.get(&leader)?.response.as_ref().ok());
@@ -148,6 +148,8 @@ impl Monitor {
             .collect();
         components.retain(|component| component.receiver().is_none_or(|name| names.contains(name)));
 
+        // Add missing components. The leader also marks the receivers that it cannot use as
+        // failed, and clears that mark when they become usable.
         let leads = self.cluster.leads().is_ok();
         for receiver in names {
             let name = Component::name_of_receiver(receiver);

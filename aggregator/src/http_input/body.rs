@@ -84,8 +84,8 @@ pub(super) fn documents(text: &str) -> impl Iterator<Item = Document> {
 struct Documents<'a> {
     /// The text after the documents that were returned.
     rest: &'a str,
-    /// The length of the text from the line that `end_of_invalid` has found last. Remembering it
-    /// avoids a search through the whole body for each of many invalid documents.
+    /// Cache for `end_of_invalid`: the distance from its last result to the end of the body.
+    /// Without it, each of many invalid documents would search the whole body.
     next_line_rest: usize,
     count: usize,
 }
@@ -152,7 +152,8 @@ impl Documents<'_> {
     }
 }
 
-/// Parses a corrected document and lists the corrected members in it.
+/// Parses a document whose invalid JSON was corrected, and lists the corrected members in its
+/// output fields.
 fn valid(corrected: &CorrectedJson) -> serde_json::Result<Value> {
     let mut document: Value = serde_json::from_str(&corrected.text)?;
     if let Some(members) = document.as_object_mut() {

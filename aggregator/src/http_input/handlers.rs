@@ -99,8 +99,8 @@ pub(super) async fn test(request: Parts, State(input): State<Arc<HttpInput>>) ->
     respond(&request, &input, alert.into_iter().collect(), Vec::new()).await
 }
 
-/// Compares the bearer token, or the password of basic authentication: Falco sends only what is in
-/// its URL.
+/// Whether the request has the configured token, as a bearer token or as the password of basic
+/// authentication. Falco needs the latter, because it can send credentials only in its URL.
 fn is_authorized(request: &Parts, input: &HttpInput) -> bool {
     let Some(token) = &input.token else {
         return true;
@@ -152,8 +152,9 @@ async fn respond(
         .map(|alert| (alert.rule.clone(), alert.hostname.clone()))
         .unwrap_or_default();
 
-    // The rejections can take megabytes, so they are freed before the request waits for the cluster.
-    let success = if rejected.is_empty() {
+    // Build the response now, so that `report` can free the rejections before the request waits for
+    // the cluster. They can take megabytes.
+    let response_if_stored = if rejected.is_empty() {
         StatusCode::OK.into_response()
     } else {
         invalid(stored, &rejected)
@@ -161,7 +162,7 @@ async fn respond(
     report(request, input, rejected);
 
     let response = match input.spool.store(alerts).await {
-        Ok(()) => success,
+        Ok(()) => response_if_stored,
         Err(error) => {
             // One rejection stands for all alerts of the request, and names the first.
             let rejection = Rejection {

@@ -32,8 +32,9 @@ use crate::metrics::{self, Metrics};
 
 const THREADS: usize = 2;
 
-/// This is more than the requests that can wait for the cluster, so that `/healthz` and `/metrics`
-/// respond meanwhile. All senders may share one certificate.
+/// Limit for connections, also per certificate, because all senders may share one. It exceeds the
+/// number of requests that can wait for the cluster, so that `/healthz` and `/metrics` still
+/// respond.
 const CONNECTIONS_MAX: usize = 1536;
 
 const LIMITS: Limits = Limits {
@@ -56,7 +57,7 @@ pub struct HttpInput {
     pub spool: Arc<dyn StoreAlerts>,
     /// Applies the routes of this node to alerts.
     pub parser: Parser,
-    /// Senders must present it, if there is one.
+    /// The token that senders must present, if one is configured.
     pub token: Option<Token>,
     /// Source of `/metrics`. Requests are counted in its `inputs`.
     pub metrics: Metrics,
@@ -94,10 +95,11 @@ pub fn serve(
         .start(listener.into(), THREADS)
 }
 
-/// Rejects what a web page makes a browser send. Otherwise any site could forge alerts through the
-/// browser of an operator.
+/// Rejects requests that a browser sends on behalf of a web page. Without this check, any site
+/// could forge alerts through the browser of an operator.
 async fn reject_web_pages(request: Request) -> Result<Request, (StatusCode, &'static str)> {
-    // Falco and log shippers send neither header. A person who opens `/metrics` sends `none`.
+    // Falco and log shippers send neither `Origin` nor `Sec-Fetch-Site`. A browser sends
+    // `Sec-Fetch-Site: none` when a person opens `/metrics` directly.
     let headers = request.headers();
     let site = headers.get("sec-fetch-site");
     if headers.contains_key(ORIGIN) || site.is_some_and(|site| site != "none") {

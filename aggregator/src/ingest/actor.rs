@@ -70,8 +70,8 @@ impl BatcherActor {
     /// Proposes all submissions that are due, and sets a timer for the rest.
     fn flush(&mut self, ctx: &mut Context<Self>) {
         let leads = self.proposer.leads();
-        // Archives read the history of the leader, so the leader must not drop alerts from it.
-        // While the history is congested, agents keep their alerts.
+        // Pause while the leader's history is congested. Archives read from that history, so it
+        // must not drop alerts. Agents keep their alerts meanwhile.
         let is_congested = leads && self.history.as_deref().is_some_and(History::is_congested);
         self.batcher.set_paused(is_congested);
 
@@ -84,11 +84,10 @@ impl BatcherActor {
             self.propose(urgency, taken, ctx);
         }
 
-        let wait = self
-            .batcher
-            .due_in(Instant::now())
-            .filter(|wait| !wait.is_zero() && !self.will_flush);
-        if let Some(wait) = wait {
+        if let Some(wait) = self.batcher.due_in(Instant::now())
+            && !wait.is_zero()
+            && !self.will_flush
+        {
             ctx.notify_later(Flush, wait);
             self.will_flush = true;
         }

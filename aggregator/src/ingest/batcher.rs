@@ -279,9 +279,9 @@ fn item_bytes(item: &Item) -> usize {
     ITEM_OVERHEAD_BYTES + content
 }
 
-/// Whether a batch has critical alerts and may overtake other batches. For an agent the lane
-/// decides, because the batches of a lane must keep their order. For the HTTP input the alerts
-/// decide, because it submits only one batch at a time.
+/// Whether a batch is critical and may overtake other batches. A batch of an agent is critical if
+/// its lane is, because the batches of a lane must keep their order. A batch of the HTTP input is
+/// judged by its alerts: that input submits only one batch at a time.
 fn is_urgent(batch: &Batch) -> bool {
     match &batch.origin {
         Origin::Spool { spool, lane, .. } if !is_reserved(*spool) => *lane == Lane::Critical,

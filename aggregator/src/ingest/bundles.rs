@@ -48,9 +48,8 @@ impl BundleSync {
     /// Reports the agent's rule bundle to the cluster, and sends the agent its assigned bundle,
     /// each only if it has changed. A status without labels is ignored.
     async fn sync(&self, status: Option<&v1::BundleStatus>) -> anyhow::Result<()> {
-        if status.is_some_and(|status| status.labels.is_empty())
-            || self.changes(status) == Changes::default()
-        {
+        let has_no_labels = status.is_some_and(|status| status.labels.is_empty());
+        if has_no_labels || self.changes(status) == Changes::default() {
             return Ok(());
         }
 
@@ -79,7 +78,8 @@ impl BundleSync {
         Ok(())
     }
 
-    /// Compares the status of the agent with the state of the cluster.
+    /// Compares the bundle status of the agent with the state of the cluster, and returns what each
+    /// side has to be told. `status` is `None` if the agent accepts no bundles.
     fn changes(&self, status: Option<&v1::BundleStatus>) -> Changes {
         let now = self.cluster.now();
         self.cluster.read(|state| {

@@ -105,7 +105,8 @@ impl Uses {
 
         // During an update, two agents can run on one machine.
         let is_same_machine = latest_address.ip() == address.ip() && latest_boot_id == boot_id;
-        if previous.0 == *address && !is_same_machine {
+        let is_previous_connection = previous.0 == *address;
+        if is_previous_connection && !is_same_machine {
             self.returns += 1;
             self.returned_at = now;
         }
@@ -139,20 +140,12 @@ mod tests {
         let (mut uses, start) = (CertificateUses::default(), Instant::now());
         let fault = |(number, letter): (u64, u8)| {
             // The letter is the port. A capital letter is also the last byte of the IP address.
-            let address = (
-                [
-                    10,
-                    0,
-                    0,
-                    if letter.is_ascii_uppercase() {
-                        letter
-                    } else {
-                        1
-                    },
-                ],
-                letter.into(),
-            )
-                .into();
+            let host = if letter.is_ascii_uppercase() {
+                letter
+            } else {
+                1
+            };
+            let address = SocketAddr::from(([10, 0, 0, host], u16::from(letter)));
             let mut report = AgentReport::default();
             uses.check(
                 &"web-1".into(),

@@ -122,7 +122,7 @@ impl StoreAlerts for MemorySpool {
     }
 }
 
-/// Splits alerts into parts of at most [`BATCH_BYTES_MAX`], the limit for a single alert.
+/// Splits alerts into parts of at most [`BATCH_BYTES_MAX`] bytes. No single alert is larger.
 fn split(alerts: Vec<StoredAlert>) -> Vec<Vec<StoredAlert>> {
     let mut parts: Vec<Vec<StoredAlert>> = Vec::new();
     let mut bytes = usize::MAX;
@@ -217,7 +217,8 @@ impl Forwarder {
                 self.stream.next = through.plus(1);
                 Ok(())
             }
-            // The cluster has removed this generation, because it was inactive. Nothing was stored.
+            // The cluster has stored nothing, usually because it has expired this inactive
+            // generation. The retry starts a new generation.
             Some(BatchReply::Gap { .. } | BatchReply::Conflict | BatchReply::Full) => {
                 self.stream = Stream::new();
                 Err(ProposeError::Busy)

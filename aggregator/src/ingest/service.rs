@@ -105,15 +105,16 @@ impl Ingest for Service {
             .ok_or_else(|| Status::unimplemented("`agent_ca` is not configured"))?;
 
         let cluster = &self.submitter.cluster;
-        // A member that is cut off must not give a thief a certificate that is newer than the
-        // revocation.
+        // Catch up first: a member that has missed a revocation would give a thief a new
+        // certificate, which the revocation does not cover.
         cluster
             .catch_up()
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
 
-        // The time of an earlier revocation is read before the check. In the other order, a
-        // revocation in between would be taken for an earlier one, which permits a new certificate.
+        // Read the time of the last revocation before checking the certificate. In the other order,
+        // a revocation between the two steps would pass the check, and the new certificate would be
+        // dated after it.
         let revoked_at = cluster.read(|state| {
             state
                 .revocations()

@@ -26,7 +26,8 @@ use super::{heartbeats, rules};
 /// which slows the agent down.
 const UNANSWERED_BATCHES_MAX: usize = 32;
 
-/// How long an agent waits before it sends a deferred batch again, for each reason.
+/// The following constants say how long an agent waits before it resends a deferred batch,
+/// depending on why the batch was deferred.
 const AFTER_ELECTION: Duration = Duration::from_millis(100);
 const AFTER_UNAVAILABLE: Duration = Duration::from_millis(500);
 const AFTER_BUSY: Duration = Duration::from_millis(200);
@@ -138,8 +139,8 @@ impl Session {
                     }
                 }
                 () = stop.cancelled(), if !ended => ended = true,
-                // An idle agent must get the new members before all members that it knows are
-                // replaced.
+                // Tell even an idle agent about new members. Otherwise all members that it knows
+                // could be replaced without its knowledge.
                 Ok(()) = membership.changed() => self.send_members(),
                 Ok(()) = revocations.changed() => {
                     // A revoked agent is recorded as stopped, so that it can join again at once.

@@ -63,8 +63,8 @@ impl NoQuorumNotifier {
         }
     }
 
-    /// Marks the receivers that this node has notified without a quorum in batches that are about
-    /// to be committed, so that the cluster does not notify them again.
+    /// Prepares batches for their commit: marks the receivers that this node has already notified
+    /// without a quorum, so that the cluster does not notify them again.
     pub(crate) fn mark(&self, batches: &mut [Batch]) {
         self.state().mark(batches);
     }

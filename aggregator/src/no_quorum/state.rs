@@ -46,8 +46,8 @@ pub(super) struct NoQuorumState {
     delivered: u64,
     /// Summary that has not been reported to the cluster yet.
     unreported: Option<Summary>,
-    /// Since when there is a quorum again.
-    over_since: Option<Instant>,
+    /// When the quorum returned; `None` during an outage.
+    outage_ended_at: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl NoQuorumState {
             started_at: now,
             delivered: 0,
             unreported: None,
-            over_since: None,
+            outage_ended_at: None,
         }
     }
 
@@ -97,8 +97,8 @@ impl NoQuorumState {
             return Vec::new();
         }
 
-        // The outage goes on, so the time until sent notifications are forgotten must not run.
-        self.over_since = None;
+        // The outage continues: reset the timer that clears the record of sent notifications.
+        self.outage_ended_at = None;
 
         // The token bucket enforces the rate limit. Its clock counts from `started_at`.
         let elapsed = now.saturating_duration_since(self.started_at);
@@ -205,8 +205,8 @@ impl NoQuorumState {
         if self.notifications.is_empty() || alone_for >= config.after {
             return None;
         }
-        let over_since = *self.over_since.get_or_insert(now);
-        if now.saturating_duration_since(over_since) >= REMEMBERED_FOR {
+        let outage_ended_at = *self.outage_ended_at.get_or_insert(now);
+        if now.saturating_duration_since(outage_ended_at) >= REMEMBERED_FOR {
             self.notifications.clear();
         }
         self.unreported
@@ -394,8 +394,8 @@ mod tests {
         // One notification was delivered. There is no summary while the node has no leader.
         assert_eq!(state.poll(&config, AFTER, now), None);
 
-        // `Duration::ZERO` without a leader means that the quorum is back. The summary is returned
-        // until it is marked as reported.
+        // The node has been without a leader for `Duration::ZERO`, so the quorum is back. The
+        // summary is returned until it is marked as reported.
         let summary = Summary {
             since: now,
             until: now,

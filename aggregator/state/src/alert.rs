@@ -84,7 +84,8 @@ pub struct StoredAlert {
     /// The processes of the alert as an encoded [`v1::AlertProcesses`]. Only the history stores
     /// them: in the state this is empty.
     pub processes: Bytes,
-    /// `None` if the alert has no scope. The state takes it out when it accepts the alert.
+    /// The labels that assign the alert to an incident; `None` if the alert has no scope. The state
+    /// removes them when it accepts the alert.
     pub incident: Option<Arc<IncidentLabels>>,
 }
 
@@ -177,8 +178,8 @@ impl PendingFinding {
 }
 
 impl StoredAlert {
-    /// Returns whose share of the rate limits the alert uses. That is its sender or, for an alert
-    /// of the cluster itself, the node that the alert is about.
+    /// Returns the sender whose rate limits the alert is charged to. An alert of the cluster itself
+    /// is charged to the node that it is about.
     pub(super) fn originator(&self) -> Sender {
         match self.sender.kind {
             SenderKind::Agent | SenderKind::HttpInput => self.sender.clone(),

@@ -190,8 +190,8 @@ impl Content {
 /// Several findings in one notification.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FindingGroup {
-    /// The same for the notifications of a group with the same findings and priority, and for their
-    /// updates.
+    /// Identifies the message. Notifications of a group with the same findings and priority share
+    /// this key, and so do their updates.
     pub key: GroupKey,
     /// Labels shared by the findings, from `group_by` of the route.
     pub labels: Vec<(Text, Text)>,

@@ -106,8 +106,8 @@ impl Bench {
             members,
             joined: BTreeSet::new(),
             triggers,
-            // A vote must reach two disks within the shortest timeout less half of the longest one,
-            // which takes long on a busy machine.
+            // The timeouts are long, because a vote must be written to two disks within `min - max
+            // / 2`, even on a busy machine.
             election_timeout: Duration::from_millis(2200)..Duration::from_millis(3000),
             heartbeat: Duration::from_millis(150),
             round_trip: Duration::ZERO,
@@ -407,8 +407,8 @@ impl Bench {
         }
     }
 
-    /// Tries to recover once; `without` are the lost members, and `log` is whether the log of the
-    /// node is lost.
+    /// Tries to recover once. `without` lists the lost members, and `log` is true if the log of the
+    /// node is lost too.
     pub(crate) async fn try_recover(
         &self,
         node: NodeId,
@@ -685,12 +685,12 @@ fn slow_listener(address: &str, round_trip: Duration) -> tokio::net::TcpListener
     if round_trip.is_zero() {
         return listener(address);
     }
-    let (near, far) = (listener(address), listener("127.0.0.1:0"));
-    let target = far.local_addr().unwrap();
+    let (proxy, backend) = (listener(address), listener("127.0.0.1:0"));
+    let target = backend.local_addr().unwrap();
     tokio::spawn(async move {
-        while let Ok((client, _)) = near.accept().await {
+        while let Ok((client, _)) = proxy.accept().await {
             tokio::spawn(async move {
-                // The handshake of TCP.
+                // Simulate the round trip of the TCP handshake.
                 tokio::time::sleep(round_trip).await;
                 let Ok(server) = tokio::net::TcpStream::connect(target).await else {
                     return;
@@ -706,7 +706,7 @@ fn slow_listener(address: &str, round_trip: Duration) -> tokio::net::TcpListener
             });
         }
     });
-    far
+    backend
 }
 
 async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, time: Duration) {

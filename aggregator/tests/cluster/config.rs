@@ -10,7 +10,7 @@ use crate::agent::{Agent, Answer};
 use crate::api::{client, serve};
 use crate::bench::{Bench, run, wait_until};
 
-/// Writes the file of a node whose alerts go to one receiver, a file with this name.
+/// Writes the configuration file of a node. It sends all alerts to a file named `receiver`.
 fn write(bench: &Bench, node: u64, receiver: &str) {
     let folder = bench.config_file(node).parent().unwrap().join(receiver);
     std::fs::write(bench.config_file(node), config(receiver, &folder)).unwrap();
@@ -75,8 +75,8 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         let (mut bench, leader, follower) = started("first").await;
         let all = bench.ids();
 
-        // Each configuration is named after its receiver, and `agreed` returns its version. A
-        // change of one member's file becomes version 2 everywhere.
+        // Each configuration is named after its receiver. Editing the file of one member creates
+        // version 2 on all members.
         write(&bench, follower, "second");
         assert_eq!(agreed(&bench, &all, "second").await, 2);
         write(&bench, leader, "second");
@@ -200,8 +200,10 @@ fn each_alert_is_notified_by_one_version() {
                 Answer::Ack(sent + BATCH)
             );
             sent += BATCH;
-            batches_left -=
-                u64::from(&*bench.node(leader).config().get().route.receiver == "after");
+            let leader_has_switched = &*bench.node(leader).config().get().route.receiver == "after";
+            if leader_has_switched {
+                batches_left -= 1;
+            }
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
         wait_until("all deliveries", || {

@@ -136,7 +136,8 @@ fn attempt_that_may_have_arrived_is_repeated_with_a_mark() {
         })
         .await;
 
-        // Each of the two notifications has an unmarked attempt and a marked repetition.
+        // Each notification is attempted twice. Only its second attempt is marked as a possible
+        // duplicate.
         let mut marks: Vec<_> = receiver
             .seen()
             .iter()
@@ -162,8 +163,8 @@ fn rejections_in_a_row_slow_the_attempts_down() {
         let rules: Vec<&str> = rules.iter().map(String::as_str).collect();
         assert_eq!(agent.send(1, &rules).await, Answer::Ack(64));
         counters_when(&bench, 1, "rejections", |sums| sums.retries >= 3).await;
-        // Shorter than the shortest pause: without pauses, all notifications would have been
-        // attempted by now.
+        // Wait for less than the shortest backoff. Without a backoff, all 64 notifications would be
+        // attempted in this time.
         tokio::time::sleep(Duration::from_millis(700)).await;
         assert!(
             receiver.seen().len() < 32,

@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run};
 
-/// So long that a busy machine does not blur the difference between no pause, one lease and the
-/// election timeout.
+/// The leader lease. It is long, so that even on a busy machine the test can tell whether an
+/// election waited for nothing, for the lease, or for the election timeout.
 const LEASE: Duration = Duration::from_secs(2);
 
-/// A wait for a timer would be part of each attempt; a stall of the machine is not.
+/// The test keeps the fastest of up to this many attempts. A stall of the machine slows only some
+/// attempts, but a wrong wait for a timer slows all of them.
 const ATTEMPTS_MAX: usize = 8;
 
 #[test]
@@ -58,7 +59,7 @@ fn member_that_the_leader_does_not_reach_reports_it_and_starts_no_election() {
         let leader = bench.leader().await;
         let moved = bench.ids().into_iter().find(|id| *id != leader).unwrap();
         bench.stop(moved).await;
-        // As a restarted pod whose name still resolves to its previous address.
+        // Simulate a restarted pod whose name still resolves to its previous address.
         bench.rehouse(moved);
         bench.start(moved).await;
         tokio::time::sleep(bench.election_timeout.end + Duration::from_millis(500)).await;

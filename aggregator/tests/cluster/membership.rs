@@ -177,7 +177,7 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
             bench.raft_address(leader).to_owned(),
             bench.ingest_address(leader).to_owned(),
         );
-        let there = Operation::ChangeAddresses {
+        let move_to_leader = Operation::ChangeAddresses {
             node: moving,
             raft,
             ingest,
@@ -186,7 +186,7 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
         let rejected = bench
             .node(leader)
             .cluster
-            .operate(&ada(), there)
+            .operate(&ada(), move_to_leader)
             .await
             .unwrap_err();
         assert!(

@@ -8,8 +8,8 @@ use tiercel_raft::{NodeId, Operation};
 use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run, wait_until};
 
-/// Sends alerts until a node is quarantined, because the time of the log advances only with its
-/// entries.
+/// Sends alerts until a node is quarantined. Just waiting would not do: the cluster's time advances
+/// only with new log entries.
 async fn send_until_quarantine(
     bench: &Bench,
     agent: &mut Agent,

@@ -215,8 +215,8 @@ fn cluster_that_may_have_a_quorum_is_not_recovered() {
     });
 }
 
-/// Returns the error with this reason. Until the last task of a stopped node has ended, recovery
-/// fails because the folder is locked.
+/// Retries the recovery of node 1 until it fails with `reason`, and returns the error. Earlier
+/// attempts can fail because a task of the stopped node still locks the folder.
 async fn recovery_error(bench: &Bench, reason: &str) -> String {
     let mut error = String::new();
     for _ in 0..400 {
@@ -278,8 +278,8 @@ fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
     });
 }
 
-/// Only the operator can keep the old quorum from starting, so agents must be able to distinguish
-/// the two clusters.
+/// After a recovery, the other old members can still form a quorum unless the operator keeps them
+/// off. So agents must be able to tell the old cluster from the recovered one.
 #[test]
 fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
     run(async {
@@ -295,9 +295,9 @@ fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
             bench.start(id).await;
         }
         let leader = bench.leader().await;
-        let mut late = Agent::connect(&bench, leader, "web-1").await.unwrap();
+        let mut old_agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(
-            late.send(1, &["a"]).await,
+            old_agent.send(1, &["a"]).await,
             Answer::Ack(1),
             "it takes what the new cluster never sees"
         );
@@ -314,9 +314,9 @@ fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
         // The new cluster names the old one as its ancestor, and asks for the alert that it lacks.
         let mut agent = Agent::connect(&bench, 1, "web-2").await.unwrap();
         assert_eq!(agent.send(1, &["b"]).await, Answer::Ack(1));
-        assert_eq!(agent.members.ancestors, [late.members.cluster_id]);
-        let mut late = Agent::connect(&bench, 1, "web-1").await.unwrap();
-        let answer = late.send(2, &["c"]).await;
+        assert_eq!(agent.members.ancestors, [old_agent.members.cluster_id]);
+        let mut old_agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
+        let answer = old_agent.send(2, &["c"]).await;
         assert!(
             matches!(answer, Answer::Retry { expected: 1, .. }),
             "the agent must report what is missing: {answer:?}"

@@ -78,13 +78,17 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
                 .validate(&agent::alert(rule), Sender::cluster())
                 .unwrap()
         };
-        let first = bench.leader().await;
-        let follower = bench.ids().into_iter().find(|id| *id != first).unwrap();
+        let first_leader = bench.leader().await;
+        let follower = bench
+            .ids()
+            .into_iter()
+            .find(|id| *id != first_leader)
+            .unwrap();
 
         // The leader and a follower each store 200 requests of one to three alerts, 399 alerts in
         // all. Meanwhile the leader resigns.
         let spools =
-            [first, follower].map(|id| MemorySpool::start(bench.node(id).submitter.clone()));
+            [first_leader, follower].map(|id| MemorySpool::start(bench.node(id).submitter.clone()));
         let mut requests = Vec::new();
         for number in 0..200 {
             for spool in spools.clone() {
@@ -92,7 +96,7 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
                 requests.push(tokio::spawn(async move { spool.store(alerts).await }));
             }
             if number == 50 {
-                let leader = bench.node(first).cluster.clone();
+                let leader = bench.node(first_leader).cluster.clone();
                 tokio::spawn(async move { leader.resign().await });
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -106,14 +110,18 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
         }
 
         // A follower stores 100 more alerts. Meanwhile the new leader is killed.
-        let second = bench.leader().await;
-        let survivor = bench.ids().into_iter().find(|id| *id != second).unwrap();
+        let second_leader = bench.leader().await;
+        let survivor = bench
+            .ids()
+            .into_iter()
+            .find(|id| *id != second_leader)
+            .unwrap();
         let spool = MemorySpool::start(bench.node(survivor).submitter.clone());
         for number in 0..100 {
             let (spool, alert) = (spool.clone(), alert("shell"));
             requests.push(tokio::spawn(async move { spool.store(vec![alert]).await }));
             if number == 50 {
-                bench.kill(second);
+                bench.kill(second_leader);
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -264,7 +272,8 @@ fn leader_without_a_quorum_takes_nothing_in() {
         })
         .await;
 
-        // An agent is told to retry. An expected sequence of 0 means that no gap is the reason.
+        // An agent is told to retry. `expected: 0` means that the retry is not due to a gap in its
+        // sequence numbers.
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         let answer = agent.send(1, &["shell"]).await;
         assert!(
@@ -413,14 +422,14 @@ fn stopped_node_answers_what_it_took_and_hands_leadership_on() {
         assert!(acknowledged > 0 && acknowledged <= accepted);
 
         // The next leader leads in a later term than the first.
-        let seen = wait_until("the others to follow", || {
+        let next_term = wait_until("the others to follow", || {
             match bench.node(next).leadership() {
                 Leadership::Here { term } => Some(term),
                 Leadership::Elsewhere { .. } | Leadership::Nowhere => None,
             }
         });
         assert!(
-            tokio::time::timeout(Duration::from_secs(10), seen)
+            tokio::time::timeout(Duration::from_secs(10), next_term)
                 .await
                 .unwrap()
                 > 1

@@ -1,4 +1,4 @@
-//! A revoked certificate gets no successor, and stays revoked.
+//! A revoked certificate cannot be renewed, and stays revoked.
 
 use tiercel_certs::SigningRequest;
 use tiercel_proto::v1::RenewCertificateRequest;

@@ -44,14 +44,14 @@ fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
         // A silence, set through a follower, cancels that notification.
         let silence = silence(&bench, follower, "rule = noise");
         let id = silence.id;
-        let asked = &bench.node(follower).cluster;
-        asked
+        let follower_cluster = &bench.node(follower).cluster;
+        follower_cluster
             .apply_user_action(ada(), UserAction::SetSilence(silence))
             .await
             .unwrap()
             .unwrap();
         assert_eq!(
-            asked.read(|state| state.silences().count()),
+            follower_cluster.read(|state| state.silences().count()),
             1,
             "who answers shows it too"
         );

@@ -40,10 +40,10 @@ const ALERT_MS_MAX: u64 = 800;
 
 pub(super) const RULES: u64 = 9;
 
-/// What the alerts of a rule are about. Each command is a finding of its own.
+/// The command lines in alerts. Alerts with different commands belong to different findings.
 const COMMANDS: [&str; 2] = ["cat /etc/shadow", "id"];
 
-/// Sometimes one rule matches so often that it exceeds its rate limit.
+/// Number of alerts in a burst from one rule, enough to exceed its rate limit.
 const STORM_ALERTS: u64 = 15;
 
 /// Identity of a stream, as in the spool of the real agent.
@@ -54,7 +54,7 @@ pub(super) struct StreamId {
     pub(super) lane: Lane,
 }
 
-/// The path from which the state machine of the uplink imports [`StreamId`].
+/// The uplink's state machine imports [`StreamId`] from a module of this name.
 mod spool {
     pub(super) use super::StreamId;
 }
@@ -164,14 +164,12 @@ impl Agent {
 
             // Wait for an event of the connection until the next tick or alert is due, but between
             // 1 and 500 ms. Events of earlier connections are ignored.
-            let alert_at = (now < self.busy_until).then_some(next_alert_at);
-            let wake_at = process
-                .uplink
-                .next_tick(now)
-                .min(now + Duration::from_millis(500));
-            let wake_at = alert_at
-                .map_or(wake_at, |at| at.min(wake_at))
-                .max(now + Duration::from_millis(1));
+            let next_tick_at = process.uplink.next_tick(now);
+            let mut wake_at = next_tick_at.min(now + Duration::from_millis(500));
+            if now < self.busy_until {
+                wake_at = wake_at.min(next_alert_at);
+            }
+            wake_at = wake_at.max(now + Duration::from_millis(1));
             if let Ok(Some((attempt, event))) =
                 tokio::time::timeout_at(wake_at.into(), events.recv()).await
                 && attempt == process.attempt
@@ -210,7 +208,7 @@ impl Process<'_> {
             .sum()
     }
 
-    /// Performs the next commands of the uplink; returns whether more may follow at once.
+    /// Ticks the uplink and executes its commands. Returns whether it asked to send a batch.
     fn act(&mut self, now: Instant) -> bool {
         let unsent = Lane::ALL.map(|lane| self.lanes[lane.index()].iter().any(Stream::has_unsent));
         let commands = self.uplink.handle(Input::Tick { unsent }, now);
@@ -353,7 +351,7 @@ impl Process<'_> {
     }
 }
 
-/// Returns an alert of one of a few findings.
+/// Returns a random alert. Its fields have few possible values, so many alerts share a finding.
 pub(super) fn random_alert(hostname: &Text, rule: u64, number: u64) -> Alert {
     let random = &mut rand::rng();
     // On the host, in a container, or in a workload that runs on all hosts.
@@ -392,8 +390,8 @@ impl Stream {
     }
 }
 
-/// Converts a response to an input of the uplink. Errors are responses that a correct agent never
-/// receives.
+/// Converts a response to an input of the uplink. Returns an error for a response that a correct
+/// agent must never receive.
 fn understand(stream: StreamId, answer: Result<Admitted, ProposeError>) -> Result<Input, String> {
     let rejected = |after_ms, expected| {
         let after = Duration::from_millis(after_ms);

@@ -95,9 +95,8 @@ impl Simulation {
         "repaired power"
     }
 
-    /// Cuts the power of a random node, and then damages its history or replaces the node. It does
-    /// the latter only if the other nodes have all its alerts, because nothing survives the loss of
-    /// its last copy. Returns the name of the fault.
+    /// Cuts the power of a random node. If the other nodes have copies of all its alerts, also
+    /// damages its history or replaces the node. Returns the name of the fault.
     async fn meddle_with_history(&mut self) -> &'static str {
         let at = rand::rng().random_range(0..self.nodes.len());
         self.nodes[at].cut_power(&self.setup).await;
@@ -113,20 +112,19 @@ impl Simulation {
             .filter_map(|history| history.alerts())
             .flatten()
             .collect();
-        if !history
+        let is_fully_copied = history
             .alerts()
-            .is_some_and(|alerts| alerts.iter().all(|alert| elsewhere.contains(alert)))
-        {
+            .is_some_and(|alerts| alerts.iter().all(|alert| elsewhere.contains(alert)));
+        if !is_fully_copied {
             return "power cut";
         }
 
-        // Agents know only the first members, so one replacement is enough.
-        if rand::rng().random()
-            && self
-                .nodes
-                .iter()
-                .all(|node| self.setup.members.contains_key(&node.id))
-        {
+        // At most one node is replaced, because agents know only the original members.
+        let has_only_original_members = self
+            .nodes
+            .iter()
+            .all(|node| self.setup.members.contains_key(&node.id));
+        if rand::rng().random() && has_only_original_members {
             let id = self.nodes.len() as NodeId + 1;
             self.nodes[at].replace(id);
             self.nodes[at].start(&self.setup).await;
@@ -209,8 +207,8 @@ impl Simulation {
     }
 }
 
-/// Makes these nodes the voters, with whichever leader there is. Never returns, because a change
-/// can be lost with its leader.
+/// Keeps asking the current leader to make `voters` the voters. Never returns, because a membership
+/// change can be lost when its leader fails.
 async fn replace(lan: Lan, new: NodeId, voters: BTreeSet<NodeId>) {
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -33,8 +33,8 @@ pub(super) struct DrivenHistory {
 
 impl DrivenHistory {
     /// Opens the history of a node for a new run, and drives its writer at random intervals until
-    /// the power is cut. It starts from a copy of the files of the previous run, whose tasks may
-    /// still have the originals open.
+    /// the power is cut. The new history uses a copy of the previous run's files, because tasks of
+    /// that run may still have the originals open.
     pub(super) fn open(
         previous: Option<&Self>,
         checker: &InvariantChecker,
@@ -94,7 +94,7 @@ impl DrivenHistory {
         fs::write(path, bytes).unwrap();
     }
 
-    /// Reads all alerts that this node has itself; `None` if that finds damage.
+    /// Reads all alerts in this node's own files. Returns `None` if the files are damaged.
     pub(super) fn alerts(&self) -> Option<Vec<AlertId>> {
         let replica = self.history.replica(Others {
             lan: Lan::default(),
@@ -135,7 +135,7 @@ impl AlertSink for DrivenHistory {
 pub(super) struct Others {
     pub(super) lan: Lan,
     pub(super) run: Run,
-    /// `None` for a history that asks nobody.
+    /// With `None`, the history has no peers and reads only its own files.
     pub(super) cluster: Option<Cluster>,
 }
 
@@ -162,7 +162,7 @@ impl Members for Others {
     }
 }
 
-/// An archive that is down unless its mode is well. Clones share it.
+/// An archive that accepts alerts only while its mode is `Behaviour::Well`. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SimulatedArchive {
     pub(super) mode: ResponseMode,

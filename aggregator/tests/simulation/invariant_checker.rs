@@ -170,7 +170,7 @@ impl InvariantChecker {
     /// Compares acked alerts with counted ones, after all work is done.
     pub(super) fn compare_alerts(&self) {
         let mut memory = self.memory();
-        let mut through: BTreeMap<StreamId, Sequence> = BTreeMap::new();
+        let mut last_counted: BTreeMap<StreamId, Sequence> = BTreeMap::new();
         let mut in_order: Vec<_> = memory
             .alerts
             .iter()
@@ -186,7 +186,9 @@ impl InvariantChecker {
                 generation: id.generation,
                 lane: id.lane,
             };
-            let last = through.insert(stream, id.sequence).unwrap_or(Sequence(0));
+            let last = last_counted
+                .insert(stream, id.sequence)
+                .unwrap_or(Sequence(0));
             if last.plus(1) != id.sequence {
                 violations.push(format!("entry {index} counts {id} after {last}"));
             }
@@ -194,7 +196,7 @@ impl InvariantChecker {
 
         // Every acknowledged alert must have been counted.
         for (stream, acknowledged) in &memory.acknowledged {
-            let counted = through.get(stream).copied().unwrap_or(Sequence(0));
+            let counted = last_counted.get(stream).copied().unwrap_or(Sequence(0));
             if counted < *acknowledged {
                 violations
                     .push(format!("{stream:?} was acknowledged through {acknowledged}, and counted through {counted}"));

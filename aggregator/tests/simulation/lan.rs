@@ -123,8 +123,8 @@ impl Lan {
         true
     }
 
-    /// Runs a request on another node. It continues after the caller has timed out, so requests can
-    /// overtake each other. If a message is lost, the response never arrives.
+    /// Runs a request on another node. The request keeps running after its caller has timed out, so
+    /// requests can overtake each other. If a message is lost, the response never arrives.
     pub(super) async fn ask<T, F>(
         &self,
         from: Run,

@@ -50,11 +50,12 @@ use self::lan::Lan;
 use self::node::{Node, SharedSetup};
 use self::receiver::ResponseMode;
 
-/// Contains the seed in the process that simulates it. Without it, `one_seed` does nothing.
+/// The environment variable that passes a seed to a child process. Without it, `one_seed` does
+/// nothing.
 const SEED: &str = "TIERCEL_SIMULATION_SEED";
-/// Makes that process print all events.
+/// The environment variable that makes a simulation print all events.
 const VERBOSE: &str = "TIERCEL_SIMULATION_VERBOSE";
-/// Number of seeds for `make sim`, and the first one.
+/// The environment variables with the number of seeds and the first seed, for `make sim`.
 const SEEDS: &str = "TIERCEL_SIMULATION_SEEDS";
 const FIRST: &str = "TIERCEL_SIMULATION_FIRST";
 
@@ -78,7 +79,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(400);
 /// Time until groups repeat a finding.
 const REPEAT_INTERVAL_MS: u64 = 6_000;
 
-/// Longer than any group waits, and than the largest error of the clocks.
+/// How far the clock is advanced at the end, so that all waiting groups are sent. It exceeds both
+/// the longest group wait and the largest clock error.
 const LAST_GROUPS: Duration = Duration::from_secs(2 * CLOCK_SECONDS_MAX);
 
 /// Start time of every simulation: 2026-11-23.
@@ -128,8 +130,8 @@ fn credentials() -> Credentials {
     .unwrap()
 }
 
-/// Pager and siren get all alerts, each finding in a notification of its own. The chat gets the
-/// severe ones in groups.
+/// Returns the route tree. `pager` and `siren` get one notification for each finding, `chat` gets
+/// severe alerts in groups, and `phone` gets one thread for each incident.
 fn route() -> Route {
     let child = |name: &str| Route {
         continue_matching: true,
@@ -290,7 +292,7 @@ impl Simulation {
         })
     }
 
-    /// Waits until no work has remained for longer than the interval of rate-limit summaries.
+    /// Waits until the cluster has been idle for longer than the interval of rate-limit summaries.
     async fn calm_down(&mut self) {
         let times_out_at = Instant::now() + TIMEOUT_MAX;
         let mut calm_since = Instant::now();
@@ -328,12 +330,12 @@ impl Simulation {
                 .unwrap_or_default();
             alerts.sort();
             let health = node.cluster().unwrap().components().all();
-            let fault = health
+            let divergence = health
                 .iter()
                 .find(|it| it.name == "history_replica" && it.reason.contains("other ones"));
-            if alerts != archived || fault.is_some() {
+            if alerts != archived || divergence.is_some() {
                 checker.report_violation(format!(
-                    "the history of node {} differs from the archive: {fault:?}",
+                    "the history of node {} differs from the archive: {divergence:?}",
                     node.id
                 ));
             }
@@ -349,35 +351,35 @@ impl Simulation {
 
         // The counters of the state must agree with what the checker has seen.
         let produced = self.sum(|counts| &counts.produced);
-        let sums = self.nodes[0].cluster().unwrap().counters();
+        let counters = self.nodes[0].cluster().unwrap().counters();
         let seen = checker.summary();
-        if (produced, produced) != (sums.accepted, seen.alerts) {
+        if counters.accepted != produced || seen.alerts != produced {
             let violation = format!(
                 "{produced} alerts were produced, {} are counted, {} were seen",
-                sums.accepted, seen.alerts
+                counters.accepted, seen.alerts
             );
             checker.report_violation(violation);
         }
-        if sums.incidents == 0 {
+        if counters.incidents == 0 {
             checker.report_violation(
                 "there was no incident, so nothing was shown about them".to_owned(),
             );
         }
-        if seen.messages < sums.delivered {
+        if seen.messages < counters.delivered {
             checker.report_violation(format!(
                 "{} messages count as delivered, {} arrived",
-                sums.delivered, seen.messages
+                counters.delivered, seen.messages
             ));
         }
 
         // The only permitted failure is an unknown result, for a receiver with at-most-once
         // delivery.
-        if sums
+        if counters
             .failed
             .keys()
             .any(|reason| *reason != FailureReason::ResultUnknown)
         {
-            checker.report_violation(format!("notifications failed: {:?}", sums.failed));
+            checker.report_violation(format!("notifications failed: {:?}", counters.failed));
         }
         checker.summary()
     }
@@ -412,8 +414,9 @@ async fn live(seed: u64) -> (Summary, Faults) {
     simulation.power_on().await;
     simulation.calm_down().await;
 
-    // Advance the clock so that waiting groups are sent. This is needed twice: if a finding leaves
-    // a reply to begin a thread, the other findings of that reply wait once more.
+    // Advance the clock so that waiting groups are sent. One round is not enough: when a finding
+    // moves from a pending reply into a new thread, the other findings of that reply start to wait
+    // again.
     for ahead in [LAST_GROUPS, 2 * LAST_GROUPS] {
         tiercel_interpose::set_wall_clock_ahead(ahead);
         simulation.calm_down().await;
@@ -421,8 +424,8 @@ async fn live(seed: u64) -> (Summary, Faults) {
     (simulation.check(), faults)
 }
 
-/// Simulates one seed in its own process and thread, because only new ones always start in the same
-/// state.
+/// Simulates one seed. It needs a fresh process and a fresh thread, so that every run starts in the
+/// same state.
 #[test]
 fn one_seed() {
     let Ok(seed) = env::var(SEED) else { return };
@@ -455,7 +458,7 @@ fn one_seed() {
         "\nseed {seed}: {alerts} alerts, {entries} entries, {terms} terms, {messages} messages, {duplicates} repeats, story \
          {story:08x}, {faults:?}"
     );
-    let harm: u32 = faults
+    let injected_faults: u32 = faults
         .iter()
         .filter(|(name, _)| !name.starts_with("repaired"))
         .map(|(_, count)| count)
@@ -466,7 +469,7 @@ fn one_seed() {
         violations.join("\n")
     );
     assert!(
-        harm > 0,
+        injected_faults > 0,
         "seed {seed}: nothing went wrong, so nothing was shown"
     );
 }
@@ -536,8 +539,8 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
     );
 }
 
-/// With 61, a reply named only the last of two places. With 302, the clock was set back between a
-/// failed attempt and its commit.
+/// Seed 61 found a reply that named only the last of two places. Seed 302 set the clock back
+/// between a failed attempt and its commit.
 #[test]
 fn seeds_that_have_found_bugs_pass() {
     for seed in [61, 302] {

@@ -66,7 +66,7 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     disk: Disk,
     snapshots: TempDir,
-    /// Of the current or the last run.
+    /// The alert history of the current run, or of the last run while the power is off.
     pub(super) history: Option<Arc<DrivenHistory>>,
     runs: u64,
     /// Cluster handle and power of the current run; `None` without power.
@@ -89,7 +89,7 @@ impl Node {
         }
     }
 
-    /// Turns a node without power into a new one without data.
+    /// Replaces this powered-off node with a new, empty node that has the ID `id`.
     pub(super) fn replace(&mut self, id: NodeId) {
         *self = Self {
             submitters: std::mem::take(&mut self.submitters),
@@ -209,7 +209,7 @@ impl Node {
 
         // Start the tasks that report to the invariant checker.
         actix::spawn(watch_leadership(raft, setup.checker.clone(), run));
-        actix::spawn(ask(
+        actix::spawn(watch_read_index(
             cluster.clone(),
             setup.checker.clone(),
             run,
@@ -273,7 +273,12 @@ async fn watch_leadership(raft: Raft, checker: InvariantChecker, run: Run) {
 
 /// Checks that a leader never confirms a read index below an index that any node had already
 /// applied.
-async fn ask(cluster: Cluster, checker: InvariantChecker, run: Run, power: CancellationToken) {
+async fn watch_read_index(
+    cluster: Cluster,
+    checker: InvariantChecker,
+    run: Run,
+    power: CancellationToken,
+) {
     while !power.is_cancelled() {
         tokio::time::sleep(up_to(QUESTION_PAUSE_MS_MAX)).await;
         let shown = checker.applied_index();

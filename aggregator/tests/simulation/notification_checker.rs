@@ -1,4 +1,4 @@
-//! Finds accepted alerts about which a receiver was not notified by mistake.
+//! Finds accepted alerts that a receiver should have been notified about, but was not.
 //!
 //! What a receiver must know follows from the accepted alerts, the route tree and the actions of
 //! people. What it knows is the content of the notifications that arrived. Fingerprints and
@@ -19,11 +19,11 @@ use super::{REPEAT_INTERVAL_MS, WITH_INCIDENTS, route};
 /// Rule name of summaries for senders that exceed their limit for all rules.
 const OTHER_RULES: &str = "other rules";
 
-/// Longest time for which a notification replaces later ones about the same: a finding that a group
-/// does not repeat yet opens a new deduplication window.
+/// How long a notification covers later alerts about the same subject. A group repeats a finding
+/// only after its repeat interval, and a new deduplication window can open just before.
 const KNOWN_MS: u64 = REPEAT_INTERVAL_MS + POLICY.dedup_window_ms;
 
-/// The same for a receiver with incidents: a thread repeats a finding after four hours.
+/// Like `KNOWN_MS`, for a receiver with incidents: a thread repeats a finding after four hours.
 const THREAD_KNOWN_MS: u64 = 4 * 3_600_000 + POLICY.dedup_window_ms;
 
 /// What people did, and what receivers were notified about. All times are those of the replicated
@@ -32,11 +32,12 @@ const THREAD_KNOWN_MS: u64 = 4 * 3_600_000 + POLICY.dedup_window_ms;
 pub(super) struct NotificationChecker {
     /// First arrival of each notification.
     arrivals: BTreeMap<(Text, NotificationId), (UnixMillis, Content)>,
-    /// By log index.
+    /// The actions of people with their times, by log index.
     actions: BTreeMap<u64, (UnixMillis, UserAction)>,
 }
 
-/// What a person tells apart: the same on two resources needs two investigations.
+/// What an alert is about: a rule, a command and a resource. Each subject needs its own
+/// investigation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subject {
     rule: Text,
@@ -130,16 +131,17 @@ impl NotificationChecker {
                     .last()
                     .map_or(UnixMillis(0), |accepted| accepted.record.received_at);
 
-                // The simulated people write the subject into the note. Their acknowledgement must
-                // not have been idle for too long, and the alert must not be more severe than all
-                // earlier ones.
+                // The simulated people write the subject into the note. An acknowledgement ends
+                // after its idle timeout, and does not cover an alert more severe than all earlier
+                // ones.
                 let is_acknowledged = self.actions.values().any(|(set_at, action)| {
                     matches!(action, UserAction::SetStatus { status: NewStatus::Acknowledged { note, idle_timeout_ms }, .. }
                         if **note == subject.to_string()
                             && *set_at <= now
                             && now < last_at.max(*set_at).plus_ms(*idle_timeout_ms))
-                }) && earlier.iter().any(|it| it.alert.priority <= alert.priority);
-                is_acknowledged
+                });
+                let is_escalation = earlier.iter().all(|it| it.alert.priority > alert.priority);
+                (is_acknowledged && !is_escalation)
                     .then_some(())
                     .ok_or_else(|| "no person acknowledged it".to_owned())
             }
@@ -163,8 +165,8 @@ impl NotificationChecker {
         }
     }
 
-    /// Whether a notification names the subject of the last alert, a summary counts it, or a person
-    /// silenced or resolved it before the notification was sent.
+    /// Returns whether the last of `alerts` is covered for this receiver: a notification names its
+    /// subject, a rate-limit summary counts it, or a person silenced or resolved it.
     fn is_notified(&self, receiver: &str, subject: &Subject, alerts: &[AcceptedAlert<'_>]) -> bool {
         let Some(AcceptedAlert { record, alert }) = alerts.last() else {
             return true;
@@ -172,14 +174,12 @@ impl NotificationChecker {
         let now = record.received_at;
 
         // A notification or a summary covers the alert only if it is recent enough.
-        let known_since = UnixMillis(
-            now.0
-                - if receiver == WITH_INCIDENTS {
-                    THREAD_KNOWN_MS
-                } else {
-                    KNOWN_MS
-                },
-        );
+        let covers_ms = if receiver == WITH_INCIDENTS {
+            THREAD_KNOWN_MS
+        } else {
+            KNOWN_MS
+        };
+        let known_since = UnixMillis(now.0 - covers_ms);
         let arrivals = || {
             self.arrivals
                 .iter()
@@ -188,22 +188,24 @@ impl NotificationChecker {
         };
         let is_named = arrivals()
             .any(|(at, content)| *at >= known_since && subject.is_in(content, alert.priority));
-        // Duplicates of a rate-limited alert are not counted.
-        let counted = alerts
+        // Summaries do not count duplicates, so any recent rate-limited alert of this subject will
+        // do.
+        let mut rate_limited = alerts
             .iter()
             .filter(|it| it.record.received_at >= known_since && it.is_rate_limited(receiver));
         let is_counted = |it: &AcceptedAlert<'_>| {
             arrivals().any(|(_, content)| it.is_counted_in(content, alert.priority))
         };
         is_named
-            || counted.into_iter().any(is_counted)
+            || rate_limited.any(is_counted)
             || self
                 .silences_of(alert)
                 .any(|(_, silence)| now < silence.ends_at)
             || self.is_resolved_for(receiver, subject, now)
     }
 
-    /// People need not be told about an alert that one of them has resolved since. Programs must.
+    /// Returns whether a person resolved the subject after the alert arrived, so that no
+    /// notification is needed. This applies only to the receiver with incidents.
     fn is_resolved_for(&self, receiver: &str, subject: &Subject, received_at: UnixMillis) -> bool {
         receiver == WITH_INCIDENTS && self.actions.values().any(|(at, action)| {
             matches!(action, UserAction::SetStatus { status: NewStatus::Resolved { note, .. }, .. }
@@ -232,12 +234,14 @@ impl NotificationChecker {
             let mut arrivals = self
                 .arrivals
                 .iter()
-                .filter(|((to, _), _)| **to == *receiver && receiver == WITH_INCIDENTS);
-            let is_in_thread = arrivals
-                .any(|(_, (_, content))| Subject::of(alert).is_in(content, alert.priority))
-                || self.is_resolved_for(receiver, &Subject::of(alert), record.received_at);
+                .filter(|((to, _), _)| **to == *receiver);
+            let is_in_thread = receiver == WITH_INCIDENTS
+                && arrivals
+                    .any(|(_, (_, content))| Subject::of(alert).is_in(content, alert.priority));
+            let is_resolved =
+                self.is_resolved_for(receiver, &Subject::of(alert), record.received_at);
             *uncounted.entry(&record.alert.hostname).or_default() +=
-                i64::from(!is_silenced && !is_in_thread);
+                i64::from(!is_silenced && !is_in_thread && !is_resolved);
         }
 
         // Subtract the alerts that the summaries count.
@@ -314,7 +318,7 @@ impl Subject {
 }
 
 impl fmt::Display for Subject {
-    /// People write this into the notes of their decisions.
+    /// Simulated people put this text into their notes, so the checker can find the subject.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             formatter,

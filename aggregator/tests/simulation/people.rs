@@ -78,8 +78,8 @@ fn resolve(finding: &Finding) -> UserAction {
 }
 
 pub(super) fn acknowledge(finding: &Finding) -> UserAction {
-    // A notification about a further replica also names its node, but the finding is that of the
-    // whole workload.
+    // The subject of a pod is its whole workload, even if the notification names the node of one
+    // replica.
     let note = Subject::of(&finding.alert).to_string().into();
     let idle_timeout_ms = rand::rng().random_range(1..=DURATION_MS_MAX);
     let status = NewStatus::Acknowledged {

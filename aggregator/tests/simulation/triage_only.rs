@@ -1,5 +1,6 @@
-//! The same alerts, people and checks of notifications without a cluster. A seed takes
-//! milliseconds, so this reaches rare orders of alerts, silences and failed attempts.
+//! Runs the simulation's alerts, people and notification checks on the state alone, without a
+//! cluster. A seed takes milliseconds, so this reaches rare orders of alerts, silences and failed
+//! attempts.
 
 use rand::Rng as _;
 use rand::seq::IteratorRandom as _;
@@ -14,7 +15,7 @@ use super::node::POLICY;
 use super::notification_checker::NotificationChecker;
 use super::{BEGINNING, FIRST, SEEDS, SEEDS_DEFAULT, VERBOSE, number, people, route};
 
-/// Seeds for each seed of the whole cluster.
+/// This test runs this many times as many seeds as the simulation of the whole cluster.
 const SEEDS_FACTOR: u64 = 20;
 const STEPS: u64 = 150;
 /// Few, so that silences often match.
@@ -139,7 +140,8 @@ fn find_unnotified(seed: u64) -> Vec<String> {
     let pause_ms_max = rand::random_range(50..800);
     let success_rate = rand::random();
 
-    // Most steps admit an alert. The others are actions of users and the two halves of a delivery.
+    // Most steps admit an alert. The others are actions of users and the claims and completions of
+    // deliveries.
     for step in 0..STEPS {
         now = now.plus_ms(rand::random_range(0..pause_ms_max));
         match rand::random_range(0..20) {

@@ -148,8 +148,8 @@ export function withTerm(condition: string, term: string): string {
     return `(${existing}) and ${term}`;
   if (existing === term || existing.endsWith(` and ${term}`)) return existing;
 
-  // Plain words are a text search only while the condition has no other syntax. The term adds
-  // syntax, so plain words must be quoted.
+  // A condition of only plain words is a text search. Once the term is added, the words must be
+  // quoted to keep that meaning.
   const hasSyntax = /[=<>"(]|^'/.test(existing) || tokens.some(({ kind }) => kind === "keyword");
   if (hasSyntax || (tokens[0]?.kind === "field" && tokens[2]?.kind === "operator"))
     return `${existing} and ${term}`;

@@ -4,7 +4,10 @@ import { useEffect, useRef } from "preact/hooks";
 
 export type Shortcuts = Record<string, (event: KeyboardEvent) => void>;
 
-/** Whether single-key shortcuts are on. Users of speech input turn them off, because it types. */
+/**
+ * Whether single-key shortcuts are on. Users of speech input turn them off, because dictated text
+ * would trigger them.
+ */
 export const areKeysActive = signal(localStorage.getItem("keys") !== "off");
 
 export function toggleKeys(): void {

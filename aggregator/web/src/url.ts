@@ -2,7 +2,10 @@
 import { computed, signal } from "@preact/signals";
 
 const script = new URL(import.meta.url).pathname;
-/** The path below which the UI is served, without a final slash. Scripts are in its `assets`. */
+/**
+ * The path below which the UI is served, without a final slash. It is derived from the script's
+ * URL, which is `BASE/assets/...`.
+ */
 export const basePath = script.slice(0, Math.max(0, script.lastIndexOf("/assets/")));
 
 export interface Place {

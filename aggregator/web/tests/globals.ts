@@ -1,4 +1,4 @@
-/** What modules use of the browser, and Node 20 lacks. */
+/** Stubs the browser globals that the modules use and Node 20 lacks. */
 Object.assign(globalThis, { localStorage: { getItem: () => null, setItem: () => undefined } });
 Map.groupBy ??= <K, T>(items: Iterable<T>, keyOf: (item: T, index: number) => K): Map<K, T[]> => {
   const groups = new Map<K, T[]>();

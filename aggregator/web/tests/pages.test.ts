@@ -14,7 +14,7 @@ test("rows of the queue keep their places and get their current content", () => 
 });
 
 test("a collapsed tree keeps the ancestors of the marked process, and every process with an alert", () => {
-  // Two chains of eight below one process, each with an alert at its end.
+  // A root with two chains of eight processes. The last process of each chain has an alert.
   const processes = Array.from({ length: 17 }, (_, index) => {
     return {
       parent: index === 0 ? null : index === 9 ? 0 : index - 1,

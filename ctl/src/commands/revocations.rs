@@ -55,8 +55,8 @@ pub(crate) async fn revoke_member(
     revoke(client, "aggregators", arguments, hint).await
 }
 
-/// Revokes the certificates of a name. `kind` is the part of the path for their role, and `hint`
-/// tells the user what follows from the revocation.
+/// Revokes the certificates of a name. `kind` is the segment of the API path that names their role.
+/// `hint` tells the user what follows from the revocation.
 async fn revoke(
     client: &Client,
     kind: &str,

@@ -1,5 +1,5 @@
-//! Converts the configuration of Alertmanager. Labels in matchers and groups are taken to be those
-//! that falcosidekick sends, and become the fields of alerts.
+//! Converts the configuration of Alertmanager. Label names in matchers and `group_by` are assumed
+//! to come from falcosidekick, and are mapped to the fields of alerts.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -173,8 +173,9 @@ fn convert_route(
     }
 
     if receivers.len() > 1 {
-        // Our routes have one receiver, so each receiver gets a child without matchers. These
-        // children come last and match what no other child matches, as the route itself did.
+        // A Tiercel route has only one receiver, so add a catch-all child for each receiver. These
+        // children come last, so they get the alerts that would have gone to the route's own
+        // receiver.
         if children.iter().any(|child| child["continue"] == true) {
             let reason = "its receivers also get alerts that only children with `continue` match";
             converter.leave_out(&source.path, reason);
@@ -397,8 +398,9 @@ impl<'a> Matcher<'a> {
 
     /// Returns the priorities of the alerts that match, if the priority alone decides that.
     ///
-    /// The labels `priority`, `severity` and `source` have other values than our fields. Each has
-    /// only one value for a priority, so the matcher is simply tried with all of them.
+    /// The values of the labels `priority`, `severity` and `source` differ from those of our
+    /// fields. But the priority determines each of them, so the matcher is tried with every
+    /// priority.
     fn matching_priorities(&self) -> Option<Vec<String>> {
         let label_values = match self.label {
             "priority" => PRIORITIES.map(|(priority, _)| priority),

@@ -42,8 +42,8 @@ impl Check<'_> {
         self.remove_rejected_receivers(converted, converter)
     }
 
-    /// Checks each section alone, except for routes and receivers, and removes and reports what the
-    /// aggregator rejects.
+    /// Removes and reports the sections that the aggregator rejects. Each section is checked on its
+    /// own; `route` and `receivers` are skipped.
     fn remove_rejected_sections(
         &self,
         converted: &mut Value,

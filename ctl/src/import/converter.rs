@@ -25,8 +25,8 @@ pub(super) struct Converter {
     left_out: Vec<(String, Vec<String>)>,
     /// Paths of all settings that were read, in lower case.
     used: BTreeSet<String>,
-    /// Paths of all settings that were looked for, in lower case. With them, the report can name an
-    /// unknown setting itself instead of the whole section around it.
+    /// Paths of all settings that were looked for, in lower case. The report uses them to name a
+    /// single unknown setting, instead of the whole section that contains it.
     known: BTreeSet<String>,
 }
 
@@ -138,7 +138,8 @@ impl Converter {
         self.apply(&rest, section, target);
     }
 
-    /// Applies one rule. A shared setting is only a default: it does not replace an option.
+    /// Applies one rule. `is_shared` marks a setting from outside the section, such as
+    /// `aws.region`. It is only a default, and never replaces an option that is already set.
     fn convert(
         &mut self,
         rule: Rule<'_>,
@@ -391,8 +392,8 @@ impl Converter {
         Ok(())
     }
 
-    /// Returns an unused path for a file with a secret. Two settings ask for the same name if they
-    /// differ only in punctuation.
+    /// Returns an unused path for a file with a secret. Names can collide if two settings differ
+    /// only in punctuation.
     fn free_path(&self, name: &str) -> PathBuf {
         let path = self.secrets_dir.join(name);
         if self.secrets.iter().any(|file| file.path == path) {

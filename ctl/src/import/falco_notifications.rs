@@ -16,8 +16,9 @@ const SECRET: &str = "tiercel-receivers";
 /// The variable of falcosidekick-ui with `NAME:PASSWORD`.
 const USER_VARIABLE: &str = "FALCOSIDEKICK_UI_USER";
 
-/// Sets the receivers, the routes and the first user of the aggregators. `variables` is only set if
-/// a pod of our chart runs the conversion: it then has the content of the Secrets of falcosidekick.
+/// Sets the receivers, the routes and the first user of the aggregators. `variables` holds the
+/// content of falcosidekick's Secrets. It is `Some` only when a pod of our chart runs the
+/// conversion.
 pub(super) fn convert(
     values: &Section<'_>,
     variables: Option<Variables>,
@@ -43,8 +44,9 @@ pub(super) fn convert(
     remove_listener(&mut config, converter);
     convert_aws_role(&mut config, converter, target);
 
-    // Variables override `config`. They are also merged before it: a key can be there twice in
-    // different case, and then the first one is read.
+    // Variables must override `config`, even if a key differs in case. Lookups ignore case and take
+    // the first match. So the variables are merged first, to come first, and again last, to win on
+    // identical keys.
     let mut merged = overrides.clone();
     merge(&mut merged, config);
     merge(&mut merged, overrides);

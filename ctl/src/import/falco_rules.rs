@@ -59,7 +59,7 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
     let mut pull = convert_falcoctl(values, &files.pulled, &mounts, converter);
     select_files(&mut pull, files.pulled, listed.is_some(), converter);
 
-    // Only the files of `customRules` are known to exist.
+    // Local files outside of `customRules` may not exist, so the agent must skip missing ones.
     if files.local.iter().any(|path| !path.starts_with(CUSTOM_DIR)) {
         set(target, "agent.config.rules.skip_missing", true.into());
     }
@@ -77,8 +77,8 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
     }
 }
 
-/// Sets which files of the artifacts are loaded. `is_listed` tells whether the values have
-/// `falco.rules_files`, so that `files` are not just Falco's default.
+/// Sets which files of the artifacts are loaded. `is_listed` is true if `files` come from
+/// `falco.rules_files`, and false if they are Falco's default.
 fn select_files(
     pull: &mut Value,
     mut files: Vec<String>,
@@ -177,8 +177,8 @@ fn artifacts(actions: [&Action; 2], files: &[String], plugins: &[String]) -> Vec
     }
     references.retain(|reference| has_rules(reference, plugins));
 
-    // Falco's image contains these two files, so the values need not name their artifacts. They
-    // are not added next to an artifact of the user, which may have files of the same names.
+    // Falco's image ships `DEFAULT_FILE` and `AUDIT_FILE`, so the values may load them without
+    // naming an artifact. Add their artifacts, unless a custom artifact may provide the files.
     let are_all_official = references.iter().all(|reference| !reference.contains('/'));
     let needs = |file: &str| files.iter().any(|listed| listed == file);
     if needs(DEFAULT_FILE) && (uses_defaults || are_all_official) {

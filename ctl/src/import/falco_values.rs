@@ -42,8 +42,8 @@ const CRI_SOCKETS: [(&str, &str); 7] = [
     ),
 ];
 
-/// Converts values.yaml. `variables` is only set if a pod of our chart runs the conversion: it then
-/// has the content of the Secrets of falcosidekick.
+/// Converts values.yaml. `variables` holds the content of falcosidekick's Secrets. It is `Some`
+/// only when a pod of our chart runs the conversion.
 pub(super) fn convert(
     text: &str,
     variables: Option<Variables>,
@@ -210,7 +210,7 @@ fn convert_outputs(values: &Section<'_>, converter: &mut Converter, target: &mut
         "text"
     };
 
-    // Syslog is only missed if the alerts do not also go to standard output.
+    // Syslog output is not imported. Report that only if standard output is disabled too.
     if converter.take_flag(values, "falco.syslog_output.enabled") && stdout["enabled"] == false {
         let reason = "add a receiver of the kind `syslog`";
         converter.leave_out("falco.syslog_output.enabled", reason);
@@ -336,8 +336,8 @@ fn convert_grpc(
         converter.leave_out("falco.grpc.bind_address", "the port is 5060");
     }
 
-    // An empty socket path selects the network too. In a pod that is left to our chart, which
-    // opens the port only if it has certificates.
+    // In Falco, an empty socket path also means listening on the network. When the conversion runs
+    // in a pod, our chart handles this case: it opens the port only if it has certificates.
     let has_empty_socket_path = values.value["falco"]["grpc"]["unixSocketPath"] == "";
     if address.is_some() || (has_empty_socket_path && !is_in_pod) {
         set(

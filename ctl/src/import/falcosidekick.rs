@@ -73,8 +73,8 @@ const FIXED_LABELS: [&str; 8] = [
 const DISABLED: &str = "disabled in falcosidekick";
 const NO_MUTUAL_TLS: &str = "no output uses it";
 
-/// A file with more disabled outputs than this is a copy of the defaults of the chart, as after
-/// `--reuse-values`. Nobody has chosen these outputs, so they are not reported.
+/// Disabled outputs are reported only up to this number. A file with more of them is a copy of the
+/// chart's defaults, as after `--reuse-values`.
 const DISABLED_OUTPUTS_MAX: usize = 20;
 
 static TABLE: LazyLock<Value> =
@@ -199,7 +199,7 @@ fn setting_paths() -> Vec<String> {
     paths
 }
 
-/// Replaces the separate address and port, which the table has set, with `listen.http_input`.
+/// Joins the converted listen address and port into the single option `listen.http_input`.
 fn join_listen_address(config: &Section<'_>, target: &mut Value) {
     let Some(listen) = target.get_mut("listen") else {
         return;
@@ -374,7 +374,8 @@ struct Routing {
 }
 
 impl Routing {
-    /// Adds a receiver with a route that continues, because each output gets all of its alerts.
+    /// Adds a receiver and a route to it. The route has `continue`, because falcosidekick sends an
+    /// alert to every output that matches.
     fn add_with_route(&mut self, receiver: Value, matcher: Option<&str>) {
         let mut route = json!({"receiver": receiver["name"]});
         if let Some(matcher) = matcher {

@@ -257,7 +257,8 @@ fn field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
     })
 }
 
-/// Returns the Jinja expression for the names after the dot, if there is one.
+/// Returns the Jinja expression for a field path such as `.Labels.rule`, split into `names`.
+/// Returns `None` if Tiercel has no equivalent.
 fn variable(dot: Dot, names: &[&str]) -> Option<String> {
     Some(match (dot, names) {
         (Dot::Item, []) => "item".to_owned(),

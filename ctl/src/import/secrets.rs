@@ -100,8 +100,8 @@ pub(super) fn has_credentials(text: &str) -> bool {
 
 /// Returns whether the name and the value of an entry suggest a secret.
 ///
-/// For a header, either sign is enough, so that no secret is printed. Other entries need both
-/// signs, because their values are a part of each alert anyway.
+/// For a header, a suspicious name or a suspicious value is enough. Other entries need both,
+/// because their values appear in every alert anyway.
 pub(super) fn may_be_secret(name: &str, value: &str, is_header: bool) -> bool {
     let has_secret_name = SECRET_NAMES.iter().any(|word| name.contains(word));
     let has_secret_value = has_token(value, TOKEN_CHARS_MIN);

@@ -768,8 +768,8 @@ fn each_leaf_changes_the_result_or_is_named() {
                 Value::Null | Value::Array(_) | Value::Object(_) => panic!("{name} has no value"),
             };
 
-            // Both reports count: of two values, one may equal what Tiercel does anyway, and then
-            // only the other one gets a note.
+            // Use the reports from before and after the change. A value gets no note if Tiercel
+            // behaves that way anyway, so only one of them may name the setting.
             let (result, report) = import(&changed);
             let report = report + &report_before;
             let notes = report.lines().filter(|line| {
@@ -779,12 +779,12 @@ fn each_leaf_changes_the_result_or_is_named() {
             });
 
             // A note is `NAME, NAME: REASON`. It may name the leaf or a section around the leaf.
-            let mut named = notes
+            let mut reported_names = notes
                 .filter_map(|note| note.trim().split_once(": "))
                 .flat_map(|(names, _)| names.split(", "));
             let name = name.to_lowercase();
-            let is_named = named.any(|named| {
-                name.strip_prefix(named)
+            let is_named = reported_names.any(|reported| {
+                name.strip_prefix(reported)
                     .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
             });
             if result == unchanged && !is_named {

@@ -152,8 +152,8 @@ impl FromIterator<Box<[u8]>> for TextSet {
 }
 
 impl Comparison {
-    /// Adds patterns of which every matching value has at least one. Returns `None` if the
-    /// comparison has no such patterns.
+    /// Adds patterns such that a value can only pass the comparison if it matches one of them.
+    /// Returns `None` if the comparison has no such patterns.
     pub(crate) fn patterns<'a>(&'a self, patterns: &mut Vec<Pattern<'a>>) -> Option<()> {
         let Self::Text(test) = self else { return None };
         #[expect(
@@ -234,8 +234,8 @@ impl TextTest {
     }
 }
 
-/// Matches a text with invalid UTF-8 again, after the invalid bytes were replaced by U+FFFD, as
-/// Falco does. Returns false for valid UTF-8, which the caller has already tried.
+/// Retries a regular expression on invalid UTF-8, with the invalid bytes replaced by U+FFFD as in
+/// Falco. Returns false for valid UTF-8, which the caller has already tried.
 fn matches_replaced(regex: &regex::bytes::Regex, bytes: &[u8]) -> bool {
     match String::from_utf8_lossy(bytes) {
         Cow::Borrowed(_) => false,

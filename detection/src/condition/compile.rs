@@ -265,11 +265,11 @@ fn comparison(
     let literals = match right {
         Right::Field(name) => {
             let right = Operand::Field(name.clone());
-            return values(source, kind, operator, &right, name.offset);
+            return comparison_with_operand(source, kind, operator, &right, name.offset);
         }
         Right::Transformer(transformer) => {
             let right = Operand::Transformer(transformer.clone());
-            return values(source, kind, operator, &right, transformer.offset);
+            return comparison_with_operand(source, kind, operator, &right, transformer.offset);
         }
         Right::Literal(literal) => std::slice::from_ref(literal),
         Right::List(items) => items.as_slice(),
@@ -314,8 +314,8 @@ fn comparison(
     }
 }
 
-/// Compares the value with another value of the event.
-fn values(
+/// Compiles a comparison whose right side is a field or a transformer instead of constants.
+fn comparison_with_operand(
     source: &Source,
     kind: Type,
     operator: Operator,

@@ -34,7 +34,7 @@ pub(crate) fn constants(
     // The parser guarantees exactly one constant for an operator that takes no list.
     let single = literals.first().filter(|_| !operator.takes_list());
     let single_with_relation = single.zip(Relation::of(operator));
-    let is_wanted = operator != Operator::NotEqual;
+    let must_be_listed = operator != Operator::NotEqual;
 
     Ok(match kind {
         FieldType::Text | FieldType::Dynamic => {
@@ -61,15 +61,18 @@ pub(crate) fn constants(
             None => Comparison::FloatIn(parse_each(literals, float)?),
         },
         FieldType::Bool => match single {
-            Some(literal) => Comparison::Bool(truth(literal)? == (operator == Operator::Equal)),
+            Some(literal) if operator == Operator::Equal => Comparison::Bool(truth(literal)?),
+            Some(literal) => Comparison::Bool(!truth(literal)?),
             None => Comparison::BoolIn(parse_each(literals, truth)?),
         },
         FieldType::Address => {
             let mut addresses: Vec<IpAddr> = parse_each(literals, address)?;
             addresses.sort_unstable();
-            Comparison::Address(addresses, is_wanted)
+            Comparison::Address(addresses, must_be_listed)
         }
-        FieldType::Network => Comparison::Network(disjoint_networks(source, literals)?, is_wanted),
+        FieldType::Network => {
+            Comparison::Network(disjoint_networks(source, literals)?, must_be_listed)
+        }
     })
 }
 
@@ -159,7 +162,7 @@ fn perl_regex(literal: &Literal) -> Result<regex::bytes::Regex, CompileError> {
     let mut builder = regex::bytes::RegexBuilder::new(&literal.text());
     builder.size_limit(REGEX_BYTES_MAX);
 
-    // With all letters of Unicode, a pattern such as `\w{30}` is too large. Then ASCII is tried.
+    // In Unicode mode, a pattern such as `\w{30}` exceeds the size limit. Fall back to ASCII mode.
     let built = builder
         .build()
         .or_else(|error| builder.unicode(false).build().map_err(|_| error));

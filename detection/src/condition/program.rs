@@ -87,7 +87,7 @@ struct Counts {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memo {
     round: u64,
-    /// For each step: the round of its last evaluation shifted left by one, and the result.
+    /// The cached result of each step, as `round << 1 | result`.
     results: Vec<u64>,
     /// Whether statistics are collected in this round.
     is_counted: bool,
@@ -218,8 +218,8 @@ impl Program {
         }
     }
 
-    /// Returns whether the structure proves that the condition matches whenever all conditions in
-    /// `given` match.
+    /// Returns whether the conditions in `given` together imply `link`, judging only by their
+    /// `and`/`or` structure.
     pub(crate) fn follows(&self, link: Link, given: &[Link]) -> bool {
         if given.contains(&link) {
             return true;

@@ -38,7 +38,8 @@ pub(crate) struct Compiler {
     known: FxHashMap<Box<[Link]>, Link>,
     known_tests: Vec<Option<Link>>,
     known_alternatives: FxHashMap<Box<[TestId]>, Link>,
-    /// Whether tests of the same field are combined. This is disabled to compare conditions.
+    /// Whether tests of the same field are combined. It is off when the program is only used to
+    /// compare conditions with each other.
     batches: bool,
     /// Tests that depend only on the event type.
     kind_tests: Vec<TestId>,
@@ -257,7 +258,8 @@ impl Compiler {
         link
     }
 
-    /// Compiles a test. It becomes a constant if the current kind or case decides its result.
+    /// Compiles a test. It becomes a constant if the current event kind, or a known field value of
+    /// the current `Case`, decides its result.
     fn test(&mut self, id: TestId) -> Link {
         let plan = self.program.plan.clone();
         let predicate = plan.test(id);

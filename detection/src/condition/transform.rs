@@ -122,8 +122,9 @@ impl Transform {
             .map(|texts| of_bytes(texts.concat()))
     }
 
-    /// Evaluates `getopt(words, known)`. With a selector, the result is the value of the last
-    /// option with that letter. Without one, it is the list of all letters and values.
+    /// Evaluates `getopt(words, known)`, where `known` lists the option letters, as in `ab:`. With
+    /// a selector, as in `getopt(...)[b]`, returns the value of the last `-b`, or the letter itself
+    /// if the option takes no value. Without a selector, returns all letters and values.
     fn options<'a>(&self, words: &Value<'a>, known: &Value<'a>) -> Option<Value<'a>> {
         let Value::List(words) = words else {
             return None;
@@ -177,16 +178,16 @@ impl Found {
         }
     }
 
-    /// Returns letter and value for the list of options. For an option with a missing value,
-    /// returns only an empty text.
+    /// Returns the letter of the option, followed by its value if it has one. If a required value
+    /// is missing, returns only an empty text.
     fn into_values(self) -> impl Iterator<Item = String> {
         let letter = (!self.incomplete).then(|| self.letter.to_string());
         letter.into_iter().chain(self.value)
     }
 }
 
-/// Parses options as `getopt` does: up to the first other word, `-` or `--`. Long options are
-/// skipped.
+/// Parses short options as `getopt` does, and skips long options. Parsing stops at `-`, at `--` and
+/// at the first word that is not an option.
 fn parse_options(words: &[String], known: &str) -> Vec<Found> {
     let mut found = Vec::new();
     let mut words = words.iter();

@@ -45,7 +45,8 @@ pub(crate) struct Match {
     /// The event of each step, in the order of the definition. For a step with `count`, this is
     /// its latest event.
     pub(crate) steps: Vec<StepEvent>,
-    /// The number of events, or of distinct values, that all steps together have needed.
+    /// The total number of events that the steps require. A step with `distinct` counts its
+    /// different values instead.
     pub(crate) count: usize,
     pub(crate) duration_ns: u64,
 }
@@ -129,8 +130,9 @@ impl Correlator {
         *clock = time_ns.max(*clock);
     }
 
-    /// Processes the hits of one event, which must be sorted by rule and step. `names` has one view
-    /// of the event for each name of its file, and [`Hit::name`] is an index into it.
+    /// Processes the hits of one event, which must be sorted by rule and step. A file can have
+    /// several names, such as a link and its target. `names` has one view of the event per name,
+    /// and [`Hit::name`] is the index of the view that matched.
     pub(crate) fn correlate<F: Fields>(
         &mut self,
         hits: &[Hit],
@@ -151,8 +153,8 @@ impl Correlator {
             state.counters.hits += hits.len() as u64;
 
             if state.correlation.is_ordered {
-                // From the last step to the first, so that an event never counts twice in one
-                // match.
+                // The last step is processed first. Otherwise one event could start a partial match
+                // and then continue that same match.
                 matches.extend(
                     hits.iter()
                         .rev()
@@ -176,7 +178,7 @@ impl Correlator {
     }
 
     /// Evicts entries until an eighth of the memory is free, and returns the evictions to report.
-    /// Choosing the victims reads all entries, which would be too slow to do for each event.
+    /// Freeing that much at once keeps evictions rare: each one has to scan all entries.
     fn make_room(&mut self) -> Vec<Eviction> {
         for state in &mut self.states {
             state.expire(self.clocks[state.correlation.source as usize]);
@@ -287,7 +289,8 @@ impl State {
             }
         }
 
-        // A threshold raises one alert, not another one for each further event.
+        // A threshold is a correlation with only this step. After its alert it goes quiet, so that
+        // further events with the same key raise no more alerts.
         if started_at.is_some() && self.correlation.steps.len() == 1 {
             entry.content = Content::Quiet;
         }
@@ -324,9 +327,11 @@ impl State {
         };
         self.memory.put(slot(key, hit.step), entry);
 
-        // `None` sorts first, so this returns early while any step has no event.
+        // The match is complete only if every step has an event. A step without an event has the
+        // time `None`, which is less than any other time.
         let slots = (0..self.correlation.steps.len()).map(|step| slot(key, step));
-        let started_at = slots.clone().map(|slot| self.time_of(slot, now)).min()??;
+        let oldest = slots.clone().map(|slot| self.time_of(slot, now)).min()?;
+        let started_at = oldest?;
 
         let steps = slots
             .filter_map(|slot| self.memory.take(slot))
@@ -369,8 +374,8 @@ impl State {
         match by.iter().find(|field| field.id == FieldId::ProcAkey) {
             None => key = hash(by, fields, None),
             Some(ancestors) => {
-                // The search stops as soon as the closure returns true. If nothing is stored, no
-                // ancestor can be usable.
+                // Returning true from the closure ends the search. It also ends at once if the
+                // correlation has no entries, because no ancestor can be usable then.
                 fields.any_value(ancestors, |ancestor| {
                     key = hash(by, fields, Some(ancestor));
                     key.is_none_or(|key| self.memory.bytes() == 0 || is_usable(self, key))
@@ -480,7 +485,8 @@ fn step_event<F: Fields>(correlation: &Correlation, step: usize, fields: &F) -> 
     }
 }
 
-/// Returns the value of a field with a limited size: a list or a long text becomes a cut text.
+/// Returns the value of a field for storing. To limit its size, a list or a long text is converted
+/// to a truncated text.
 fn stored_value<F: Fields>(fields: &F, field: &FieldRef) -> FieldValue {
     let value = fields
         .value(field)

@@ -136,11 +136,10 @@ struct Candidate<'a> {
     bytes: usize,
 }
 
-/// Chooses entries to evict that free at least `excess` bytes. Returns their slots in the order of
-/// eviction, each with the index of its memory.
-///
-/// The next victim is always the oldest entry of the owner that uses most of one memory. A flood
-/// from one container therefore evicts that container's own entries first.
+/// Chooses entries to evict until at least `excess` bytes are freed. Returns pairs of an index into
+/// `memories` and a slot, in the order of eviction. Entries are grouped into shares, one per memory
+/// and owner. The next victim is always the oldest entry of the largest share, so a container that
+/// floods the memory loses its own entries first.
 pub(super) fn victims<'a>(
     memories: impl Iterator<Item = &'a Memory>,
     mut excess: usize,

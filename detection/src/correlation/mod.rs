@@ -57,8 +57,8 @@ pub struct Hit {
     /// The index of the correlation in the rule set.
     pub(crate) rule: usize,
     pub(crate) step: usize,
-    /// Which name of the event's file matched: 0 is the path that the program passed, and 1 and
-    /// above are the aliases of that path.
+    /// Which name of the event's file matched. 0 is the path that the program passed. Higher
+    /// numbers are other names of the same file, such as the target of a link.
     pub(crate) name: usize,
 }
 

@@ -72,7 +72,8 @@ fn number(alert: &Alert, name: &str) -> u64 {
     alert.field(name).unwrap().to_string().parse().unwrap()
 }
 
-/// Returns the events of the steps of each alert, and the second at which it has started.
+/// Evaluates the events of a script. Describes each alert as `(EVENTS from SECOND)`: the event of
+/// each step, and the second at which the match started.
 fn run(engine: &mut Engine, script: &str) -> String {
     let alerts = script
         .split(' ')
@@ -449,7 +450,7 @@ fn sequences_have_the_alerts_of_eql() {
         return;
     };
     let cases = std::fs::read_to_string(directory.join("eql-sequences.jsonl")).unwrap();
-    let mut alerts = 0;
+    let mut alert_count = 0;
     for line in cases.lines() {
         let case: Value = serde_json::from_str(line).unwrap();
 
@@ -477,8 +478,9 @@ fn sequences_have_the_alerts_of_eql() {
                 .unwrap()
         };
 
-        // With a count, our alert tells only the time of its first event, not the index. Then the
-        // times are compared instead.
+        // Each alert is recorded as `[first event, last event]`, by their indexes. If the first
+        // step counts events, our alert lacks the index of the first event, so both sides use the
+        // second of that event instead.
         let is_counted = case["count"] != 1;
         let mut found = Vec::new();
         for (index, event) in events.iter().enumerate() {
@@ -506,9 +508,9 @@ fn sequences_have_the_alerts_of_eql() {
             }
         });
         assert_eq!(found, expected.collect::<Vec<_>>(), "{line}");
-        alerts += found.len();
+        alert_count += found.len();
     }
 
     // The totals show that the whole file was checked.
-    assert_eq!((cases.lines().count(), alerts), (600, 1_828));
+    assert_eq!((cases.lines().count(), alert_count), (600, 1_828));
 }

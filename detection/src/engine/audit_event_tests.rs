@@ -110,9 +110,9 @@ fn event_from_the_future_does_not_stop_the_clock_of_correlations() {
     );
     let mut engine = Engine::new(rules, context());
 
-    // Each pair is the second in the event and the second on our clock. If the first event moved
-    // the clock to its own time, all later events would seem simultaneous and raise an alert too
-    // early. Only the last two events are really within 10 seconds.
+    // Each pair is the event's timestamp and the agent's clock, in seconds. The first event claims
+    // to be from the future. If the correlation trusted that time, all later events would seem
+    // simultaneous. Only the last two events are really within 10 seconds of each other.
     let alerts = [(1_000_000, 0), (20, 20), (40, 40), (41, 41)].map(|(time, now)| {
         let mut alerts = Vec::new();
         engine.evaluate_audit_event(

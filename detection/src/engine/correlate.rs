@@ -10,7 +10,8 @@ use crate::rule::RuleSet;
 
 const STATE_FULL: &str = "Correlation state full";
 
-/// Creates a correlator for the enabled correlations whose index in the rule set `is_wanted`.
+/// Creates a correlator for the enabled correlations. `is_wanted` selects among them by their index
+/// in the rule set.
 pub(super) fn correlator(rules: &RuleSet, is_wanted: impl Fn(usize) -> bool) -> Correlator {
     let wanted = rules
         .rules()

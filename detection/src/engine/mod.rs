@@ -131,12 +131,12 @@ impl Engine {
         }
 
         // The names of the file are numbered: 0 is the path that the program passed.
-        let earlier = alerts.len();
+        let first_new_alert = alerts.len();
         round.evaluate(&view, 0, alerts);
         for (name, alias) in (1..).zip(view.aliases()) {
             round.evaluate(&alias, name, alerts);
         }
-        for alert in &mut alerts[earlier..] {
+        for alert in &mut alerts[first_new_alert..] {
             add_context(alert, event);
         }
 
@@ -163,7 +163,8 @@ impl Engine {
         correlator.advance(EventSource::Syscall, since_boot_ns);
         let (matches, evictions) = correlator.correlate(hits, &names);
 
-        // The alerts of the matches come first, and only they are about the event's process.
+        // The alerts for matches are appended before those for evictions. Only the alerts for
+        // matches concern the event's process.
         let about_event = alerts.len()..alerts.len() + matches.len();
         alerts.extend(correlate::alerts(
             matches, evictions, &names, rules, context, counters,
@@ -186,8 +187,9 @@ impl Engine {
         self.correlator.take_counters()
     }
 
-    /// Evaluates the next Kubernetes audit event and appends the alerts. Correlations count a time
-    /// after `now` as `now`, because one event from the future would stop their clock.
+    /// Evaluates the next Kubernetes audit event and appends the alerts. For correlations, the time
+    /// of the event is capped at `now`. Otherwise one event from the future would move their clock
+    /// ahead and freeze it there.
     pub fn evaluate_audit_event(
         &mut self,
         event: &AuditEvent,
@@ -261,24 +263,24 @@ impl Engine {
         })
     }
 
-    /// Runs the examples of all enabled rules, each for its own rule only. Returns the number of
-    /// examples and the failures.
+    /// Runs the examples of all enabled rules. An example is tested only against the rule that
+    /// defines it. Returns the number of examples and the failures.
     pub fn check_examples(&mut self) -> (usize, Vec<ExampleFailure>) {
-        let mut run = 0;
+        let mut example_count = 0;
         let mut failures = Vec::new();
 
         let rules = Arc::clone(&self.rules);
-        for (place, rule) in rules.rules().iter().enumerate() {
+        for (rule_index, rule) in rules.rules().iter().enumerate() {
             if !rule.enabled {
                 continue;
             }
-            for (list, examples, expected) in [
+            for (list, examples, should_fire) in [
                 ("fires", &rule.examples.fires, true),
                 ("quiet", &rule.examples.quiet, false),
             ] {
                 for (index, example) in examples.iter().enumerate() {
-                    run += 1;
-                    if self.example_fires(place, example) != expected {
+                    example_count += 1;
+                    if self.example_fires(rule_index, example) != should_fire {
                         failures.push(ExampleFailure {
                             rule: rule.name.clone(),
                             list,
@@ -289,7 +291,7 @@ impl Engine {
                 }
             }
         }
-        (run, failures)
+        (example_count, failures)
     }
 
     /// Returns whether the events of an example raise an alert of the rule with this index.
@@ -382,11 +384,13 @@ impl<'a> Round<'a> {
         } = &mut *self.scratch;
         memo.begin(self.program);
 
-        // With `Matching::First`, the first match decides: only independent entries follow it.
+        // With `Matching::First`, the first matching rule hides all later ones. Independent entries
+        // (correlations and Sigma rules) neither hide others nor are hidden.
         let mut is_decided = false;
         for entry in self.group.candidates(fields, candidates) {
-            let is_skipped =
-                (name > 0 && !entry.reads_name) || (is_decided && !entry.is_independent);
+            let is_already_tested = name > 0 && !entry.reads_name;
+            let is_hidden = is_decided && !entry.is_independent;
+            let is_skipped = is_already_tested || is_hidden;
             if is_skipped || !self.program.holds(entry.condition, fields, memo) {
                 continue;
             }

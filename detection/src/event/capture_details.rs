@@ -15,8 +15,8 @@ pub struct CaptureDetails {
     pub without_process: bool,
     /// Falco recorded only the number of the system call.
     pub generic: bool,
-    /// The leaders of the session, of the process group in its PID namespace, and of the process
-    /// group, in this order.
+    /// Three leader processes, in this order: the session leader, the process group leader in the
+    /// PID namespace, and the process group leader on the host.
     pub leaders: [Option<Arc<Process>>; 3],
     /// Type of an event that describes the capture or the host instead of a system call
     /// (`evt.asynctype`).

@@ -99,7 +99,7 @@ fn id_in<'a>(element: &'a str, above: &[&str]) -> Option<(&'static str, &'a str)
         return Some((*engine, id));
     }
 
-    // podman uses directories of the same form for its pods, which are not containers.
+    // A directory directly below `libpod_parent` is a pod of podman, not a container.
     if !prefix.is_empty() || above.last() == Some(&"libpod_parent") {
         return None;
     }
@@ -155,7 +155,7 @@ fn lxc_name<'a>(elements: &[&'a str]) -> Option<&'a str> {
 
 fn libvirt_name(element: &str) -> Option<&str> {
     element.strip_suffix(".libvirt-lxc").or_else(|| {
-        // This is the form with systemd.
+        // With systemd, libvirt names the cgroup `machine-lxc\x2dNAME.scope`.
         let (_, name) = element.strip_suffix(".scope")?.split_once("-lxc\\x2d")?;
         Some(name)
     })

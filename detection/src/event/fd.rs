@@ -120,7 +120,7 @@ impl L4Protocol {
     }
 }
 
-/// The end of a connection that the process has (`fd.is_server`).
+/// Whether the process is the client or the server of a connection (`fd.is_server`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Role {
     /// The process has connected.
@@ -152,7 +152,7 @@ impl std::fmt::Display for Endpoint {
 pub struct Socket {
     /// Transport protocol.
     pub protocol: L4Protocol,
-    /// The end that the process has.
+    /// Whether the process is the client or the server.
     pub role: Role,
     /// The local end, as the kernel has it.
     pub local: Option<Endpoint>,
@@ -185,8 +185,8 @@ impl Socket {
         }
     }
 
-    /// Returns `end` if the fields for the local and the remote end (`fd.lip`, `fd.rip`, ...)
-    /// exist, which needs a peer and a known role.
+    /// Returns `end` only if the socket has a peer and a known role. Otherwise the fields for the
+    /// local and the remote end (`fd.lip`, `fd.rip`, ...) are missing.
     pub(crate) fn if_ends_are_known(&self, end: Option<Endpoint>) -> Option<Endpoint> {
         end.filter(|_| self.remote.is_some() && self.role != Role::Unknown)
     }

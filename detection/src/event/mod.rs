@@ -150,9 +150,9 @@ impl Event {
         }
     }
 
-    /// Guesses the service of a process that has none recorded: the key of the oldest ancestor
-    /// below init, and the name of the oldest one whose name is known. This is needed for Falco's
-    /// captures, and for a capture of one process tree, which does not reach up to init.
+    /// Guesses the service of a process from its ancestors. Returns the key of the oldest ancestor
+    /// below init, and the name of the oldest ancestor whose name is known. The guess is needed
+    /// where no service was recorded: in Falco captures, and in captures of a single process tree.
     fn service_from_lineage(&self) -> (ProcessKey, Text) {
         let mut ancestors = self
             .lineage

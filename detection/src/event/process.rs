@@ -43,7 +43,7 @@ impl std::fmt::Display for ProcessKey {
 pub struct User {
     /// Numeric ID; `u32::MAX` if unknown or unset.
     pub id: u32,
-    /// Account name; for IDs without an account `root` for 0 and `<NA>` otherwise.
+    /// Account name. An ID without an account is named `<NA>`, except that 0 is named `root`.
     pub name: Text,
     /// Home directory; empty if unknown.
     pub home: Text,
@@ -328,7 +328,8 @@ impl Process {
     /// Records the address of the SSH client after an exec. OpenSSH executes itself for each
     /// connection with the socket as standard input, and replaces that descriptor at once.
     pub fn note_ssh_client(&mut self) {
-        // Within a login, anybody can name a program `sshd`, so the address is then never changed.
+        // Only an `sshd` without a login user is trusted. A logged-in user could name any program
+        // `sshd` to forge the address.
         if !self.name.starts_with("sshd") || self.login_user.id != u32::MAX {
             return;
         }
@@ -389,7 +390,7 @@ impl Process {
         for process in std::iter::once(self).chain(lineage.iter().map(AsRef::as_ref)) {
             summaries.push(process.into());
             summaries.extend_from_slice(&process.exited_ancestors);
-            // The current ancestors of an orphan did not start it.
+            // Stop at an orphan: its current ancestors have only adopted it, and did not start it.
             if !process.exited_ancestors.is_empty() || summaries.len() > SUMMARISED_ANCESTORS_MAX {
                 break;
             }

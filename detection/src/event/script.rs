@@ -8,11 +8,11 @@ use super::{FdKind, Process, path};
 struct Interpreter {
     /// The names of the programs, without a version at the end.
     names: &'static [&'static str],
-    /// Letters of the options that are followed by the program itself, or by the name of a module.
+    /// Letters of the options that take inline code or a module name, such as `c` in `sh -c`.
     inline: &'static str,
-    /// Letters of the options whose value is the rest of the argument, or else the next one.
+    /// Letters of the options whose value is either attached (`-Xvalue`) or the next argument.
     with_value: &'static str,
-    /// Letters of the options whose value can only be the rest of the argument.
+    /// Letters of the options whose value must be attached (`-Xvalue`).
     with_rest: &'static str,
 }
 
@@ -143,11 +143,13 @@ impl Interpreter {
             let letters = argument
                 .strip_prefix('-')
                 .or_else(|| argument.strip_prefix('+').filter(|_| is_shell));
-            let takes_next = match (argument.strip_prefix("--"), letters) {
+            let long_option = argument.strip_prefix("--");
+            let takes_next = match (long_option, letters) {
                 // `--` ends the options.
                 (Some(""), _) => return arguments.next().or(Some("-")),
                 // A shell skips a single `-` or `+`.
                 (_, Some("")) if is_shell => false,
+                // The first argument that is not an option is the script.
                 (_, None | Some("")) => return Some(argument),
                 (Some(long), _) if LONG_INLINE.contains(&long.split('=').next()?) => return None,
                 (Some(long), _) => LONG_WITH_VALUE.contains(&long),

@@ -189,7 +189,8 @@ pub fn longest_prefix(text: &str) -> Option<(FieldRef, usize)> {
         .find_map(|length| Some((FieldRef::find(&text[..length], None).ok()?, length)))
 }
 
-/// Returns the field with the argument that is written in brackets after it, if there is one.
+/// Checks that the field accepts the bracketed `argument`, such as the `2` in `proc.aname[2]`, and
+/// returns both as a reference. `argument` is `None` if there are no brackets.
 fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldError> {
     let row = id.field();
     match (row.argument, argument) {
@@ -208,7 +209,8 @@ fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldE
                 argument: Argument::Index(index.ok_or_else(wrong)?),
             })
         }
-        // Some fields take either an index or a text. For all other fields the argument is a key.
+        // Fields such as `container.mount` take either an index or a pattern. `proc.aenv` takes an
+        // index or a key. All other fields take a key.
         (_, Some(argument)) => match argument.parse().ok().filter(|index| *index <= INDEX_MAX) {
             Some(index) if takes_index_or_key(id) => Ok(FieldRef {
                 id,
@@ -271,8 +273,8 @@ fn with_key(id: FieldId, key: &str) -> Result<FieldRef, FieldError> {
     }
 }
 
-/// The types of the parameters that have different types in different events. Falco uses the type
-/// in the first event of its table, which is sorted differently from ours.
+/// Some parameter names have different types in different events. Falco then uses the first such
+/// event in its table. Our table has another order, so the types that Falco picks are listed here.
 const AMBIGUOUS_TYPES: [(&str, ParameterType); 8] = [
     ("flags", ParameterType::Unsigned),
     ("gid", ParameterType::Account),

@@ -67,9 +67,10 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Converts a value to the type of a field, by way of its text. Alerts need this: they store
-    /// addresses as text, and `-1` and `1` as different types. Returns `None` if the field cannot
-    /// have this value.
+    /// Converts a value to the type of a field, by formatting the value and parsing that text. This
+    /// restores the types that alerts lose: an alert stores an address as text, and a number as
+    /// signed or unsigned depending on its value. Returns `None` if the field cannot have this
+    /// value.
     pub fn convert(self, kind: FieldType) -> Option<Self> {
         let text = match self {
             Self::List(items) => {

@@ -192,12 +192,12 @@ impl KernelTest {
 /// Returns the value that a quantity has for an event; `None` if it is unknown.
 fn number(event: &Event, quantity: Quantity) -> Option<i64> {
     let kind = || event.fd.as_ref().and_then(|fd| fd.kind);
-    let place = |at: Option<usize>| at.and_then(|at| i64::try_from(at).ok());
+    let index_as_number = |at: Option<usize>| at.and_then(|at| i64::try_from(at).ok());
 
     match quantity {
         Quantity::Result => event.result,
         Quantity::Descriptor => event.fd.as_ref().map(|fd| fd.number.max(-1)),
-        Quantity::DescriptorKind => place(
+        Quantity::DescriptorKind => index_as_number(
             DESCRIPTOR_KINDS
                 .iter()
                 .position(|known| Some(*known) == kind()),
@@ -206,7 +206,7 @@ fn number(event: &Event, quantity: Quantity) -> Option<i64> {
             kind()?;
             let socket = event.fd.as_ref().and_then(|fd| fd.socket.as_ref());
             let protocol = socket.map_or(L4Protocol::Unknown, |socket| socket.protocol);
-            place(PROTOCOLS.iter().position(|known| *known == protocol))
+            index_as_number(PROTOCOLS.iter().position(|known| *known == protocol))
         }
         // A socket has two ports, so `rejects_ports` tests them.
         Quantity::Port => None,
@@ -292,8 +292,9 @@ fn bits(event: &Event, name: &str, wanted: Option<&'static FlagTable>) -> Option
     }
 }
 
-/// Returns the names of a path if the kernel can know all of them: relative paths and paths that
-/// are not normalised have further names in user space.
+/// Returns the path that `subject` refers to, and its aliases. Returns `None` unless the kernel can
+/// know all these names. It cannot for a relative or unnormalised path, from which user space
+/// derives further names.
 fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
     let fd = event.fd.as_ref();
     let aliases = fd.map_or(&[][..], |fd| fd.aliases.as_slice());

@@ -139,8 +139,8 @@ impl PathPatterns {
     }
 
     fn begins(&self, path: &str) -> bool {
-        // Only the last prefix that is not greater than the path can match, because none begins
-        // with another.
+        // The prefixes are sorted, and none begins with another. So only one can match: the last
+        // prefix that sorts at or before the path.
         let behind = self.prefixes.partition_point(|text| **text <= *path);
         behind > 0 && path.starts_with(&*self.prefixes[behind - 1])
     }

@@ -9,8 +9,8 @@ const INTERVALS_MAX: usize = 8;
 pub struct Ranges(Vec<(i64, i64)>);
 
 impl Ranges {
-    /// Creates a set from inclusive intervals. If there are too many, the set contains further
-    /// numbers.
+    /// Creates a set from inclusive intervals. If there are more than [`INTERVALS_MAX`], the
+    /// closest intervals are merged, so the set then also contains the numbers between them.
     pub(crate) fn new(intervals: impl IntoIterator<Item = (i64, i64)>) -> Self {
         let mut sorted: Vec<(i64, i64)> = intervals
             .into_iter()

@@ -30,21 +30,24 @@ impl Term {
         }
         self.0.retain(|known| !test.implies(known));
 
-        // Two tests of the same number become one. That is wrong for ports: a socket has two.
+        // Two tests of the same quantity are merged by intersecting their ranges. Ports are exempt:
+        // a socket has two ports, and each may satisfy a different test.
         for known in &mut self.0 {
             if let (KernelTest::Number(quantity, known), KernelTest::Number(other, ranges)) =
                 (known, &test)
                 && quantity == other
                 && *quantity != Quantity::Port
             {
-                // An empty set is kept: events without the number pass the test.
+                // The test is kept even if the intersection is empty, because an event for which
+                // the quantity is unknown still passes it.
                 *known = known.intersection(ranges);
                 return;
             }
         }
 
-        // In a full term, a test of a path replaces the test of the descriptor number, which only
-        // tells whether the call succeeded. Nearly all calls do, so the path rejects far more.
+        // If the term is full, drop the test of the descriptor number to make room for a test of a
+        // path. The descriptor test rejects only failed calls, which are rare, so the path test
+        // filters far more events.
         if self.0.len() == TESTS_MAX
             && matches!(test, KernelTest::Path(..))
             && let Some(at) = self
@@ -132,7 +135,8 @@ impl Terms {
             for right in &other.0 {
                 product.add(left.and(right));
                 if product.0.len() > DRAFT_TERMS_MAX {
-                    // Use only the smaller side, which accepts more events than the product.
+                    // The conjunction would have too many terms. Keeping only the side with fewer
+                    // terms is safe, because that accepts more events.
                     return if self.0.len() <= other.0.len() {
                         self
                     } else {

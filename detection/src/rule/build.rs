@@ -37,7 +37,8 @@ const SUGGESTED_OUTPUT: &str = " container_id=%container.id container_name=%cont
      container_image_repository=%container.image.repository container_image_tag=%container.image.tag \
      k8s_pod_name=%k8s.pod.name k8s_ns_name=%k8s.ns.name";
 
-/// Parts of error messages for names that a newer engine version may know.
+/// Substrings that identify an error message about an unknown name. Such a name may be valid in a
+/// newer version of the engine.
 const UNKNOWN_MARKS: [&str; 4] = [
     "nonexistent field",
     "invalid formatting token",
@@ -85,7 +86,8 @@ impl Builder {
 
         let mut rules = Vec::new();
         for item in &items {
-            // A lower value is more severe, so an override can raise a Sigma rule's level.
+            // `min` picks the more severe priority, so an override that raises the priority of a
+            // Sigma rule also raises its level.
             let sigma_level = item
                 .sigma
                 .as_ref()
@@ -188,7 +190,8 @@ impl Builder {
         };
 
         for ((_, text), (written, has_exceptions)) in conditions.iter().zip(written) {
-            if self.lints && rule.enabled && text.text().len() <= LINTED_BYTES_MAX {
+            let is_short_enough = text.text().len() <= LINTED_BYTES_MAX;
+            if self.lints && rule.enabled && is_short_enough {
                 self.lint(item, written, has_exceptions);
             }
         }
@@ -214,8 +217,9 @@ impl Builder {
         }
 
         // A rule can use all macros, also those that are defined after it.
+        let all_macros_visible = usize::MAX;
         let expression = self
-            .resolve(expression, usize::MAX)
+            .resolve(expression, all_macros_visible)
             .map_err(|error| self.explain(&error))?;
         reject_unavailable_fields(&expression, source)?;
         let kinds = required_kinds(&expression)?.intersection(source.kinds());
@@ -250,38 +254,48 @@ impl Builder {
             self.use_condition(item, source, condition, text, options);
         }
 
-        let canonical: Vec<_> = conditions
+        let canonical_conditions: Vec<_> = conditions
             .iter()
             .map(|(condition, _)| condition.expression.to_string())
             .collect();
-        let correlation = correlation(item, source, &canonical, &format);
+        let correlation = correlation(item, source, &canonical_conditions, &format);
 
         // Collect the fields that alerts print, and the fields that relate a correlation's events.
-        let mut used = format.fields();
-        let mut keys = Vec::new();
+        let mut used_fields = format.fields();
+        let mut key_fields = Vec::new();
         for step in correlation
             .iter()
             .flat_map(|correlation| &correlation.steps)
         {
-            used.extend(step.stored.iter().map(|(_, field)| field.clone()));
-            keys.extend(step.by.iter().chain(&step.distinct).cloned());
+            used_fields.extend(step.stored.iter().map(|(_, field)| field.clone()));
+            key_fields.extend(step.by.iter().chain(&step.distinct).cloned());
         }
         if item.enabled {
-            self.warn_unavailable_fields(item, &used, "the output contains <NA>", options);
-            self.warn_unavailable_fields(item, &keys, "the correlation never matches", options);
+            self.warn_unavailable_fields(item, &used_fields, "the output contains <NA>", options);
+            self.warn_unavailable_fields(
+                item,
+                &key_fields,
+                "the correlation never matches",
+                options,
+            );
         }
 
-        used.extend(
+        // Add the fields of the conditions and of `append_output`, and check that all are usable.
+        used_fields.extend(
             conditions
                 .iter()
                 .flat_map(|(condition, _)| &condition.fields)
                 .cloned(),
         );
-        used.extend(added.iter().flat_map(|(_, format)| format.fields()));
-        for field in &used {
+        used_fields.extend(added.iter().flat_map(|(_, format)| format.fields()));
+        for field in &used_fields {
             check_usable(field, options)?;
         }
-        let fields = used.iter().chain(&keys).map(|field| field.id).collect();
+        let fields = used_fields
+            .iter()
+            .chain(&key_fields)
+            .map(|field| field.id)
+            .collect();
 
         let conditions: Vec<_> = conditions
             .iter()
@@ -291,8 +305,10 @@ impl Builder {
             name: item.name.value().into(),
             description: item.description.clone(),
             condition: match &correlation {
-                Some(correlation) => correlation.describe(canonical.iter().map(String::as_str)),
-                None => canonical.concat(),
+                Some(correlation) => {
+                    correlation.describe(canonical_conditions.iter().map(String::as_str))
+                }
+                None => canonical_conditions.concat(),
             },
             output,
             priority: item.priority,

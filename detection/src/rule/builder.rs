@@ -29,8 +29,8 @@ pub(crate) struct Builder {
     pub(super) plan: Plan,
     pub(super) literal_paths: BTreeSet<Text>,
     pub(super) host_names: BTreeSet<Text>,
-    /// The macros, each with an offset in it, that already have a warning. A warning in a macro is
-    /// reported once, and not for every rule that uses the macro.
+    /// The macro name and offset of each warning that was already reported. This reports a warning
+    /// in a macro only once, and not for every rule that uses the macro.
     pub(super) warned_places: FxHashSet<(Arc<str>, usize)>,
     /// Whether to run the lints.
     pub(super) lints: bool,

@@ -76,8 +76,9 @@ impl Mode {
 type Postings<'a> = FxHashMap<&'a [u8], Vec<Place>>;
 
 impl Index {
-    /// Builds the index. `necessary` has an item for each rule, in order of definition: the tests
-    /// of which one must be true for the rule to match, or `None` if there are no such tests.
+    /// Builds the index. `necessary` has one item per rule, in order of definition. An item lists
+    /// tests, and the rule can match only if at least one of them is true. A rule with `None`
+    /// cannot be indexed, and is evaluated for every event.
     pub(crate) fn new(program: &Program, necessary: Vec<Option<Rc<NecessaryTests>>>) -> Self {
         let indexed = worthwhile(program, necessary);
         let mut always = Vec::new();
@@ -156,7 +157,8 @@ impl Lookup {
     /// Builds the lookup for one field: a table of exact texts, and searches for prefixes and
     /// parts.
     fn new(builder: LookupBuilder<'_>) -> Self {
-        // One bit for each length lets most values be rejected without a look at the table.
+        // `lengths` has one bit for each length among the exact texts. Most values have another
+        // length, and so are rejected without a hash lookup.
         let lengths = builder
             .exact
             .keys()
@@ -252,31 +254,33 @@ fn patterns<'a>(
         .flatten()
 }
 
-/// Takes rules out of the index (`None`) if they need a lookup that too few rules would use. That
-/// can leave too few rules for another lookup, so it is repeated until nothing changes.
+/// Removes the rules whose lookup is not worth its cost, by setting their item to `None`. A lookup
+/// is worthwhile only if enough rules use it. Removing a rule can leave another lookup with too few
+/// rules, so this repeats until nothing changes.
 fn worthwhile(
     program: &Program,
     mut necessary: Vec<Option<Rc<NecessaryTests>>>,
 ) -> Vec<Option<Rc<NecessaryTests>>> {
     loop {
-        let keys: Vec<Vec<(&Source, Mode)>> = necessary
+        let lookups_by_rule: Vec<Vec<(&Source, Mode)>> = necessary
             .iter()
             .map(|necessary| lookups_of(program, necessary.as_deref()))
             .collect();
 
-        // Count the rules of each lookup, and keep the lookups that have too few.
-        let mut underused: Vec<((&Source, Mode), usize)> = Vec::new();
-        for key in keys.iter().flatten() {
-            match underused.iter_mut().find(|(known, _)| known == key) {
+        // Count the rules that use each lookup, and then find the lookups with too few rules.
+        let mut rule_counts: Vec<((&Source, Mode), usize)> = Vec::new();
+        for key in lookups_by_rule.iter().flatten() {
+            match rule_counts.iter_mut().find(|(known, _)| known == key) {
                 Some((_, rules)) => *rules += 1,
-                None => underused.push((*key, 1)),
+                None => rule_counts.push((*key, 1)),
             }
         }
+        let mut underused = rule_counts;
         underused.retain(|((_, mode), rules)| *rules < mode.rules_min());
 
         let mut dropped = false;
-        for (necessary, keys) in necessary.iter_mut().zip(&keys) {
-            if underused.iter().any(|(key, _)| keys.contains(key)) {
+        for (necessary, lookups) in necessary.iter_mut().zip(&lookups_by_rule) {
+            if underused.iter().any(|(key, _)| lookups.contains(key)) {
                 *necessary = None;
                 dropped = true;
             }

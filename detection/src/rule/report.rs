@@ -70,8 +70,9 @@ impl Code {
         self <= Self::Validate
     }
 
-    /// Returns whether the code is a lint, which is reported only by `rules check`. Missing fields
-    /// and event types are not lints, so that such rules are also reported when they are loaded.
+    /// Returns whether the code is a lint, which only `rules check` reports. The codes for
+    /// unavailable fields and event types do not count as lints despite their `LINT_` names, so
+    /// that every load reports them.
     pub fn is_lint(self) -> bool {
         self >= Self::LintAppendOr
     }

@@ -11,9 +11,9 @@ use super::report::Code;
 use crate::condition::ast::Expression;
 use crate::condition::{DEPTH_MAX, lint_warnings, parse};
 
-/// Maximum number of comparisons in a condition after macros have been expanded. Macros that use
-/// each other twice double the number with each level, so 40 lines could take years to compile. The
-/// largest official rule has a few hundred.
+/// Maximum number of comparisons in a condition after macros have been expanded. If each macro uses
+/// the previous one twice, the number doubles with every macro, so 40 lines could take years to
+/// compile. The largest official rule has a few hundred comparisons.
 const COMPARISONS_MAX: usize = 100_000;
 
 /// The reason why a macro cannot be used. The number is the offset in the condition that uses it.
@@ -30,18 +30,19 @@ impl Builder {
     /// only one level is resolved.
     pub(crate) fn resolve_lists(&mut self) {
         let lists = &self.merged.lists;
-        let place: FxHashMap<&str, usize> = lists
+        let index_by_name: FxHashMap<&str, usize> = lists
             .iter()
             .enumerate()
-            .map(|(at, list)| (list.name.value(), at))
+            .map(|(index, list)| (list.name.value(), index))
             .collect();
 
         let mut used = Vec::new();
         for list in lists {
             let name = list.name.value().to_owned();
+            // An item refers to another list only if that list was defined before this one.
             let visible_list = |item| {
-                let at = *place.get(item)?;
-                (lists[at].order.index < list.order.visibility).then_some(at)
+                let index = *index_by_name.get(item)?;
+                (lists[index].order.index < list.order.visibility).then_some(index)
             };
 
             // A list that names no other list is shared, not copied.
@@ -53,9 +54,9 @@ impl Builder {
             let mut items = list::Items::default();
             for item in list.items.iter() {
                 match visible_list(item) {
-                    Some(at) => {
-                        used.push(at);
-                        items.append(&lists[at].items);
+                    Some(index) => {
+                        used.push(index);
+                        items.append(&lists[index].items);
                     }
                     None => items.push(item),
                 }
@@ -63,8 +64,8 @@ impl Builder {
             self.lists.push((name, Arc::new(items)));
         }
 
-        for at in used {
-            self.merged.lists[at].used = true;
+        for index in used {
+            self.merged.lists[index].used = true;
         }
     }
 

@@ -62,23 +62,25 @@ pub(crate) struct Entry {
 }
 
 impl RulesByEvent {
-    /// Prepares the rules. `batches` is true for evaluation, and false for the lints, which compare
-    /// the conditions and need each test on its own.
+    /// Compiles the rules and groups them by kind of event. `batches` lets the compiler merge tests
+    /// for faster evaluation. The lints pass false, because they compare conditions test by test.
     pub(crate) fn new(rules: &RuleSet, batches: bool) -> Self {
         let mut compiler = Compiler::new(Arc::clone(rules.plan()), batches);
         let mut cache = NecessaryTestsCache::default();
         let rules = rules.rules();
         let any = Group::new(rules, None, None, &mut compiler, &mut cache);
 
-        // Kinds with the same signature give all rules the same conditions, and share a group.
+        // Kinds of events that no rule tells apart share a group. The signature of a kind
+        // identifies its group: it lists which tests of the event type, and which sets of kinds,
+        // accept the kind.
         let kind_sets = distinct_kind_sets(rules);
-        let mut known: FxHashMap<Vec<bool>, usize> = FxHashMap::default();
+        let mut group_by_signature: FxHashMap<Vec<bool>, usize> = FxHashMap::default();
         let mut groups = Vec::new();
         let mut group_of = Vec::new();
         for kind in EventKind::all() {
             let mut signature = compiler.signature(kind);
             signature.extend(kind_sets.iter().map(|set| set.contains(kind)));
-            let index = known.entry(signature).or_insert_with(|| {
+            let index = group_by_signature.entry(signature).or_insert_with(|| {
                 // Opens are frequent, so their common cases get smaller groups of their own.
                 let is_open = matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2);
                 let cases = if batches && is_open {
@@ -147,8 +149,8 @@ impl Group {
         }
     }
 
-    /// Compiles the enabled rules for a kind and a case of events, and indexes the rules that can
-    /// still match.
+    /// Compiles the enabled rules for one kind of event, and indexes the rules that can match it.
+    /// `case` narrows the events further, for example to failed opens.
     fn new(
         rules: &[Rule],
         kind: Option<EventKind>,

@@ -21,12 +21,13 @@ pub(crate) enum Reachability {
 pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
     let rules_by_event = RulesByEvent::new(rules, false);
 
-    // Each rule that can match some kind of event gets an entry, with the rule that shadows it.
-    let mut shadows: FxHashMap<usize, Option<usize>> = FxHashMap::default();
+    // `shadowed_by` has an entry for each rule that can match some kind of event. The value is the
+    // earlier rule that shadows it, or `None` if no rule does.
+    let mut shadowed_by: FxHashMap<usize, Option<usize>> = FxHashMap::default();
     for group in rules_by_event.groups() {
         for (rule, by) in shadows_in(&rules_by_event.program, group) {
             // A rule is shadowed only if this is true for all its kinds of events.
-            shadows
+            shadowed_by
                 .entry(rule)
                 .and_modify(|known| *known = known.and(by))
                 .or_insert(by);
@@ -41,7 +42,7 @@ pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
         }
         let entry = for_any_event.iter().find(|entry| entry.rule == index);
         let is_always = entry.is_some_and(|entry| entry.condition == Link::ALWAYS);
-        match shadows.get(&index) {
+        match shadowed_by.get(&index) {
             None => found.push((index, Reachability::Never)),
             Some(_) if is_always => found.push((index, Reachability::Always)),
             Some(Some(by)) => found.push((index, Reachability::ShadowedBy(*by))),
@@ -66,8 +67,8 @@ fn shadows_in(program: &Program, group: &Group) -> Vec<(usize, Option<usize>)> {
     found
 }
 
-/// Earlier rules, by a part of their condition. A rule can only be shadowed if it contains such a
-/// part.
+/// The earlier rules, indexed by one part of their condition. An earlier rule can shadow a later
+/// one only if the later condition contains that part too.
 #[derive(Default)]
 struct Earlier {
     by_part: FxHashMap<Link, Vec<Entry>>,
@@ -101,7 +102,8 @@ impl Earlier {
         self.always
             .iter()
             .chain(similar)
-            // For the aliases of a file, only the rules that read its name are evaluated.
+            // A rule that reads the file name is also evaluated for the aliases of the file. Only
+            // another such rule can shadow it there.
             .filter(|other| other.reads_name || !entry.reads_name)
             .filter(|other| {
                 let parts = program.conjuncts(&other.condition);

@@ -5,8 +5,8 @@ use crate::field::{FieldFlags, FieldId, FieldRef};
 /// The labels of every alert. All others are output fields.
 pub const COMMON: [&str; 5] = ["rule", "priority", "source", "hostname", "tags"];
 
-/// The names that Prometheus, Kubernetes and other programs use, without punctuation, each with
-/// our label of the same meaning.
+/// Pairs of a label name from another program, such as Prometheus or Kubernetes, and our label with
+/// the same meaning. The foreign names are written without punctuation.
 const OTHER_NAMES: [(&str, &str); 20] = [
     ("alertname", "rule"),
     ("rulename", "rule"),
@@ -66,7 +66,7 @@ pub fn similar(name: &str) -> Option<&'static str> {
         })
         .min_by_key(|(differences, _)| *differences)?;
 
-    // In a short name, few differences already make another word.
+    // A short name tolerates fewer typing errors, because they soon turn it into another word.
     (differences <= DIFFERENCES_MAX.min(written.len() / 4)).then_some(label)
 }
 

@@ -78,8 +78,8 @@ impl Matcher {
             LabelTest::new(&key, compared, &value)?
         };
 
-        // The result for each priority is computed in advance. The index is the number of the
-        // priority.
+        // Routes test the priority of every alert, so the result is precomputed for each priority
+        // number. The table is meaningful only if the key is `priority`.
         let is_negated = operator.starts_with('!');
         let priorities = std::array::from_fn(|number| {
             test.holds_for(Some(Value::Unsigned(number as u64))) != is_negated
@@ -152,7 +152,7 @@ impl Matcher {
     }
 
     pub fn matches(&self, alert: &Alert) -> bool {
-        // Priority and tags have their own arms so that no text or list is built for each alert.
+        // Priority and tags are handled separately, to avoid allocating a text or a list per alert.
         match self.key.as_str() {
             "priority" => self.accepts_priority(alert.priority),
             "tags" if !alert.tags.is_empty() => {
@@ -251,8 +251,9 @@ fn unquote(value: &str) -> Option<String> {
     Some(text + rest)
 }
 
-/// Returns the test for a matcher of `priority`. The matcher has a name, or a pattern for names, in
-/// any case. The test compares numbers, because alerts have their priority as a number.
+/// Returns the test for a matcher of `priority`. `value` is the name of a priority or a pattern for
+/// names, and its case is ignored. The test compares numbers, because alerts store their priority
+/// as a number.
 fn priority_test(operator: Operator, value: &str) -> Result<LabelTest, MatcherError> {
     let numbers = if operator == Operator::Regex {
         let names = LabelTest::new("priority", operator, &format!("(?i){value}"))?;
@@ -277,7 +278,8 @@ mod tests {
     use super::*;
     use tiercel_alert::{FieldValue, Timestamp};
 
-    /// Routes and searches must agree.
+    /// Returns whether the matcher `text` selects the alert, and checks that a route and a search
+    /// give the same answer.
     #[track_caller]
     fn matches(text: &str, alert: &Alert) -> bool {
         let matcher = Matcher::parse(text).unwrap();

@@ -160,9 +160,9 @@ impl SearchField {
         has_several_values(&self.reference)
     }
 
-    /// Returns the pattern for a searched text, if this stands for text that the alert must contain
-    /// and not for a real field. The caller then provides any value if the alert contains the text,
-    /// and no value otherwise.
+    /// Returns the pattern of a free-text search, or `None` for a real field. For a free-text
+    /// search, the caller must provide some value if the alert contains the text, and no value
+    /// otherwise.
     pub fn text(&self) -> Option<&Regex> {
         self.text.as_ref()
     }
@@ -427,9 +427,10 @@ fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
         _ => reference.to_string(),
     };
 
-    // In a search for free text, `name` is the searched text. The whole text and its longest words
-    // each get a pattern.
-    let text = Some(&*name).filter(|_| reference.id == FieldId::AlertContains);
+    // In a search for free text, `name` is the searched text, and gets a pattern. If the text has
+    // several words, the longest words also get a pattern each.
+    let is_free_text = reference.id == FieldId::AlertContains;
+    let text = is_free_text.then_some(&*name);
     let mut words: Vec<_> = text
         .iter()
         .flat_map(|text| text.split(WORD_SEPARATORS))
@@ -611,9 +612,9 @@ fn resolve_arguments(transformer: &mut Transformer) -> Result<(), SearchError> {
         .try_for_each(resolve_argument)
 }
 
-/// Replaces a property of alerts, or a field of another program, by an internal field that has the
-/// name as its argument. Such a field has no type of its own: it is compared as a number if
-/// `as_number` is set, as for `<` and `>`, and as text otherwise.
+/// Rewrites a name that is not a field of events, so that the compiler for rules accepts it. Such a
+/// name is a property of alerts or a field of another program. It becomes the argument of an
+/// internal field: a numeric one if `as_number` is set, as for `<` and `>`, and otherwise a text.
 fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchError> {
     let error = match FieldRef::find(&field.name, field.argument.as_deref()) {
         Ok(_) => return Ok(()),

@@ -137,8 +137,9 @@ impl<'a> Parser<'a> {
         None
     }
 
-    /// Reads the name of a selection and translates that selection. After a quantifier, the name
-    /// is a pattern, and all selections that match it are joined with `keyword`.
+    /// Reads the name of a selection and translates that selection. After a quantifier such as `1
+    /// of`, `keyword` is `or` or `and`. The name is then a pattern or `them`, and all matching
+    /// selections are joined with `keyword`.
     fn selections(
         &mut self,
         keyword: Option<&str>,

@@ -16,7 +16,8 @@ pub(crate) enum Category {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Type {
     Text,
-    /// The path of an executable. The variant names the field with the name of the process.
+    /// The path of an executable. The text is the field that has the name of the same process, such
+    /// as `proc.name`.
     Image(&'static str),
     Number,
     Address,
@@ -67,9 +68,9 @@ impl Category {
         }
     }
 
-    /// Returns the condition that selects the events of the category. It uses negations such as
-    /// `not evt.failed = true` so that examples need not set these fields. The kernel filter can
-    /// test these negations too.
+    /// Returns the condition that selects the events of the category. It is written with negations
+    /// such as `not evt.failed = true`, which are true for a missing field, so examples can omit
+    /// these fields. The kernel filter supports this form too.
     pub(super) fn condition(self) -> &'static str {
         match self {
             Self::ProcessCreation => "evt.type in (execve, execveat) and not evt.failed = true",

@@ -591,8 +591,9 @@ fn correlations_have_the_first_alerts_of_pysigma() {
         return;
     };
 
-    // Each line describes a correlation with the threshold or number of rules `n`, a series of
-    // events, and in `first` the second at which pySigma first alerts for each process.
+    // Each line has a correlation and a series of events. `n` is the threshold of a counting
+    // correlation, or the number of rules of a temporal one. `first` maps each PID to the second of
+    // its first alert in pySigma.
     let cases = std::fs::read_to_string(directory.join("sigma-correlations.jsonl")).unwrap();
     for line in cases.lines() {
         let case: Value = serde_json::from_str(line).unwrap();

@@ -180,17 +180,17 @@ impl<'a> Field<'a> {
             .copied()
             .filter(|word| COMPARISONS.contains(word));
         let comparison = comparisons.next().unwrap_or_default();
-        let misfits: &[&str] = match comparison {
+        let incompatible_modifiers: &[&str] = match comparison {
             "re" => &["fieldref"],
             "cidr" | "exists" => &["fieldref", "i", "m", "s"],
             _ => &["i", "m", "s"],
         };
         let second_comparison = comparisons.next();
-        let misfit = modifiers
+        let incompatible = modifiers
             .iter()
             .copied()
-            .find(|word| misfits.contains(word));
-        if let Some(word) = second_comparison.or(misfit) {
+            .find(|word| incompatible_modifiers.contains(word));
+        if let Some(word) = second_comparison.or(incompatible) {
             let hint = "a field has one comparison, and i, m and s belong to re";
             return Err(SigmaError::invalid(
                 key,
@@ -215,8 +215,9 @@ impl<'a> Field<'a> {
         self.modifiers.contains(&modifier)
     }
 
-    /// Compiles the comparisons of one value on trial, so that an error gets the position of that
-    /// value. An error in the condition of the whole rule would only point at the title.
+    /// Compiles the comparisons of one value only to check them, so that an error points at that
+    /// value. If the error appeared later, in the whole condition, it would point at the title of
+    /// the rule.
     fn check_compiles(
         &self,
         alternatives: &[Comparison],
@@ -354,6 +355,7 @@ impl<'a> Field<'a> {
             || glob.last() == Some(&Glob::Any);
         let glob = without_outer_stars(&glob);
 
+        // Wildcards in the middle of the value need a regular expression.
         let Some(text) = plain_text(glob) else {
             let start = if is_open_start { "" } else { "^" };
             let end = if is_open_end { "" } else { "$" };
@@ -374,11 +376,10 @@ impl<'a> Field<'a> {
         alternatives
     }
 
-    /// Returns the comparison of the process name that accompanies `Image|endswith: /name`.
-    ///
-    /// Our path of the executable is resolved, so a rule for `/sh` would miss `/usr/bin/dash`. A
-    /// process can choose its name, so the name is not compared where a match would exempt the
-    /// process from the rule.
+    /// Returns an additional comparison of the process name for `Image|endswith: /name`. The path
+    /// of the executable has its links resolved, so a rule for `/sh` would otherwise miss
+    /// `/usr/bin/dash`. Negated tests get no such comparison: a process can choose its name, and
+    /// could thereby exempt itself from the rule.
     fn process_name_comparison(&self, suffix: &str) -> Option<Comparison> {
         let Type::Image(name_field) = self.kind else {
             return None;

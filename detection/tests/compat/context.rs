@@ -13,7 +13,8 @@ pub(crate) struct Context {
     given: FieldMap,
 }
 
-/// Fields that exist only in Falco's tests, with existing fields of the same type.
+/// Pairs of a field that exists only in Falco's tests, and a real field of the same type that
+/// replaces it.
 const MOCKS: [(&str, &str); 5] = [
     ("c.true", "proc.env[true]"),
     ("c.false", "proc.env[false]"),

@@ -160,7 +160,8 @@ fn set_of(name: &str) -> Option<KindSet> {
     }
 }
 
-/// Parses event types that are separated by underscores, which they may also contain.
+/// Parses a list of event types that is separated by underscores. The name of an event type may
+/// contain underscores too.
 fn types_of(names: &str) -> Option<KindSet> {
     if let Some(kind) = EventKind::from_name(names) {
         return Some([kind].into_iter().collect());

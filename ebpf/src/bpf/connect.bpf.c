@@ -6,9 +6,10 @@
 #define TCP_SYN_SENT 2
 
 /*
- * Returns whether the current thread is in connect(2). Only then may its socket be stored, because
- * the end of that system call removes the socket from the map, and requests of io_uring have no
- * such end. Kernels before 5.15 do not provide the registers; there the descriptor is used.
+ * Returns whether the current thread is in connect(2). A socket may be stored only in that case,
+ * because only the exit of that system call removes it from the map; an io_uring request would leak
+ * it. Kernels before 5.15 do not provide the registers, so the socket is found by its descriptor
+ * there.
  */
 static __always_inline bool is_in_connect(void)
 {

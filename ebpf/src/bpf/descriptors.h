@@ -101,7 +101,10 @@ __noinline u32 append_inherited(void)
 	return span_value(start, scratch->tail_bytes - start, false);
 }
 
-/* Called last, so that long paths of the streams cannot displace other texts of the record. */
+/*
+ * Records the descriptors of the process. Call this last, so that long paths of the standard
+ * streams cannot use up the space for the other texts of the record.
+ */
 static __always_inline void fill_descriptors(struct descriptors *out)
 {
 	for (int number = 0; number < STANDARD_STREAMS; number++)

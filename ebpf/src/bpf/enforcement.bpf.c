@@ -8,7 +8,10 @@
 #include "self_protection.bpf.c"
 
 #define ENOENT 2
-/* Not EPERM: clang computes -1 by a negation, whose range the verifier of 6.12 does not know. */
+/*
+ * Denials return EACCES. EPERM would be -1, which clang computes by a negation, and the verifier of
+ * Linux 6.12 cannot prove that the result is a valid return value.
+ */
 #define EACCES 13
 #define ENOSPC 28
 #define EALREADY 114

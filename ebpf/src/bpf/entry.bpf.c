@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Stores the paths of a system call at its start. Records are written at the end of the call from
- * user memory, but the kernel copies the path at some time in between. A path that has changed by
- * the end is an attempt to falsify the record, so it is recorded as an event of its own.
+ * Detects paths that a program changes during a system call. A record reads the path from user
+ * memory at the end of the call, but the kernel has copied it earlier, so a program could falsify
+ * the record. This file therefore stores the paths at the start of the call. A path that differs at
+ * the end is recorded as an event of its own.
  */
 #include "entry.h"
 
@@ -15,7 +16,10 @@ static __always_inline struct span append_entered(struct scratch *scratch, s8 po
 /* Copies the paths of the call into `entered_calls`, so that `compare_paths` finds them later. */
 static __always_inline void keep_paths(struct scratch *scratch, const struct call_plan *plan)
 {
-	/* The entry is built in the scratch buffer, at the place where its `texts` are the tail. */
+	/*
+	 * `entered` is placed in the scratch buffer so that its member `texts` coincides with the
+	 * tail. The functions that append to the tail then fill `texts`.
+	 */
 	struct entered *entered =
 		(struct entered *)&scratch->bytes[FIXED_BYTES_MAX - ENTERED_HEAD_BYTES];
 	u64 id = bpf_get_current_pid_tgid();

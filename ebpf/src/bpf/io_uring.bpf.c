@@ -179,6 +179,7 @@ static __always_inline bool store_request(struct scratch *scratch, struct io_kio
 	kept->call = scratch->call;
 	__builtin_memcpy(kept->texts, &scratch->bytes[FIXED_BYTES_MAX], SHORT_TEXTS_BYTES);
 
+	/* Texts that do not fit into the stored request go to a separate map. */
 	if (tail_bytes > SHORT_TEXTS_BYTES &&
 	    bpf_map_update_elem(&long_texts, &address, &scratch->bytes[FIXED_BYTES_MAX], BPF_ANY))
 		return false;
@@ -187,6 +188,7 @@ static __always_inline bool store_request(struct scratch *scratch, struct io_kio
 		return false;
 	}
 
+	/* Some completions report only the ring and `user_data`, so index the request by those. */
 	bpf_map_update_elem(&request_names, &name, &address, BPF_ANY);
 	return true;
 }
@@ -228,8 +230,8 @@ static __always_inline int record_submission(u64 *ctx)
 
 	address = (u64)request;
 	/*
-	 * The kernel reuses the memory of requests: if this address is still stored, its request
-	 * completed without a report.
+	 * The kernel reuses the memory of requests. If an older request is still stored under this
+	 * address, its completion was never reported, so record it now.
 	 */
 	finish(address, 0, OUTCOME_UNKNOWN);
 
@@ -292,14 +294,15 @@ static __always_inline int record_completion(u64 *ctx)
 	}
 
 	/*
-	 * A request with several results is reported without its address. Depending on the kernel,
-	 * its identifier and result are arguments, or the third argument points to both.
+	 * For a request with several results, the kernel passes no request, only its `user_data`
+	 * and the result. Some kernels pass these as arguments[2] and arguments[3], so try that
+	 * first.
 	 */
 	if (finish_named(arguments[0], arguments[2], arguments[3]))
 		return 0;
 	/*
-	 * If the read fails, the argument was an identifier; the zeros in `completion` must not be
-	 * used as one.
+	 * Other kernels pass a pointer to both values in arguments[2]. If the read fails, it was no
+	 * pointer, and the zeroed `completion` must not be taken for a `user_data` of 0.
 	 */
 	if (!bpf_probe_read_kernel(completion, sizeof(completion), (void *)arguments[2]))
 		finish_named(arguments[0], completion[0], completion[1]);

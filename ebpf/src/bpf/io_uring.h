@@ -216,7 +216,9 @@ static __always_inline void read_attribute(struct call *call, struct io_xattr *a
 
 static __always_inline void read_splice(struct call *call, struct io_splice *splice)
 {
-	/* The descriptor of the request is the output. */
+	/*
+	 * The request's own descriptor is the output, which splice(2) takes as its third argument.
+	 */
 	call->arguments[2] = call->arguments[0];
 	call->arguments[0] = BPF_CORE_READ(splice, splice_fd_in);
 	call->arguments[4] = BPF_CORE_READ(splice, len);

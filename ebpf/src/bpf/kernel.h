@@ -585,10 +585,9 @@ struct io_async_msghdr {
 #ifdef DIRECT_READS
 /*
  * Since 6.2, bpf_rdonly_cast lets a program read any kernel address with a plain load, which
- * returns 0 if the address is invalid. That is about ten times as fast as a helper call. The
- * verifier removes the call itself.
- *
- * aya cannot link kernel functions, so lib.rs replaces the calls of this number.
+ * returns 0 if the address is invalid. That is about ten times as fast as a helper call, and the
+ * verifier removes the cast itself. The loader, aya, cannot link kernel functions. So the programs
+ * call a made-up helper number, and lib.rs patches these calls before loading.
  */
 static void *(*const rdonly_cast)(u64 address, u32 type) = (void *)0x7ca57ca5;
 

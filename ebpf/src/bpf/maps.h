@@ -16,7 +16,10 @@ const volatile u64 config_scope_cgroup = 0;
 const volatile u32 config_scope_level = 0;
 /* If not 0, capture only the processes in `scope_tree` and their descendants. */
 const volatile u32 config_scope_tree = 0;
-/* Bytes that records of CLASS_PROCESS may use of the critical ring, and then of the normal ring. */
+/*
+ * Records of CLASS_PROCESS go to the critical ring until it holds this many bytes, and then to the
+ * normal ring up to the same limit.
+ */
 const volatile u32 config_process_bytes = 0;
 /* Inode number of the host's mount namespace, 0 if unknown. */
 const volatile u32 config_host_mounts = 0;
@@ -55,9 +58,15 @@ enum handler {
 
 /* Argument positions: 0 to 5, or one of these constants. */
 #define ARGUMENT_NONE -1
-/* For a directory argument: the call has none, relative paths start at the current directory. */
+/*
+ * Used in place of an argument position when the system call has no directory argument. Relative
+ * paths then start at the current directory.
+ */
 #define DIRECTORY_CURRENT -2
-/* For a file argument: the current directory or the root directory after the call. */
+/*
+ * Used in place of the position of a descriptor argument, to record the current directory or the
+ * root directory as it is after the call.
+ */
 #define FILE_CWD -2
 #define FILE_ROOT -3
 
@@ -121,8 +130,9 @@ struct call_plan {
 #define COMPAT_SOCKETCALL 0xfffe
 
 /*
- * The row for a system call number. `plan` is for the native call with this number. `compat` is for
- * the 32-bit call with this number: it is the number of the row of its native equivalent.
+ * The row for a system call number. The same number means different calls in the native and the
+ * 32-bit table. `plan` describes the native call. `compat` is the index of the row whose plan
+ * describes the 32-bit call.
  */
 struct call_row {
 	struct call_plan plan;
@@ -272,7 +282,7 @@ struct submission {
 	/* Bytes of a sockaddr. */
 	struct span address;
 	struct span text;
-	/* Index in the registered files of the ring at which the new file is stored, plus 1. */
+	/* 1 plus the index at which the new file is stored among the ring's registered files. */
 	u32 file_slot;
 	u32 tail_bytes;
 };

@@ -74,6 +74,7 @@ static __always_inline void read_arguments(struct message *out, struct scratch *
 	if (plan->address >= 0) {
 		out->address = argument_of(scratch, plan->address);
 		out->address_length = argument_of(scratch, plan->address + 1);
+		/* A call that receives passes a pointer to the length instead of the length. */
 		if (plan->flags & PLAN_RECEIVES) {
 			u32 length = 0;
 

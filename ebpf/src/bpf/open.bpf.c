@@ -38,8 +38,9 @@ static __always_inline bool shares_descriptors(void)
 }
 
 /*
- * Returns whether a file has exactly one reference, as a newly opened file does. If another thread
- * has put a different file in its place, that file has more; if it has closed the file, none.
+ * Returns whether a file has exactly one reference, as a newly opened file does. Any other count
+ * shows that another thread has interfered: it has replaced the descriptor (more references) or
+ * closed it (none).
  */
 static __always_inline bool has_one_reference(struct file *file)
 {
@@ -81,8 +82,9 @@ __noinline int record_open(void)
 	record->created = file && BPF_CORE_READ(file, f_mode) & FMODE_CREATED;
 
 	/*
-	 * If the bulk ring is nearly full, try the reserve. That begins a little before the rate
-	 * limit of the cgroup does, because other CPUs write to the ring meanwhile.
+	 * If the bulk ring is nearly full, the record may use space in another ring (see
+	 * reserve.h). This starts at 7/8 of the level at which the cgroup's rate limit applies,
+	 * because other CPUs keep filling the ring meanwhile.
 	 */
 	if (file && holds_more(&bulk, config_fair_bytes / 8 * 7))
 		return emit(sizeof(*record), reserved_class((u64)file));

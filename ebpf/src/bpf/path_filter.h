@@ -68,7 +68,10 @@ __noinline int alternatives_of_tail(u32 trigrams)
 	/* The tail is scanned as if zeros preceded and followed it. */
 	*(u64 *)&tail[length] = 0;
 	found = alternatives_of_trigram(table, *(u32 *)tail << 8);
-	/* The only branch ends the loop. With more, the verifier would follow every combination. */
+	/*
+	 * The loop has no branch except its exit. The verifier would explore every combination of
+	 * further branches.
+	 */
 	for (u64 at = 0; at < SCANNED_BYTES_MAX; at += 4) {
 		if (at >= length)
 			break;
@@ -103,7 +106,10 @@ static __always_inline bool has_all_names(struct scratch *scratch, const struct 
 		return false;
 	if (!(file->flags & FILE_PRESENT))
 		return scratch->call.result < 0;
-	/* The layer precedes the origin, and does not end with a zero. */
+	/*
+	 * If the record has both a layer and an origin, no zero separates them in the tail, so the
+	 * origin cannot be scanned as a name of its own.
+	 */
 	if (record->uncertain || file->flags & FILE_ROOTLESS ||
 	    (file->layer.length && record->origin.length))
 		return false;

@@ -20,9 +20,9 @@ static __always_inline u32 left_by_port(const struct value_filter *filter, u16 p
 }
 
 /*
- * Returns whether no rule can match the ports of the socket, and counts the event as filtered.
- * After a failed call the socket does not have the given ports, except while a connection is in
- * progress.
+ * Returns whether no rule can match the ports of the socket, and if so counts the event as
+ * filtered. Failed calls are not filtered, because their socket lacks the requested ports.
+ * EINPROGRESS does not count as a failure.
  */
 static __always_inline bool is_filtered_by_ports(struct scratch *scratch,
 						 const struct socket_object *socket)

@@ -28,8 +28,8 @@ static __always_inline void inherit_scope(u32 child_pid)
 }
 
 /*
- * Numbers of the calls that create tasks. Records always use those of x86-64, which come first.
- * COMPAT_ numbers are those of i386 and 32-bit Arm.
+ * Numbers of the system calls that create tasks. The names without a prefix are those of x86-64,
+ * which records use on every architecture. COMPAT_ names are those of i386 and 32-bit Arm.
  */
 #define CLONE 56
 #define FORK 57
@@ -75,8 +75,8 @@ static __always_inline void fill_forking_call(struct record_header *header)
 }
 
 /*
- * Records a new process or thread, if the parent is in scope or the child starts in the cgroup
- * of the scope. Children of the agent itself do not count for the second case.
+ * Records a new process or thread if its parent is in scope. A child that starts directly in the
+ * captured cgroup is recorded too, unless the agent itself has created it.
  */
 static __always_inline int record_fork(u64 *ctx)
 {

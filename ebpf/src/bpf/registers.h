@@ -72,9 +72,9 @@ static __always_inline u32 call_number(struct pt_regs *regs)
 	u32 number = regs->syscallno;
 
 	/*
-	 * An execve that starts a 32-bit program ends with its 64-bit number, which means another
-	 * call in the 32-bit table. This case is recognised by r7: a 32-bit program passes the
-	 * number there, but execve has cleared it.
+	 * When a 64-bit program executes a 32-bit one, the call ends in 32-bit mode but keeps its
+	 * 64-bit number. The 32-bit table would misread that number. Register r7 reveals this case:
+	 * a real 32-bit call has its number there, whereas execve clears it.
 	 */
 	if ((number == ARM64_EXECVE || number == ARM64_EXECVEAT) && !regs->regs[7] && is_compat())
 		return -1;

@@ -67,9 +67,9 @@ static __always_inline bool is_repeated(const struct open_record *record, struct
 }
 
 /*
- * Returns the class for the open record of a file. Named files may fill more of the critical ring
- * than forks and failed calls, but leave an eighth for execs. Other files get a quarter of the
- * normal ring.
+ * Returns the class, and so the ring, for an open while the bulk ring is nearly full. A file that a
+ * rule names goes to the critical ring. It may fill that ring further than forks and failed calls
+ * may, but must leave an eighth for execs. Other files may use a quarter of the normal ring.
  */
 __noinline u32 reserved_class(u64 file_address)
 {

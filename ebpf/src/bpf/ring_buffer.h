@@ -115,9 +115,10 @@ static __always_inline bool holds_more(void *ring, u32 bytes)
 }
 
 /*
- * Selects the ring for CLASS_PROCESS: critical, then normal. If both are full, the record counts as
- * dropped from the critical ring. Failed critical calls are limited in the same way, because any
- * process can make them in a loop without privileges. They may use half as much space again, so
+ * Returns the class of the ring that a record goes to. Any process can cause CLASS_PROCESS records
+ * and failed critical calls in a loop, so these two may fill a ring only up to a limit. They use
+ * the critical ring first, and then the normal ring. If both are at the limit, `*full` is set, and
+ * the record counts as dropped from the critical ring. The limit for failed calls is 50% higher, so
  * that a fork storm does not hide them.
  */
 static __always_inline u32 resolve_class(u32 class, s64 result, bool *full)

@@ -352,8 +352,8 @@ static __always_inline enum watched_call compat_call(u32 number)
 }
 
 /*
- * Most calls are in neither table, so the number is compared before the task is read to find out
- * which table applies.
+ * Returns whether the number is that of a watched call in the 64-bit or the 32-bit table. This
+ * cheap test rejects most calls before the task has to be read to find out which table applies.
  */
 static __always_inline bool is_watched_somewhere(u32 number)
 {
@@ -405,11 +405,11 @@ static __always_inline int store_memory_operations(s64 result)
 }
 
 /*
- * Reports an open of a file in the agent's directory in /proc, if the file is `mem` or is opened
- * for writing. Every process may read the other files, as ps does. `reads` means certainly
- * read-only.
+ * Reports an open of a file in /proc/<agent>, if the file is `mem` or is opened for writing.
+ * Reading the other files is harmless; ps does it. `is_read_only` is true if the flags of the call
+ * prove that it only reads.
  */
-static __always_inline int check_open(s64 result, bool reads)
+static __always_inline int check_open(s64 result, bool is_read_only)
 {
 	struct file *file = file_of_fd(result);
 	struct proc_inode *entry;
@@ -419,7 +419,7 @@ static __always_inline int check_open(s64 result, bool reads)
 	bool writes;
 
 	/* Most opens end here: they only read, and the file is not the memory of a process. */
-	if (reads && memory_operations && BPF_CORE_READ(file, f_op) != memory_operations)
+	if (is_read_only && memory_operations && BPF_CORE_READ(file, f_op) != memory_operations)
 		return 0;
 
 	inode = BPF_CORE_READ(file, f_inode);
@@ -580,6 +580,7 @@ int BPF_PROG(on_call, struct pt_regs *regs, long result)
 	if (call == CALL_OTHER || (call == CALL_OPEN && result < 0))
 		return 0;
 
+	/* The agent's own calls are not reported. Its opens only set `memory_operations`. */
 	if (current_pid() == config_own_pid)
 		return call == CALL_OPEN ? store_memory_operations(result) : 0;
 	if (call == CALL_OPEN)

@@ -24,7 +24,10 @@ static __always_inline u16 unfold_socketcall(u64 *arguments)
 
 	if (!native || *native == COMPAT_NONE)
 		return COMPAT_NONE;
-	/* The arguments may end at the end of a page: read fewer words then. */
+	/*
+	 * The read fails if the argument array ends just before an unmapped page. Then retry with
+	 * fewer words.
+	 */
 	if (bpf_probe_read_user(raw, sizeof(raw), (void *)arguments[1]))
 		bpf_probe_read_user(raw, 3 * sizeof(raw[0]), (void *)arguments[1]);
 	for (int i = 0; i < 6; i++)
@@ -87,7 +90,10 @@ static __always_inline int record_call(struct pt_regs *regs, long result)
 	struct call_row *row = bpf_map_lookup_elem(&calls, &number);
 	struct scratch *scratch;
 
-	/* In a 32-bit call, the number means another system call, whose row is found below. */
+	/*
+	 * Leave early if the call is not captured. `row->plan` is for the native call with this
+	 * number. A 32-bit call has another plan, to which `row->compat` leads.
+	 */
 	if (!row || (!row->plan.handler && (row->compat == COMPAT_NONE || !is_compat())))
 		return 0;
 

@@ -87,8 +87,8 @@ static __always_inline void mark_joined_host(u32 pid)
 }
 
 /*
- * A child is marked if its parent is, or if the child is in the namespaces of the host and its
- * parent is not.
+ * Adds a child to `joined_host` if its parent is in that map. Also adds a child that is in the
+ * namespaces of the host while its parent is not.
  */
 static __always_inline void inherit_joined_host(struct task_struct *child, u32 child_pid)
 {

@@ -145,8 +145,8 @@ impl FieldName {
             "container.name" => Meaning::Container,
             "container.image" | "container.image.name" => Meaning::Image,
             "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => Meaning::Pod,
-            // The resource already names the workload, and these fields change while the API server
-            // is down.
+            // These fields must not affect the fingerprint, because their values change while the
+            // API server is down. The workload is already a part of the resource.
             "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is_incomplete" => {
                 Meaning::Changing
             }
@@ -160,16 +160,16 @@ impl FieldName {
     fn meaning_of_words(&self, is_number: bool) -> Meaning {
         let mut words = self.0.rsplit('.').skip_while(|word| is_index_or_unit(word));
         let last = words.next().unwrap_or_default();
-        let before = words.next().unwrap_or_default();
+        let second_last = words.next().unwrap_or_default();
 
-        if is_time(last) || self.0.contains("duration") || is_occurrence(before, last) {
+        if is_time(last) || self.0.contains("duration") || is_occurrence(second_last, last) {
             return Meaning::Changing;
         }
         if is_number && (NUMBERS.contains(last) || self.0.starts_with("n.")) {
             return Meaning::Changing;
         }
 
-        match (before, last) {
+        match (second_last, last) {
             ("pod" | "sandbox", "id" | "uid" | "ip") => Meaning::Instance,
             ("request" | "client", "token") => Meaning::Changing,
             (_, "cport" | "srcport" | "spt") | ("client" | "source" | "src", "port")

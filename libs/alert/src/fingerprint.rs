@@ -28,7 +28,8 @@ const CLIENT_PORT_MIN: u64 = 32_768;
 /// An event ID up to this number names a kind of event, as on Windows. A larger one is a counter.
 const EVENT_KIND_MAX: u64 = 99_999;
 
-/// Limit for nested JSON. Objects below it count as text, with their changing parts.
+/// Limit for the depth of nested JSON. A deeper object is treated as plain text, so its changing
+/// members are not left out.
 const DEPTH_MAX: usize = 4;
 
 /// Identity of a finding: all its alerts have the same fingerprint.
@@ -79,13 +80,13 @@ impl Alert {
             alert: self,
             is_in_pod: self.pod().is_some(),
             is_connected: self.fields.iter().any(|(_, value)| is_connection(value)),
-            said: Parts::default(),
+            activity: Parts::default(),
             place: Parts::default(),
         };
 
         description.place.push(&resource);
         for text in [sender_kind, &self.source, &self.rule] {
-            description.said.push(text);
+            description.activity.push(text);
         }
         for (name, value) in &self.fields {
             description.add(name, value, 0);
@@ -94,9 +95,11 @@ impl Alert {
 
         // The fingerprint covers what happened and where. The spread key covers only what happened.
         let Description {
-            said, mut place, ..
+            activity,
+            mut place,
+            ..
         } = description;
-        let spread_key = said.hash();
+        let spread_key = activity.hash();
         place.bytes.extend(spread_key.to_le_bytes());
         Identity {
             resource: resource.into(),
@@ -114,7 +117,7 @@ struct Description<'a> {
     /// nothing.
     is_connected: bool,
     /// What happened: the same on all resources.
-    said: Parts,
+    activity: Parts,
     /// Where it happened.
     place: Parts,
 }
@@ -133,6 +136,7 @@ impl Description<'_> {
                 number.is_none_or(|number| number > EVENT_KIND_MAX)
             }
             Meaning::Changing | Meaning::Instance => true,
+            // The resource already identifies the pod or, outside a pod, the container.
             Meaning::Pod => self.is_in_pod,
             Meaning::Container => !self.is_in_pod,
             Meaning::Port => {
@@ -144,16 +148,16 @@ impl Description<'_> {
             return;
         }
 
-        self.said.push(name.as_str());
+        self.activity.push(name.as_str());
         match value {
-            FieldValue::Missing => self.said.bytes.push(0),
+            FieldValue::Missing => self.activity.bytes.push(0),
             FieldValue::List(items) => items.iter().for_each(|item| self.add(key, item, depth + 1)),
             FieldValue::Text(text) => self.add_text(key, meaning, text, depth),
             FieldValue::Bool(_)
             | FieldValue::Signed(_)
             | FieldValue::Unsigned(_)
             | FieldValue::Float(_) => {
-                self.said.push(&value.to_string());
+                self.activity.push(&value.to_string());
             }
         }
     }
@@ -184,8 +188,8 @@ impl Description<'_> {
     /// tells the hosts apart.
     fn add_without_hostname(&mut self, text: &str) {
         match &*self.alert.hostname {
-            "" => self.said.push(text),
-            hostname => self.said.push(&text.replace(hostname, "\0")),
+            "" => self.activity.push(text),
+            hostname => self.activity.push(&text.replace(hostname, "\0")),
         }
     }
 
@@ -194,7 +198,7 @@ impl Description<'_> {
     fn add_connection(&mut self, client: &str, server: &str) {
         // A Unix socket is written as two kernel addresses and a path. Only the path is stable.
         if let Some((_, path)) = server.split_once(' ') {
-            return self.said.push(&normalise(path));
+            return self.activity.push(&normalise(path));
         }
 
         let client = client
@@ -210,19 +214,19 @@ impl Description<'_> {
         match (is_server_port("fd.lport"), is_server_port("fd.rport")) {
             // The resource is the server.
             (true, false) => {
-                self.said.push(client);
-                self.said.push(port);
+                self.activity.push(client);
+                self.activity.push(port);
             }
             // The resource is the client.
-            (false, true) => self.said.push(server),
-            // It is unknown which end the resource is. A private address of the client may be its
-            // own, so that address counts as a part of the place.
+            (false, true) => self.activity.push(server),
+            // It is unknown which end the resource is. A private client address may belong to the
+            // resource itself, so it counts as where the alert happened, not as what happened.
             (true, true) | (false, false) => {
-                self.said.push(server);
+                self.activity.push(server);
                 if is_private(client) {
                     self.place.push(client)
                 } else {
-                    self.said.push(client)
+                    self.activity.push(client)
                 }
             }
         }
@@ -254,7 +258,7 @@ impl Description<'_> {
             let says_something =
                 word.contains(char::is_alphabetic) || word.parse::<IpAddr>().is_ok();
             if says_something {
-                self.said.push(&normalise(word));
+                self.activity.push(&normalise(word));
             }
         }
     }
@@ -280,7 +284,8 @@ fn essence(meaning: Meaning, text: &str) -> Cow<'_, str> {
                 .into()
         }
         Meaning::Command => normalise(text).into(),
-        // A value of one word names an object, so a number or a UUID is kept here.
+        // A value that is a single word names an object. Its numbers and UUIDs are therefore kept,
+        // and only times and random suffixes are removed.
         _ if text.bytes().all(|byte| byte.is_ascii_digit()) => text.into(),
         _ if is_word(text) => without_times(without_random_suffix(text).unwrap_or(text)),
         Meaning::Changing | Meaning::Instance | Meaning::Pod | Meaning::Port | Meaning::Other => {

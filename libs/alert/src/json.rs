@@ -118,9 +118,9 @@ impl Alert {
         Self::from_falco_value(&serde_json::from_str(text)?)
     }
 
-    /// Converts an alert in the JSON format of Falco. Falco does not repeat an alert, so only
-    /// `priority` and `rule` are required. All other keys may be missing or have another type;
-    /// without a valid `time` the time is 0.
+    /// Converts an alert in the JSON format of Falco. The conversion is lenient, because Falco does
+    /// not resend a rejected alert. Only `priority` and `rule` are required. All other keys may be
+    /// missing or have another type. Without a valid `time`, the time is 0.
     pub fn from_falco_value(document: &Value) -> Result<Self, AlertParseError> {
         let document = document.as_object().ok_or(AlertParseError::Object)?;
         let text = |key: &str| document.get(key).map(text_of).unwrap_or_default();

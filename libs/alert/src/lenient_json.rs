@@ -1,7 +1,5 @@
-//! Corrects JSON that other programs write, although the format does not permit it.
-//!
-//! Whoever causes an event often chooses a part of its text, so one invalid value must not lose the
-//! alert.
+//! Corrects the invalid JSON that some programs write. An attacker often controls a part of an
+//! alert, and must not be able to suppress the alert with one invalid value.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -110,7 +108,8 @@ struct Corrector<'a> {
     copied: usize,
     /// The objects and arrays around the current token, the outermost first.
     open: Vec<Container>,
-    /// The value that becomes a string when it ends. Its content is not corrected.
+    /// Set while reading a container that is too deep or too large. When that container ends, its
+    /// original text is written as one string.
     quoting: Option<Quoting>,
     /// The name of the member that is being read.
     name: String,
@@ -120,7 +119,8 @@ struct Corrector<'a> {
 struct Container {
     /// The position of its opening bracket in the original text.
     start: usize,
-    /// The length of the corrected text and the value of `copied` when it began.
+    /// The length of the corrected text when this container was opened. Together with `copied` from
+    /// the same moment, it allows undoing the corrections within the container.
     corrected_len: usize,
     copied: usize,
     names: FxHashSet<String>,
@@ -245,7 +245,7 @@ fn corrected_value(token: &str) -> Cow<'_, str> {
         return ESCAPES.replace_all(token, |found: &Captures<'_>| match found[0].as_bytes() {
             [b'\\'] => r"\\".to_owned(),
             [control] => format!(r"\u{control:04x}"),
-            // This is a surrogate without a partner.
+            // An unpaired surrogate, `\uD800` to `\uDFFF`, becomes the replacement character.
             [
                 _,
                 b'u',

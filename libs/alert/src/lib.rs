@@ -75,8 +75,9 @@ pub enum Origin {
 }
 
 impl ProcessSummary {
-    /// Returns whether both are the same process. The start time is computed from the clock of the
-    /// host, which can be adjusted in between, but the kernel does not reuse a PID within a second.
+    /// Returns whether both are the same process. The start times may differ by up to a second,
+    /// because they depend on the clock of the host, which can be adjusted. That tolerance is safe:
+    /// the kernel does not reuse a PID so quickly.
     pub fn is_same(&self, other: &Self) -> bool {
         self.pid == other.pid && self.started_near(other.started_at)
     }

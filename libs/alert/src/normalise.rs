@@ -32,8 +32,8 @@ static TIMES: LazyLock<Regex> = LazyLock::new(|| {
     .expect("the expression is valid")
 });
 
-/// Matches what may be generated: a UUID, the port of the client in `client->server`, the mark with
-/// which Ansible finds its output, or a word as long as a hash.
+/// Matches texts that may be generated anew each time: a UUID, the client's port in
+/// `client->server`, Ansible's `BECOME-SUCCESS-...` marker, or a word as long as a hash.
 static GENERATED: LazyLock<Regex> = LazyLock::new(|| {
     let uuid = r"[0-9a-fA-F]{8}[-_](?:[0-9a-fA-F]{4}[-_]){3}[0-9a-fA-F]{12}";
     Regex::new(&format!(
@@ -84,7 +84,7 @@ pub(super) fn without_times(text: &str) -> Cow<'_, str> {
 
     let mut normal = String::new();
     // The text has been copied or replaced up to this position.
-    let mut kept = 0;
+    let mut copied_up_to = 0;
     for found in TIMES.find_iter(text) {
         // A match next to a digit or a colon is a part of a longer number or of an address. The
         // exception is a colon after a match that has none itself, as in `2026-11-23: failed`.
@@ -97,16 +97,17 @@ pub(super) fn without_times(text: &str) -> Cow<'_, str> {
             .get(found.end())
             .filter(|byte| **byte != b':' || found.as_str().contains(':'));
         if !continues_number(before) && !continues_number(after) {
-            normal.push_str(&text[kept..found.start()]);
+            normal.push_str(&text[copied_up_to..found.start()]);
             normal.push_str(REMOVED);
-            kept = found.end();
+            copied_up_to = found.end();
         }
     }
 
-    if kept == 0 {
+    let is_unchanged = copied_up_to == 0;
+    if is_unchanged {
         text.into()
     } else {
-        (normal + &text[kept..]).into()
+        (normal + &text[copied_up_to..]).into()
     }
 }
 
@@ -145,8 +146,9 @@ pub(super) fn normalise(text: &str) -> String {
     normal
 }
 
-/// Whether a match of [`GENERATED`] is a name after all: a long word that is no hash, a part of a
-/// domain, or the ID of an account or the like. `before` and `after` are the text around it.
+/// Whether a match of [`GENERATED`] is a stable name that must be kept. That is true of a long word
+/// that is not a hash, a label of a domain, and an identifier such as an account ID. `before` and
+/// `after` are the text around the match.
 fn is_name(before: &str, found: &str, after: &str) -> bool {
     let is_plain_word = found.bytes().all(|byte| byte.is_ascii_alphanumeric()) && !is_hash(found);
     is_plain_word
@@ -221,8 +223,8 @@ fn is_label_of_domain(before: &str, after: &str) -> bool {
 fn push_path(path: &str, normal: &mut String) {
     // These flags say whether the current name is below `/proc/PID`, below `/dev`, or in a
     // temporary directory.
-    let mut is_process = false;
-    let mut is_device = false;
+    let mut is_below_process = false;
+    let mut is_below_dev = false;
     let mut is_temporary = false;
     let mut parent = "";
 
@@ -232,9 +234,9 @@ fn push_path(path: &str, normal: &mut String) {
         }
 
         let is_number = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit());
-        let is_of_process =
-            parent == "proc" || (is_process && matches!(parent, "task" | "fd" | "fdinfo"));
-        if is_number && (is_of_process || is_device || is_temporary) {
+        let is_pid_or_fd_position =
+            parent == "proc" || (is_below_process && matches!(parent, "task" | "fd" | "fdinfo"));
+        if is_number && (is_pid_or_fd_position || is_below_dev || is_temporary) {
             normal.push_str(REMOVED);
         } else if let Some(stem) = stem_of_temporary(name, is_temporary) {
             normal.push_str(stem);
@@ -247,16 +249,16 @@ fn push_path(path: &str, normal: &mut String) {
 
         // The flags are updated for the next name. Below `/proc/977/root`, which is the root
         // directory that the process sees, a new path begins.
-        let is_root = is_process && name == "root";
-        is_process = if parent == "proc" {
+        let is_process_root = is_below_process && name == "root";
+        is_below_process = if parent == "proc" {
             is_number || name.ends_with("self")
         } else {
-            is_process && !is_root
+            is_below_process && !is_process_root
         };
         // Host and port in `/dev/tcp/HOST/PORT`, with which Bash connects, must be kept.
-        is_device =
-            (is_device || (parent.is_empty() && name == "dev")) && !matches!(name, "tcp" | "udp");
-        parent = if is_root { "" } else { name };
+        is_below_dev = (is_below_dev || (parent.is_empty() && name == "dev"))
+            && !matches!(name, "tcp" | "udp");
+        parent = if is_process_root { "" } else { name };
         is_temporary |= name.ends_with("tmp") || name.ends_with("temp") || name == "shm";
     }
 }
@@ -293,13 +295,15 @@ fn stem_of_temporary(name: &str, is_temporary: bool) -> Option<&str> {
 
     // Other names end with random characters after a separator. After a dot, mixed case is enough
     // to show that, because real extensions do not have it.
-    let (start, end) = name
+    let (prefix, suffix) = name
         .rfind(['.', '-', '_'])
         .map(|at| name.split_at(at + 1))?;
-    let is_extension =
-        start.ends_with('.') && end.bytes().skip(1).any(|byte| byte.is_ascii_uppercase());
-    let is_mixed = is_extension && end.bytes().any(|byte| !byte.is_ascii_uppercase());
-    (matches!(end.len(), 6..=16) && (is_mixed || is_random(end))).then_some(start)
+    let has_inner_capital_after_dot =
+        prefix.ends_with('.') && suffix.bytes().skip(1).any(|byte| byte.is_ascii_uppercase());
+    let is_mixed_case_after_dot =
+        has_inner_capital_after_dot && suffix.bytes().any(|byte| !byte.is_ascii_uppercase());
+    (matches!(suffix.len(), 6..=16) && (is_mixed_case_after_dot || is_random(suffix)))
+        .then_some(prefix)
 }
 
 /// Whether letters and digits alternate as in no word: `aB3xY9`, but not `payload1` or `MyFile`.

@@ -69,7 +69,8 @@ impl Alert {
     pub(super) fn host(&self, sender: &str) -> String {
         let hostname = &*self.hostname;
         match sender.strip_prefix(hostname) {
-            // The sender has the same name, perhaps with a domain, or the alert names no host.
+            // The sender's name is enough if it is the host name (perhaps with a domain), or if the
+            // alert names no host.
             Some(rest) if hostname.is_empty() || rest.is_empty() || rest.starts_with('.') => {
                 sender.to_owned()
             }
@@ -105,9 +106,9 @@ pub(super) fn workload(pod: &str) -> &str {
     })
 }
 
-/// Removes what Kubernetes adds to the names of Deployments and CronJobs for their pods: the hash
-/// of the pod template or the scheduled minute, and five random characters. No other name looks
-/// like that.
+/// Removes the generated suffix from the name of a pod of a Deployment or CronJob. The suffix is
+/// the hash of the pod template or the scheduled minute, followed by five random characters. No
+/// other name looks like that.
 pub(super) fn without_random_suffix(pod: &str) -> Option<&str> {
     let (name, _) = pod.rsplit_once('-').filter(|(_, end)| is_random(end))?;
     let (owner, generation) = name.rsplit_once('-')?;

@@ -89,7 +89,8 @@ impl Alert {
     /// host. Internal alerts and alerts of other plugins have none, because their host says nothing
     /// about the event.
     ///
-    /// `sender_kind` and `sender` are as for [`Self::identity`]. `process` has caused the alert.
+    /// `sender_kind` and `sender` are as for [`Self::identity`]. `process` is the process that
+    /// caused the alert.
     pub fn scope(
         &self,
         sender_kind: &str,
@@ -115,8 +116,8 @@ impl Alert {
             _ => return None,
         };
 
-        // Audit events do not name the workload of a pod. So that they get the same scope as the
-        // system calls of the pod, the workload is always guessed from the pod's name.
+        // The workload is always guessed from the pod's name, because audit events do not name it.
+        // This gives the audit events and the system calls of a pod the same scope.
         let pod = if is_audit {
             self.target_pod()
         } else {

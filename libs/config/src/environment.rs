@@ -1,4 +1,4 @@
-//! Environment variables as a second, stronger layer over the file.
+//! Environment variables that override values of the configuration file.
 
 use crate::yaml::{self, Node, NodeValue};
 

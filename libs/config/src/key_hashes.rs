@@ -58,7 +58,7 @@ impl KeyHashes {
             .into_iter()
             .filter(|key| self.0.get(*key) != new.0.get(*key));
 
-        // The keys of an item that only one version has are shortened to the key of that item.
+        // If a named item exists in only one version, report the item instead of each key in it.
         let changed = changed.map(|key| {
             let mut items = key.match_indices(']').map(|(end, _)| &key[..=end]);
             items

@@ -98,7 +98,7 @@ pub use units::{ByteSize, TimeSpan};
 
 /// Returns the known name that is most like `name`, if one is similar.
 pub fn closest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
-    /// Less similar names have little in common: `ring_size` must not suggest `source`.
+    /// The lowest similarity for a suggestion. It keeps `ring_size` from suggesting `source`.
     const SIMILARITY_MIN: f64 = 0.7;
 
     let similar = known

@@ -65,8 +65,8 @@ pub(crate) struct ReadError {
     pub(crate) key: Option<String>,
     /// The key itself is wrong, not its value.
     pub(crate) is_key_wrong: bool,
-    /// The type did not accept the empty value that replaces a wrong one. This error is not
-    /// reported, because its cause has been.
+    /// The type rejected the empty value that stands in for an invalid one. This error is not
+    /// reported, because the invalid value was reported already.
     pub(crate) is_consequence: bool,
     /// The name of a key that is missing in the value that was read.
     missing: Option<&'static str>,
@@ -214,7 +214,8 @@ impl<'a> Reader<'a> {
             readers.push((name, self.child(Some(child.value), child.key)));
         }
 
-        // A field with a reported error gets an empty value, so that serde does not miss it.
+        // A field whose error was reported gets an empty value. Otherwise serde would report the
+        // field again, as missing.
         for name in fields {
             let key = join(&self.key, name);
             if self.node.is_none() || self.reported.contains(&key) {
@@ -283,7 +284,7 @@ impl<'de> Deserializer<'de> for Reader<'de> {
             Some(NodeValue::Mapping(_)) => self.deserialize_map(visitor),
             Some(NodeValue::Scalar(text)) => match (text.parse::<bool>(), text.parse::<i64>()) {
                 (Ok(value), _) => visitor.visit_bool(value),
-                // Text that only looks like a number, as `010`, stays text.
+                // Only the canonical form of a number is a number, so `010` stays text.
                 (_, Ok(number)) if number.to_string() == *text => visitor.visit_i64(number),
                 _ => visitor.visit_str(text),
             },
@@ -434,7 +435,8 @@ impl<'de> SeqAccess<'de> for LocatedFields<'de> {
 fn mismatch(expected: &str, node: &Node) -> ReadError {
     let found = match &node.value {
         NodeValue::Null => "nothing",
-        // The text may be a secret, such as `slack: URL`, and errors are shown to everybody.
+        // Do not quote the text. It may be a secret, such as the URL in `slack: URL`, and errors
+        // are shown to everybody.
         NodeValue::Scalar(_) if expected == "keys with values" => "text",
         NodeValue::Scalar(text) => &format!("`{text}`"),
         NodeValue::Sequence(_) => "a list",

@@ -1,8 +1,9 @@
 //! Positions inside of scalars.
 
-/// Converts an offset in the value of a scalar to one in the scalar as written. Quotes, folding and
-/// indentation only change white space, so both texts have the same sequence of other characters if
-/// escape sequences are counted as the characters they represent.
+/// Converts an offset in the parsed value of a scalar to an offset in the scalar as written. It
+/// counts the characters that are not white space, which are the same in both texts: quotes,
+/// folding and indentation change only white space. An escape sequence counts as the character that
+/// it represents.
 pub fn offset_in(written: &str, value: &str, value_offset: usize) -> usize {
     let before = value.get(..value_offset).unwrap_or(value);
     let wanted = before.chars().filter(|c| !c.is_whitespace()).count();

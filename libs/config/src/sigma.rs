@@ -1,5 +1,5 @@
-//! Finds and recognises Sigma files among other YAML files, in the same way for the programs that
-//! load and that distribute them.
+//! Finds Sigma files among other YAML files. Both the programs that load rules and those that
+//! distribute them use this module, so they agree on what a Sigma file is.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -48,13 +48,12 @@ pub fn find(top: &Path) -> io::Result<Vec<PathBuf>> {
             io::Error::new(error.kind(), format!("{}: {error}", directory.display()))
         })?;
         for path in entries {
+            let is_hidden = path
+                .file_name()
+                .is_none_or(|name| name.as_encoded_bytes().starts_with(b"."));
             if !path.is_dir() {
                 files.push(path);
-            } else if path
-                .file_name()
-                .is_some_and(|name| !name.as_encoded_bytes().starts_with(b"."))
-                && seen.insert(path.canonicalize()?)
-            {
+            } else if !is_hidden && seen.insert(path.canonicalize()?) {
                 directories.insert(path);
             }
         }

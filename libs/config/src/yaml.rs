@@ -85,8 +85,8 @@ pub(crate) fn parse_with(
         .collect())
 }
 
-/// Returns the limits of the parser. They grow with the text, because they are meant to stop
-/// aliases that multiply its size, and not long lists.
+/// Returns the limits of the parser, in proportion to the length of the text. They must stop
+/// aliases that expand to a huge document, but must allow long lists.
 fn budget(text: &str) -> Budget {
     let mut budget = Budget::default();
     budget.max_nodes += text.len();
@@ -168,7 +168,8 @@ impl<'de> Deserialize<'de> for Placed {
     }
 }
 
-/// Converts a parsed node. `text` is the file, from which numbers and truth values are taken again.
+/// Converts a parsed node. `text` is the whole file. The parser does not keep the spelling of
+/// numbers and booleans, so these are copied from `text`.
 fn node(placed: Placed, text: &str) -> Node {
     let Placed {
         offset,

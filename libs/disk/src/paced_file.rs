@@ -1,4 +1,4 @@
-//! Writes large files on the disk of the log.
+//! Writes large files to the disk that also holds the Raft log.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -7,9 +7,9 @@ use std::path::Path;
 /// The file is synced after this many bytes, which an SSD writes within a few milliseconds.
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
-/// A new file that is synced in small steps. An fsync of the log, and so each ack, waits for all
-/// data that was sent to the disk before it: with a single fsync at the end, that would be the
-/// whole file.
+/// A new file that is synced in small steps, so that writing it does not delay acks. Each ack needs
+/// an fsync of the Raft log, which waits for all data sent to the disk before it. If this file were
+/// synced only at its end, the log would wait for the whole file.
 #[derive(Debug)]
 pub struct PacedFile {
     file: File,

@@ -80,10 +80,10 @@ pub struct Components(Arc<Mutex<BTreeMap<String, Entry>>>);
 #[derive(Debug)]
 struct Entry {
     component: Component,
-    /// A deadline for the next report of progress, and the failed component that is shown after it.
+    /// The deadline for the next report of progress, and the failed state to show once it has
+    /// passed.
     stall: Option<(Instant, Component)>,
-    /// A degraded component that is shown instead of an ok one, and the time until which it is
-    /// shown.
+    /// A temporary warning: its end time, and the degraded state to show instead of ok until then.
     warning: Option<(Instant, Component)>,
 }
 
@@ -125,7 +125,8 @@ impl Components {
         });
     }
 
-    /// Reports a loss that is over: for `duration`, the component is degraded instead of ok.
+    /// Reports a past loss of data. For `duration`, the component is shown as degraded instead of
+    /// ok.
     pub fn warn(&self, name: &str, reason: &str, duration: Duration) {
         self.update(name, |entry| {
             let now = Instant::now();

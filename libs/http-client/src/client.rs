@@ -67,7 +67,8 @@ impl HttpOptions {
         let builder = Client::builder()
             .tls_backend_preconfigured(tls)
             .timeout(timeout)
-            // This limit is shorter, so that the failure is known to have delivered nothing.
+            // Connecting times out before the whole request does. A connect timeout proves that
+            // nothing was delivered, which a request timeout does not.
             .connect_timeout(timeout / 2)
             .user_agent(concat!("tiercel/", env!("CARGO_PKG_VERSION")))
             .redirect(redirect())
@@ -81,7 +82,7 @@ impl HttpOptions {
         let (builder, proxies) = Proxies::configure(builder, &url, proxy_url);
         let client = builder.build().expect("all options were checked");
 
-        // Building a first request checks the files with credentials.
+        // Build a request without sending it, to check the files with credentials now.
         let request = self.authorize(client.post(url.clone()))?.build();
         request.map_err(|_| {
             OptionError::new("bearer_token_file", "expected one token and nothing else")
@@ -240,7 +241,7 @@ impl fmt::Debug for HttpClient {
 }
 
 impl From<OptionError> for RequestError {
-    /// Converts the error of a file that was readable at the start, but is not any more.
+    /// Converts the error for a file with credentials that has become unreadable since the start.
     fn from(error: OptionError) -> Self {
         let message = error.to_string();
         Self {

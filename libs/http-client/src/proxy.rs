@@ -10,10 +10,9 @@ use reqwest::{ClientBuilder, Proxy, Url};
 pub struct Proxies(Matcher);
 
 impl Proxies {
-    /// Sets the proxy of a client: the given one, or that of the environment. Servers on the
-    /// loopback interface and those with link-local addresses, such as the metadata services of
-    /// clouds, are always requested directly. So are Services of Kubernetes, unless the proxy is
-    /// given.
+    /// Sets the proxy of a client: the configured one, or else the one in the environment
+    /// variables. Loopback and link-local addresses, such as the metadata services of clouds,
+    /// always bypass the proxy. Kubernetes Services bypass only the proxy from the environment.
     pub fn configure(
         builder: ClientBuilder,
         server: &Url,
@@ -115,7 +114,8 @@ fn is_excluded(server: &Url, no_proxy: &str) -> bool {
         (port.is_none() || port == server.port_or_known_default()).then_some(host)
     });
 
-    // The library compares the hosts: it would send all others to this made-up proxy.
+    // Let the library compare the hosts: give it a made-up proxy, and ask whether the server would
+    // bypass that proxy.
     let matcher = Matcher::builder()
         .all("http://proxy")
         .no(hosts.collect::<Vec<_>>().join(","))

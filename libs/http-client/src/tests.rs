@@ -53,7 +53,7 @@ fn serve_with(
     std::thread::spawn(move || {
         for response in responses {
             let request = respond(listener.accept().unwrap().0, &response);
-            // Not every test reads what it sent.
+            // Ignore the error: some tests drop the receiver without looking at the requests.
             sender.send(request).unwrap_or_default();
         }
     });
@@ -316,8 +316,8 @@ async fn a_server_certificate_in_ca_file_is_accepted() {
     let request = "-newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key";
     let self_signed =
         format!("req -x509 {request} -addext subjectAltName=DNS:localhost -out server.crt");
-    // This request leads to a certificate without alternative names, which has version 1 before
-    // OpenSSL 3.2.
+    // Signing this request gives a certificate without alternative names. OpenSSL before 3.2 writes
+    // such a certificate as X.509 version 1.
     let without_extensions = format!("req {request} -out server.csr");
 
     // `other.crt` has the same name as the certificate of the server, but another key.

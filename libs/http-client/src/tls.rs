@@ -121,9 +121,9 @@ impl ResolvesClientCert for ClientCertificate {
 const NOT_LISTED: &str =
     "certificate is self-signed or has X.509 version 1; add the certificate itself to ca_file";
 
-/// Accepts what curl accepts: certificates that a trusted CA has signed, and trusted certificates
-/// themselves. The latter are often self-signed, which webpki rejects: as CA certificates, or
-/// because of version 1.
+/// Verifies servers as curl does: a certificate is accepted if a trusted CA has signed it, or if it
+/// is itself in the list of trusted certificates. webpki alone would reject many listed
+/// certificates, because self-signed ones are often marked as a CA or have X.509 version 1.
 #[derive(Debug)]
 struct Trust {
     trusted: Vec<CertificateDer<'static>>,
@@ -211,7 +211,8 @@ impl ServerCertVerifier for Trust {
                 .verify_tls12_signature(message, certificate, signature);
         };
 
-        // For TLS 1.2, rustls has no function that verifies with the key alone.
+        // rustls cannot verify a TLS 1.2 signature with only a public key. So try each algorithm of
+        // the signature's scheme here.
         let key = &listed.public_key().subject_public_key.data;
         let algorithms = self
             .algorithms
@@ -271,7 +272,8 @@ fn verify_listed(
         return Err(CertificateError::Expired.into());
     }
 
-    if !matches!(certificate.subject_alternative_name(), Ok(None)) {
+    let lacks_alternative_names = matches!(certificate.subject_alternative_name(), Ok(None));
+    if !lacks_alternative_names {
         return verify_server_name(&ParsedCertificate::try_from(der)?, server_name);
     }
 

@@ -53,8 +53,9 @@ const BLOCK_BYTES: usize = 64 << 10;
 
 /// The part of a body that has arrived.
 ///
-/// A single vector would occupy a multiple of what the client is charged, because the allocator
-/// keeps the large buffers that the vector has outgrown. Blocks of one size are used again at once.
+/// The body is kept in blocks of equal size, which the allocator can reuse at once. A single
+/// growing vector would occupy several times what the client is charged, because the allocator
+/// keeps each buffer that the vector has outgrown.
 #[derive(Debug, Default)]
 struct Blocks {
     /// Each of these blocks has [`BLOCK_BYTES`].
@@ -93,8 +94,8 @@ pub(crate) struct RequestBody {
     progress: Progress,
     /// The charge for the received bytes. The server keeps it until the handler has responded.
     charge: Arc<Charge>,
-    /// The limit for the charge of bytes that a client has only announced. A message that announces
-    /// more is rejected by its service, and must not make other clients lose their connections.
+    /// The most that is charged for a message that a client has announced but not sent yet. The
+    /// gRPC service rejects larger messages anyway, so announcing one must not evict other clients.
     announced_bytes_max: usize,
     timeout: Duration,
     /// The deadline starts when the server first has to wait for the client.
@@ -236,7 +237,7 @@ impl GrpcMessage {
         GRPC_PREFIX_BYTES + u32::from_be_bytes(length) as usize
     }
 
-    /// Returns the number of bytes up to the end of the prefix, and after it, of the message.
+    /// Returns how many bytes the prefix still lacks or, once it is complete, the message.
     fn missing(&self) -> usize {
         self.announced().max(GRPC_PREFIX_BYTES) - self.received
     }
@@ -246,8 +247,8 @@ impl GrpcMessage {
 pub(crate) struct ResponseBody {
     pub(crate) inner: Body,
     pub(crate) account: Arc<Account>,
-    /// A larger piece is charged only with this size. Otherwise a backup that is larger than the
-    /// limit of the listener could never be downloaded.
+    /// The most that one piece is charged. Without this cap, a backup that exceeds the memory limit
+    /// of the listener could never be downloaded.
     pub(crate) charge_max: usize,
     /// The charge for the request itself, which lasts as long as its response.
     pub(crate) _request: Charge,

@@ -220,7 +220,9 @@ impl Shared {
 
         let (account, evicted) = credential.open_account(&self.ledger, address);
         let account = Arc::new(account);
-        let (stream, received) = if has_chosen_http2 && matches!(credential, Credential::None(_)) {
+        // Anonymous HTTP/2 clients are charged for every byte they send: see `ReceivedBytes`.
+        let is_anonymous = matches!(credential, Credential::None(_));
+        let (stream, received) = if has_chosen_http2 && is_anonymous {
             let (stream, received) = ReceivedBytes::meter(stream, account.clone());
             (stream, Some(received))
         } else {
@@ -298,7 +300,8 @@ impl Credential {
     ) -> (Account, tokio::sync::oneshot::Receiver<Excess>) {
         match self {
             Self::None(_) => ledger.open(Client::Anonymous(address.ip())),
-            // An agent can renew its certificate as often as it likes, but it keeps its identity.
+            // Account by identity and not by certificate, because an agent can get any number of
+            // certificates by renewing.
             Self::Tiercel(peer) => {
                 ledger.open(Client::Certified(peer.identity.to_string().as_bytes()))
             }
@@ -383,7 +386,8 @@ impl Connection {
         self.has_had_request.store(true, Ordering::Relaxed);
         let (mut head, body) = request.into_parts();
 
-        // The charge is made before the future runs, because hyper can accept many requests first.
+        // Charge now and not inside the future, because hyper can accept many requests before it
+        // polls their futures.
         let head_charge = Charge::new(self.account.clone(), size_of_head(&head));
 
         async move {
@@ -424,7 +428,8 @@ impl Connection {
         debug!(peer = %self.address, %error, "connection failed");
         let error = error.downcast_ref::<hyper::Error>()?;
 
-        // After a request, the same time limit is the normal end of an idle connection.
+        // A header timeout counts only before the first request. Later, it is how an idle
+        // connection normally ends.
         if error.is_timeout() && !self.has_had_request.load(Ordering::Relaxed) {
             Some(Excess::SlowHeaders)
         } else if error.is_parse_too_large() {

@@ -111,7 +111,7 @@ impl Drop for Charge {
     }
 }
 
-/// A keyed hash of a [`Client`], which no client can make equal to that of another one.
+/// A hash of a [`Client`] with a secret key, so that an attacker cannot cause collisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct ClientKey(u64);
 
@@ -155,7 +155,8 @@ impl Accounts {
         let connections = self.by_client.entry(key.client).or_default();
         connections.insert(key.connection, Entry { bytes: 0, evict });
 
-        // The oldest connection gives way, because it may be left over from before a restart.
+        // A client with too many connections loses its oldest one, which may be left over from
+        // before the client restarted.
         if matches!(client, Client::Certified(_))
             && connections.len() > self.connections_per_certificate_max
             && let Some((&connection, _)) = connections.first_key_value()
@@ -192,9 +193,9 @@ impl Accounts {
 
     /// Chooses the connection that makes room. It belongs to the client that occupies the most.
     ///
-    /// Behind a proxy, an attacker and an operator are the same client. So among the connections of
-    /// that client, those far below the average are spared, and of the others the oldest is chosen:
-    /// a request that only occupies memory grows old, while one that is served is soon gone.
+    /// Behind a proxy, an attacker and an operator count as the same client, so the choice among
+    /// that client's connections matters. Connections that occupy far less than the average are
+    /// spared. Of the rest, the oldest is chosen, because legitimate requests finish quickly.
     fn victim(&self) -> Option<AccountKey> {
         let (client, connections) = self.by_client.iter().max_by_key(|(_, all)| total(all))?;
 

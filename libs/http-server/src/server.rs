@@ -110,11 +110,11 @@ impl Server {
             self.serve(listener, running.stop.clone())
         };
 
-        let stopped = running.stopped.clone().drop_guard();
+        let signal_stopped_on_drop = running.stopped.clone().drop_guard();
         let serving = match serving {
             Ok(serving) => serving,
             Err(error) => {
-                // Dropping a runtime would block, which the caller's own runtime does not permit.
+                // The caller may be async, and tokio forbids the blocking drop of a runtime there.
                 runtime.shutdown_background();
                 return Err(error);
             }
@@ -124,7 +124,7 @@ impl Server {
             .spawn(move || {
                 runtime.block_on(serving);
                 runtime.shutdown_background();
-                drop(stopped);
+                drop(signal_stopped_on_drop);
             })?;
 
         Ok(running)

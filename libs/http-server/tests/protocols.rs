@@ -117,8 +117,8 @@ impl std::io::Write for Log {
 }
 
 impl Log {
-    /// Returns the line with this text. The client may notice the end of the connection before it
-    /// is written.
+    /// Waits for a log line with this text. The server may write the line only after the client has
+    /// seen the connection close.
     async fn wait_for(&self, expected: &str) -> String {
         for _ in 0..500 {
             let log = String::from_utf8(self.0.lock().unwrap().clone()).unwrap();
@@ -258,7 +258,7 @@ fn body_has_a_deadline_and_a_limit() {
 fn incomplete_bodies_make_room_for_another_request() {
     let server = TestServer::start(LIMITS, None);
 
-    // Only four of these fit into the limit.
+    // Only four of these 20 incomplete uploads fit into the memory limit.
     let _incomplete: Vec<_> = (0..20)
         .map(|_| server.begin(&upload(240_001, 240_000)))
         .collect();

@@ -183,8 +183,9 @@ pub async fn pull(reference: &Reference, registry: &Registry) -> anyhow::Result<
     let version = &reference.version;
     let manifest = download(repository.join(&format!("manifests/{version}"))?, registry).await?;
     let found = sha256(&manifest);
+    let is_digest = version.contains(':');
     ensure!(
-        !version.contains(':') || *version == found,
+        !is_digest || *version == found,
         "the manifest has the digest {found}"
     );
 
@@ -216,7 +217,7 @@ pub async fn pull(reference: &Reference, registry: &Registry) -> anyhow::Result<
 /// Downloads a URL. It follows redirects, and logs in if the registry asks for that.
 async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
     let mut request = get(&url, registry)?;
-    let mut has_credentials = false;
+    let mut has_tried_credentials = false;
     for _ in 0..REQUESTS_MAX {
         let response = request
             .header(ACCEPT, MANIFEST_TYPE)
@@ -229,9 +230,9 @@ async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
             get(&response.url().join(header(&response, LOCATION))?, registry)?
         } else if response.status() == StatusCode::UNAUTHORIZED
             && *response.url() == url
-            && !has_credentials
+            && !has_tried_credentials
         {
-            has_credentials = true;
+            has_tried_credentials = true;
             match header(&response, WWW_AUTHENTICATE).strip_prefix("Bearer ") {
                 Some(challenge) => {
                     get(&url, registry)?.bearer_auth(token(challenge, registry).await?)
@@ -346,7 +347,7 @@ fn unpack(archive: &[u8]) -> anyhow::Result<BTreeMap<String, String>> {
         }
     }
 
-    // An archive that was cut at the limit may look complete.
+    // Reaching the size limit is an error, because a truncated archive can look complete.
     ensure!(
         archive.into_inner().limit() > 0,
         "it exceeds {BYTES_MAX} bytes"

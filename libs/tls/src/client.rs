@@ -219,9 +219,9 @@ impl Target {
     }
 }
 
-/// Connects to one of the addresses of a name, and starts again if the name gets other addresses
-/// meanwhile. Otherwise the attempt could hang: the previous address of a restarted pod neither
-/// accepts nor refuses a connection.
+/// Connects to one of the addresses of a host name. Meanwhile it keeps resolving the name, and
+/// starts again if the addresses change. Without this, the attempt could hang: the previous address
+/// of a restarted pod neither accepts nor refuses a connection.
 async fn connect_tcp<F>(
     mut addresses: Vec<SocketAddr>,
     resolve: impl Fn() -> F,
@@ -230,7 +230,7 @@ where
     F: Future<Output = io::Result<Vec<SocketAddr>>>,
 {
     loop {
-        // Completes when the name has none of its current addresses any more.
+        // Completes with the new addresses once DNS returns none of those being tried.
         let moved = async {
             loop {
                 tokio::time::sleep(RESOLVE_INTERVAL).await;

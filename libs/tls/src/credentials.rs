@@ -155,7 +155,8 @@ fn stamp(files: &TlsFiles) -> Stamp {
 }
 
 fn read(files: &TlsFiles, role: Role) -> Result<LoadedCertificates, TlsFileError> {
-    // The stamp is taken first, so that the next refresh detects a change during the read.
+    // Read the metadata before the content, so that the next refresh notices a file that changes
+    // while it is being read.
     let stamp = stamp(files);
     let ca = CaVerifiers::load(&files.ca)?;
     let key_pair = KeyPair::load(&files.certificate, &files.key, role)?;

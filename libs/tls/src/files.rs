@@ -404,7 +404,7 @@ fn not_found(bytes: &[u8], expected: &str) -> String {
     reason = "the library's errors are an open enum"
 )]
 fn pem_reason(error: &pem::Error, text: &[u8], expected: &str) -> String {
-    // The word is in the label of a PKCS #8 key, and in a header of the older formats.
+    // `ENCRYPTED` appears in the PEM label of a PKCS #8 key, and in a header of older formats.
     if String::from_utf8_lossy(text).contains("ENCRYPTED") {
         return format!(
             "{expected} is encrypted; decrypt it with `openssl pkey -in FILE -out NEW_FILE`"

@@ -8,7 +8,8 @@ use rustls::{AlertDescription, CertificateError, Error as TlsError, InvalidMessa
 
 use super::identity::{Identity, IdentityError, Role};
 
-/// Limit for the rest of the handshake: ten times what the slowest link to a node needs.
+/// Time limit for the handshake after the `ClientHello`: ten times what the slowest link to a node
+/// needs.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Limit for the ClientHello. Peers send it as soon as they are connected, so this is enough for

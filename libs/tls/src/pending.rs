@@ -101,7 +101,7 @@ struct Table {
     networks: HashMap<IpAddr, BTreeMap<u64, Connection>>,
     count: usize,
     last_id: u64,
-    /// Networks whose last peer was authenticated.
+    /// Networks whose most recent peer authenticated successfully.
     known: HashSet<IpAddr>,
 }
 
@@ -146,10 +146,11 @@ impl Table {
     /// Returns the connection to evict for a new connection from the network `newcomer`. Returns
     /// `None` if the new connection must be rejected instead.
     fn victim(&self, newcomer: IpAddr, now: Instant) -> Option<(IpAddr, u64)> {
-        // The network with the highest rank loses a connection. Among networks with the same rank,
-        // it is the network with the oldest connection.
+        // Unspared networks rank above spared ones, and then more connections rank higher. The
+        // highest rank loses a connection. In a tie, the network with the oldest connection loses.
         let rank = |network: &IpAddr, count: usize| {
-            // Without the limit, a single known network could push out all unknown networks.
+            // A known network is spared only up to an eighth of all connections. Otherwise it could
+            // push out all unknown networks.
             let is_spared = self.known.contains(network) && count <= self.connections_max / 8;
             (!is_spared, count)
         };
@@ -168,9 +169,9 @@ impl Table {
         // A protected connection is evicted only for a newcomer whose network has a lower rank.
         let newcomer_count = self.networks.get(&newcomer).map_or(0, BTreeMap::len) + 1;
         let has_priority = rank(&newcomer, newcomer_count) < rank(network, connections.len());
-        let oldest = connections.first_key_value().filter(|_| has_priority);
+        let oldest_if_priority = connections.first_key_value().filter(|_| has_priority);
 
-        let (id, _) = unprotected.or(oldest)?;
+        let (id, _) = unprotected.or(oldest_if_priority)?;
         Some((*network, *id))
     }
 

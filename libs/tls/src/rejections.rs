@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Log lines of one reason per [`LOG_INTERVAL`]: they name the hosts of a faulty deployment, but do
-/// not fill a disk.
+/// Limit for log lines per reason and [`LOG_INTERVAL`]. It is enough to name the hosts of a faulty
+/// deployment, and too low to fill a disk.
 const LOG_LINES_MAX: u64 = 20;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -43,7 +43,8 @@ impl Rejections {
         }
     }
 
-    /// Counts a rejection. If it should be logged, returns how many were not since the last line.
+    /// Counts a rejection. Returns `None` if it must not be logged, and otherwise the number of
+    /// rejections that were omitted since the last log line.
     fn count(&self, reason: &'static str, now: Instant) -> Option<u64> {
         let mut rejections = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let new = Rejected {

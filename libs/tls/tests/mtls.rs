@@ -359,7 +359,8 @@ async fn missing_certificate_is_rejected() {
     check_rejected(&pki, client, "no_certificate", "no certificate presented").await;
 }
 
-/// Two installations that trust each other's CA, as while one is being split.
+/// Returns two installations that trust each other's CA, as happens when one installation is split
+/// in two.
 fn twins() -> (Pki, Pki) {
     let (one, other) = (Pki::new("tiercel"), Pki::new("another"));
     let both = [
@@ -378,7 +379,7 @@ async fn server_rejects_other_trust_domain() {
     let (pki, other) = twins();
     let files = other.issue(Role::Agent, "web-1", Validity::days(SystemTime::now(), 1));
     let listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
-    // Not our own client, which would reject this server.
+    // Connect without `ClientTls`, which would reject this server.
     let socket = TcpStream::connect(&listener.address).await.unwrap();
     let name = "localhost".try_into().unwrap();
     let _connection = TlsConnector::from(Arc::new(trusting_client(&files)))
@@ -574,8 +575,9 @@ fn invalid_files_are_named_with_reason() {
     );
 }
 
-/// Files as others create them: a CA, and the key and certificate of an aggregator in the variables
-/// of the script.
+/// Shell prelude that creates a CA and a key with openssl instead of our own tools. `authority`
+/// replaces the CA. `issue` signs a certificate for the key, with the alternative names in `$names`
+/// and the extensions in `$more`.
 const OPENSSL: &str = r#"
 authority() { openssl req -x509 -newkey $1 -nodes -subj /O=Lab/CN=lab.example -keyout ca.key -out ca.pem; }
 names=URI:spiffe://lab/aggregator/one,DNS:localhost
@@ -603,7 +605,8 @@ fn run_openssl(dir: &Path, script: &str) {
     );
 }
 
-/// An empty text is expected for a certificate that peers accept.
+/// Runs `script`, and checks that loading and verifying its files gives an error that contains
+/// `expected`. An empty `expected` means that there must be no error.
 #[track_caller]
 fn check_openssl(script: &str, expected: &str) {
     let dir = TempDir::new().unwrap();

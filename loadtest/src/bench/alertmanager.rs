@@ -146,7 +146,8 @@ impl Alertmanagers {
                 &arguments,
                 directory,
             )?;
-            // The nodes start one after the other, because the first node sends the notifications.
+            // Wait for each node before starting the next, so that node 0 joins first. The first
+            // node is the one that sends the notifications.
             wait_for("an Alertmanager", SETTLE_LIMIT, || {
                 get(web, "/-/ready").ok()
             })

@@ -120,7 +120,7 @@ fn run_outage(
     servers.begin_outage()?;
     let down_at = Instant::now();
     sleep(outage / 4);
-    let before = memory(cluster)?;
+    let mib_before = memory(cluster)?;
 
     sleep((outage / 2).saturating_sub(down_at.elapsed()));
     let leader = cluster.wait_for_leader(TIME_LIMIT)?;
@@ -128,11 +128,11 @@ fn run_outage(
     cluster.node_mut(leader).restart()?;
 
     sleep(outage.saturating_sub(down_at.elapsed()));
-    let after = memory(cluster)?;
+    let mib_after = memory(cluster)?;
     servers.end_outage()?;
     Ok(Outage {
         restarted: leader,
-        growth_mib: after - before,
+        growth_mib: mib_after - mib_before,
     })
 }
 

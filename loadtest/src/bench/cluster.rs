@@ -205,8 +205,8 @@ impl Stage<'_> {
     /// Sends alerts as fast as possible, and waits until the members have processed them.
     fn flood(&self, name: &str, alerts: u64, duration: Duration) -> anyhow::Result<Taken> {
         self.wait_ready()?;
-        let term = self.highest(TERM)?;
-        let dropped = self.highest(HISTORY_DROPPED)?;
+        let term_before = self.highest(TERM)?;
+        let dropped_before = self.highest(HISTORY_DROPPED)?;
 
         let amount = Amount {
             alerts,
@@ -220,8 +220,12 @@ impl Stage<'_> {
         })?;
 
         for (what, metric, before) in [
-            ("elections", TERM, term),
-            ("alerts dropped by the history", HISTORY_DROPPED, dropped),
+            ("elections", TERM, term_before),
+            (
+                "alerts dropped by the history",
+                HISTORY_DROPPED,
+                dropped_before,
+            ),
         ] {
             let what = format!("full load for {} s: {what}", taken.duration.as_secs());
             self.report.result(
@@ -242,10 +246,10 @@ impl Stage<'_> {
             duration: STEADY * 2,
         };
         let taken = load::start(name, &self.cluster, &self.pki, amount)?.finish()?;
-        for (name, part, goal) in [("p50", 0.5, Goal::None), ("p99", 0.99, p99_goal)] {
+        for (name, fraction, goal) in [("p50", 0.5, Goal::None), ("p99", 0.99, p99_goal)] {
             self.report.result(
                 &format!("ack latency at {what}, {name}"),
-                latency_ms(&taken.waits, part),
+                latency_ms(&taken.waits, fraction),
                 "ms",
                 goal,
             );
@@ -375,7 +379,7 @@ impl Stage<'_> {
         self.wait_ready()?;
         let known = self.counter("accepted")?;
         let missing = findings.saturating_sub(known);
-        // Each agent sends the same number of alerts, and at least one.
+        // Round up, so that each agent sends the same number of alerts, and at least one.
         let alerts = missing.next_multiple_of(load::AGENTS) + load::AGENTS;
         let taken = self.flood("fill", alerts, FILLING)?;
         let evicted = metric_sum(

@@ -133,7 +133,7 @@ fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> 
     let load = load::start("faults", &cluster, &pki, amount)?;
     sleep(FAULT_AFTER.saturating_sub(load.started_at().elapsed()));
     let leader = cluster.wait_for_leader(TIME_LIMIT)?;
-    let other = (leader + 1) % cluster.len();
+    let follower = (leader + 1) % cluster.len();
     match fault {
         Fault::Killed => cluster.node_mut(leader).kill()?,
         Fault::Isolated => isolate(&network, leader)?,
@@ -146,7 +146,7 @@ fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> 
         taken.acked
     );
     let all_delivered = || {
-        let counters = cluster.get(other, "/api/v1/counters").ok()?;
+        let counters = cluster.get(follower, "/api/v1/counters").ok()?;
         let is_over = counters["accepted"].as_u64() >= Some(ALERTS)
             && counters["notifications"]["pending"] == 0;
         is_over.then_some(())
@@ -169,12 +169,12 @@ fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notificati
         .build()?;
 
     let started_at = Instant::now();
-    let mut is_healthy = true;
+    let mut is_fault_injected = false;
     for number in 0..ALERTS {
         let due = Duration::from_secs_f64(number as f64 / RATE as f64);
         sleep(due.saturating_sub(started_at.elapsed()));
-        if is_healthy && started_at.elapsed() >= FAULT_AFTER {
-            is_healthy = false;
+        if !is_fault_injected && started_at.elapsed() >= FAULT_AFTER {
+            is_fault_injected = true;
             match fault {
                 Fault::Killed => alertmanagers.kill_first()?,
                 Fault::Isolated => isolate(&network, 0)?,
@@ -184,7 +184,7 @@ fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notificati
         anyhow::ensure!(taken >= 2, "only {taken} Alertmanagers accepted an alert");
     }
 
-    // The network is restored when the cut has lasted its time. Late notifications still count.
+    // End the network partition after `CUT`, and then wait for late notifications.
     sleep((FAULT_AFTER + CUT).saturating_sub(started_at.elapsed()));
     network.restore()?;
     sleep(OVER_AFTER.saturating_sub(started_at.elapsed()));

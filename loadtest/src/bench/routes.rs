@@ -23,7 +23,7 @@ const SENDERS: Senders = Senders {
 const CHANGES: usize = 10;
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// Names of the receivers, of which the route has one at a time.
+/// Names of the two receivers between which the route alternates.
 const RECEIVERS: [&str; 2] = ["hook", "other"];
 
 /// Time limit of each step on a busy machine.
@@ -56,6 +56,7 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
         duration: TIME_LIMIT,
     };
     let load = load::start_from(SENDERS, "routes", &cluster, &pki, amount)?;
+    // The route starts with the first receiver, so the first change is to the second one.
     for receiver in RECEIVERS.iter().cycle().skip(1).take(CHANGES) {
         sleep(PAUSE);
         cluster.apply_config(&json!({ "route": { "receiver": receiver } }))?;

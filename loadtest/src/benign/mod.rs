@@ -92,7 +92,8 @@ pub fn run_workloads(arguments: &BenignArguments) -> anyhow::Result<Report> {
     };
     let setup = AgentSetup {
         rules,
-        // A cgroup would not do as the scope, because containers leave the cgroup of their parent.
+        // Capture by process tree and not by cgroup, because containers leave the cgroup of their
+        // parent.
         scope: Scope::ProcessTree.section(),
         uplink: None,
     };

@@ -71,7 +71,7 @@ impl Workload {
     pub fn run(&self, directory: &Path) -> anyhow::Result<Outcome> {
         let shared = directory.join("shared");
         fs::create_dir_all(&shared).context("failed to create the shared directory")?;
-        let own = tempfile::Builder::new()
+        let work_directory = tempfile::Builder::new()
             .prefix("workload-")
             .tempdir_in(directory)
             .context("failed to create a directory")?;
@@ -82,20 +82,20 @@ impl Workload {
             .arg(&self.script);
         keep_rust_tools(&mut command);
         command
-            .env("T", own.path())
+            .env("T", work_directory.path())
             .env("SHARED", &shared)
             .env("HOME", &shared);
         command.env("PORT", free_address()?.port().to_string());
         let output = run_bounded(&mut command, WORKLOAD_LIMIT)
             .with_context(|| format!("failed to run {}", self.name))?;
 
-        if let Ok(why) = fs::read_to_string(own.path().join("skipped")) {
+        if let Ok(why) = fs::read_to_string(work_directory.path().join("skipped")) {
             return Ok(Outcome::Skipped(why.trim().to_owned()));
         }
         if output.status.success() {
             return Ok(Outcome::Done);
         }
-        let output_text = fs::read(own.path().join("output")).unwrap_or_default();
+        let output_text = fs::read(work_directory.path().join("output")).unwrap_or_default();
         let output_text = String::from_utf8_lossy(&output_text).into_owned()
             + &String::from_utf8_lossy(&output.stderr);
         Ok(Outcome::Failed(last_lines(&output_text)))

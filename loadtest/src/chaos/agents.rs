@@ -59,9 +59,9 @@ impl Fleet<'_> {
         wait_for_original: impl FnOnce(SpoolId) -> anyhow::Result<()>,
     ) -> anyhow::Result<Agents> {
         let random = &mut StdRng::seed_from_u64(seed);
-        let mut spool = || SpoolId(random.random());
+        let mut new_spool = || SpoolId(random.random());
         let timeout = self.duration + self.grace_period;
-        let original = spool();
+        let original = new_spool();
         let steady = |tls, spool| Sender {
             tls,
             spool,
@@ -78,16 +78,17 @@ impl Fleet<'_> {
         let wiped = Sender {
             rate: RATE_OF_OTHERS,
             after: self.duration / 2,
-            ..steady(second.clone(), spool())
+            ..steady(second.clone(), new_spool())
         };
-        let senders = [steady(first?, original), steady(second, spool()), wiped];
+        let senders = [steady(first?, original), steady(second, new_spool()), wiped];
         let senders = senders
             .into_iter()
             .map(|sender| self.send(sender))
             .collect::<anyhow::Result<_>>()?;
 
         wait_for_original(original)?;
-        // The copy uses the IDs of the original for other alerts. The cluster must reject them.
+        // This agent has the spool ID of the first agent, so it reuses that agent's alert IDs for
+        // different alerts. The cluster must reject them.
         let copy = Sender {
             rate: RATE_OF_OTHERS,
             timeout: self.duration,

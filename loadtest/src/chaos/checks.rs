@@ -156,13 +156,13 @@ impl Evidence {
         let name = &member.name;
         let sent = self.ids(|agent| agent.alerts);
         let acked = self.ids(|agent| agent.acked);
-        let known = member.ids();
+        let in_history = member.ids();
         let counters = &member.counters;
         let counted = number(&counters["accepted"]);
 
         note(u64::from(!member.is_running), format!("{name} exited"));
         note(
-            counted.abs_diff(known.len() as u64),
+            counted.abs_diff(in_history.len() as u64),
             format!("difference between counters and history of {name}"),
         );
         note(
@@ -176,27 +176,32 @@ impl Evidence {
 
         let missing = acked
             .iter()
-            .filter(|id| !known.contains_key(id.as_str()))
+            .filter(|id| !in_history.contains_key(id.as_str()))
             .count() as u64;
         note(
             missing,
             format!("acked alerts missing in the history of {name}"),
         );
 
-        let of_agents = || {
-            known
+        let agent_alerts = || {
+            in_history
                 .iter()
                 .filter(|(_, alert)| !self.is_about_fault(alert))
         };
-        let invented = of_agents().filter(|(id, _)| !sent.contains(**id)).count() as u64;
+        let invented = agent_alerts()
+            .filter(|(id, _)| !sent.contains(**id))
+            .count() as u64;
         note(
             invented,
             format!("alerts in the history of {name} never sent"),
         );
 
-        let twice = member.alerts.len() as u64 - known.len() as u64;
-        note(twice, format!("duplicate alerts in the history of {name}"));
-        let changed = of_agents()
+        let duplicates = member.alerts.len() as u64 - in_history.len() as u64;
+        note(
+            duplicates,
+            format!("duplicate alerts in the history of {name}"),
+        );
+        let changed = agent_alerts()
             .filter(|(id, alert)| !is_unchanged(id, alert))
             .count() as u64;
         note(
@@ -262,9 +267,10 @@ impl Evidence {
             .accepted()
             .filter_map(|arrival| arrival.alert_id.as_deref())
             .collect();
-        // An alert whose finding has a pending notification is merged into it.
-        let merged = failed + number(&notifications["coalesced"]);
-        let missing = (expected.difference(&received).count() as u64).saturating_sub(merged);
+        // Two kinds of alerts legitimately have no notification of their own: those whose delivery
+        // is counted as failed, and those merged into a pending notification.
+        let excused = failed + number(&notifications["coalesced"]);
+        let missing = (expected.difference(&received).count() as u64).saturating_sub(excused);
         note(missing, "missing notifications".to_owned());
         note(
             received.difference(&expected).count() as u64,
@@ -297,9 +303,9 @@ impl Evidence {
         }
     }
 
-    /// Checks that at most one delivery of each notification lacks the mark as a possible
-    /// duplicate. The order is ignored, because a delayed first delivery can arrive after the
-    /// repeated one.
+    /// Checks that repeated deliveries are marked as possible duplicates: each notification may
+    /// arrive unmarked at most once. The order is ignored, because a delayed first delivery can
+    /// arrive after its repetition.
     fn check_duplicates_are_marked(&self, note: &mut impl FnMut(u64, String)) {
         if self.members.is_empty() {
             return;
@@ -315,7 +321,8 @@ impl Evidence {
         );
     }
 
-    /// Checks that each request to the receiver had its own claim in the log.
+    /// Checks that each delivery attempt that reached the receiver was recorded (claimed) in the
+    /// Raft log.
     fn check_claims(&self, note: &mut impl FnMut(u64, String)) {
         let Some(member) = self.members.first() else {
             return;

@@ -141,8 +141,8 @@ impl Nemesis<'_> {
             }
         }
 
-        let packets = self.network.map_or(Ok(0), Network::restore)?;
-        Ok(had_effect || packets > 0)
+        let affected_packets = self.network.map_or(Ok(0), Network::restore)?;
+        Ok(had_effect || affected_packets > 0)
     }
 
     /// Frees the small disk, and returns whether its member had reported that the disk is full. The
@@ -194,7 +194,7 @@ impl Nemesis<'_> {
         match disk_fault {
             DiskFault::Truncated => bytes.truncate(bytes.len() / 2),
             DiskFault::FlippedBit => {
-                // The bit is in a byte that is not zero, because most of the log is preallocated.
+                // Flip a bit in a nonzero byte, because most of the log file is unused zeros.
                 let written: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
                 let bit: u8 = 1 << self.random.random_range(0..8);
                 let at = written[self.random.random_range(0..written.len())];
@@ -263,7 +263,8 @@ impl Nemesis<'_> {
             .copy_from_slice(&checksum.to_be_bytes());
         fs::write(&file, bytes).context("failed to write the snapshot")?;
 
-        // The observer must not read from this member until it has detected the difference.
+        // Keep the observer away from this member, which serves wrong data until it notices that
+        // its state is corrupt.
         let mut endpoints = self.cluster.api_addresses();
         endpoints.remove(member);
         self.observer.set_endpoints(endpoints);

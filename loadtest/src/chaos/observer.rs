@@ -15,10 +15,10 @@ use tiercel_tests::harness::{Api, wait_for};
 /// Rule that is silenced during the whole run.
 pub(super) const SILENCED_RULE: &str = "Storm rule 3";
 
-/// The end of the silence. It is after the end of any run, even with a skewed clock.
+/// When the silence of [`SILENCED_RULE`] ends: after any run, even with a skewed clock.
 const SILENCE_ENDS_AT: &str = "2999-01-01T00:00:00Z";
 
-/// Time limit for adding the silence to a new cluster.
+/// Time limit for silencing [`SILENCED_RULE`] in a new cluster.
 const START_LIMIT: Duration = Duration::from_secs(30);
 
 /// Pause between two reads, to limit the load.
@@ -50,7 +50,8 @@ pub(super) struct Observer {
 }
 
 impl Observer {
-    /// Adds the silence and starts the observer.
+    /// Silences [`SILENCED_RULE`] and starts the observer thread. The observer tests writes by
+    /// storing a number in the comment of that silence: see [`Register`].
     ///
     /// # Errors
     /// Fails if the silence cannot be added.

@@ -133,8 +133,8 @@ const OF_NETWORKS: [Fault; 9] = [
     Fault::SlowLink(Follower),
 ];
 
-/// Faults that need libfaketime. Certificates are backdated by five minutes, so a node with a
-/// slower clock could not connect.
+/// Faults that need libfaketime. The slow clock is only four minutes behind, because certificates
+/// are backdated by five minutes, and a node further behind could not connect.
 const OF_CLOCKS: [Fault; 2] = [Fault::WrongClock(3_600), Fault::WrongClock(-240)];
 
 /// Plans the faults that fit into this duration, but at least one. Consecutive seeds start with
@@ -146,6 +146,7 @@ pub(super) fn draw(seed: u64, duration: Duration, capabilities: Capabilities) ->
     faults.extend(OF_NETWORKS.into_iter().filter(|_| capabilities.network));
     faults.extend(OF_CLOCKS.into_iter().filter(|_| capabilities.clock));
 
+    // The seed selects the first fault directly. The others follow in random order.
     let first = usize::try_from(seed % faults.len() as u64).unwrap_or_default();
     faults.swap(0, first);
     faults[1..].shuffle(random);

@@ -165,7 +165,8 @@ impl Drop for Receiver {
 
 /// Accepts notifications. While the mode is `Down`, the port is closed.
 async fn serve(address: SocketAddr, mut mode: watch::Receiver<ResponseMode>, arrivals: Arrivals) {
-    // Both conditions fail once the sender of the mode is dropped, which ends the server.
+    // Each round waits until the mode is not `Down`, and then listens. The loop ends when the
+    // sender of `mode` is dropped: `wait_for` or `has_changed` then returns an error.
     while mode
         .wait_for(|mode| *mode != ResponseMode::Down)
         .await

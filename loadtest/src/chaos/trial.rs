@@ -198,9 +198,9 @@ fn collect_end_state(
     findings: &mut Vec<Finding>,
 ) -> anyhow::Result<EndState> {
     loop {
-        let before = accepted(cluster);
+        let accepted_before = accepted(cluster);
         let time_left = DELIVERY_LIMIT.saturating_sub(recovered_at.elapsed());
-        let replicas = wait_for_delivery(cluster, acked.max(before), time_left);
+        let replicas = wait_for_delivery(cluster, acked.max(accepted_before), time_left);
         let delivered_after = recovered_at.elapsed();
 
         let has_failed = replicas.is_err();
@@ -219,9 +219,10 @@ fn collect_end_state(
             delivered_after,
         };
 
-        // The cluster raises an alert when the receiver has recovered. If that happened meanwhile,
-        // the parts of the state do not agree, and are collected again.
-        if has_failed || delivered_after > DELIVERY_LIMIT || accepted(cluster) == before {
+        // The cluster raises an alert of its own when the receiver recovers. If that alert arrived
+        // while the state was being collected, the state is inconsistent: try again.
+        let must_give_up = has_failed || delivered_after > DELIVERY_LIMIT;
+        if must_give_up || accepted(cluster) == accepted_before {
             return Ok(end);
         }
     }
@@ -286,7 +287,7 @@ struct Effects {
     recovered_at: Instant,
     /// Time until all members responded.
     recovery: Duration,
-    /// Whether the receiver got a request in its response mode.
+    /// Whether a delivery was retried while the receiver was failing.
     was_notified: bool,
 }
 
@@ -297,7 +298,7 @@ fn run_episode(
     receiver: &Receiver,
 ) -> anyhow::Result<Effects> {
     let leader = nemesis.cluster.wait_for_leader(RECOVERY_LIMIT)?;
-    let before = retries(nemesis.cluster);
+    let retries_before = retries(nemesis.cluster);
 
     receiver.set(episode.mode);
     let failed = || format!("failed to inject: {}", episode.fault);
@@ -317,7 +318,7 @@ fn run_episode(
 
     // The receiver keeps failing until a delivery has been retried.
     let retried = wait_for("a delivery attempt", MODE_LIMIT, || {
-        (retries(cluster) > before).then_some(())
+        (retries(cluster) > retries_before).then_some(())
     });
     receiver.set(ResponseMode::Good);
     std::thread::sleep(episode.pause);
@@ -416,7 +417,7 @@ fn has_delivered(cluster: &Cluster, member: usize, alerts: u64) -> bool {
         && counters["notifications"]["pending"] == 0
         && routed("rate_limited") + routed("outbox_full") == routed("summarised");
 
-    // Reading the alerts finds damage that the member has not noticed yet.
+    // Reading the history makes the member notice any damage in its files.
     is_sent
         && cluster
             .history(member)

@@ -36,7 +36,7 @@ struct Activity {
     times: Option<usize>,
     /// The kinds of hosts on which the activity can happen, separated by spaces.
     hosts: String,
-    /// The users of whom one logs in to run the commands; empty for a service or a workload.
+    /// Users, one of whom logs in to run the commands. Empty for a service or a workload.
     logins: Vec<String>,
     /// The address from which the user logs in.
     from: String,
@@ -60,7 +60,8 @@ struct Step<'a> {
     /// MITRE tactics, separated by spaces.
     tactics: &'a str,
     command: &'a str,
-    /// A file, a written file after `>`, or an address. It may be empty.
+    /// What the command acts on: a file that it reads, `>` and a file that it writes, or a network
+    /// address. It may be empty.
     object: &'a str,
 }
 
@@ -232,7 +233,7 @@ impl Activity {
     /// Returns the processes above a command. The root of their tree has the ID `pid`.
     fn ancestors(&self, login: Option<&String>, pid: u32, start_ms: u64) -> Ancestors {
         let user = self.user.as_deref().unwrap_or("root");
-        let (service, first) = match (login, &self.service) {
+        let (service, root_command) = match (login, &self.service) {
             (Some(login), _) => ("/usr/sbin/sshd", format!("/usr/sbin/sshd {login}@pts/0")),
             (None, Some(service)) => (&**service, service.clone()),
             (None, None) => ("/usr/bin/containerd-shim", "/usr/bin/tini".to_owned()),
@@ -255,7 +256,7 @@ impl Activity {
             },
         };
 
-        let lines = std::iter::once(&first).chain(&self.below);
+        let lines = std::iter::once(&root_command).chain(&self.below);
         for (pid, line) in (pid..).zip(lines) {
             processes.push(process(pid, start_ms, line, user));
         }
@@ -282,7 +283,8 @@ impl Activity {
             origin,
         } = ancestors;
         if step.rule.starts_with("Shell started") {
-            // The shell of a web server is the direct child of a worker.
+            // A web shell is the direct child of the server's worker, so remove the processes in
+            // between.
             processes.drain(..self.below.len());
         }
         let own = process(

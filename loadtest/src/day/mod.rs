@@ -94,7 +94,7 @@ pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sends one round of alerts. Each host with an agent is connected when it has its first alert.
+/// Sends one round of alerts. The agent of a host connects just before that host's first alert.
 async fn send(
     arguments: &DayArguments,
     directory: &Path,

@@ -24,8 +24,8 @@ use super::traffic::{LANE, Traffic, alert};
 /// failover time of the cluster, which the storm measures.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
-/// The timeout doubles with each reconnection without progress, so that a busy cluster gets time to
-/// respond, up to this limit. Real agents always use this timeout.
+/// The upper limit of the response timeout, which doubles with each reconnection without progress,
+/// so that a busy cluster gets time to respond. Real agents always use this limit.
 const RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
 /// Timeout of connecting before the next address is tried.
@@ -316,17 +316,20 @@ impl Storm {
             self.response_timeout
                 .saturating_sub(self.last_response_at.elapsed())
         };
-        let next = if self.send_window.has_room() {
+        let until_next_batch = if self.send_window.has_room() {
             self.until_due()
         } else {
             Duration::MAX
         };
 
-        let response = match tokio::time::timeout(timeout.min(next), responses.message()).await {
-            Ok(response) => response.ok()??,
-            // The connection is fine if only the next batch is due, or if no response is expected.
-            Err(_) => return (next <= timeout || self.in_flight.is_empty()).then_some(()),
-        };
+        let response =
+            match tokio::time::timeout(timeout.min(until_next_batch), responses.message()).await {
+                Ok(response) => response.ok()??,
+                // The connection is fine if only the next batch is due, or if no response is expected.
+                Err(_) => {
+                    return (until_next_batch <= timeout || self.in_flight.is_empty()).then_some(());
+                }
+            };
         self.last_response_at = Instant::now();
 
         match response.kind? {
@@ -335,7 +338,8 @@ impl Storm {
                 self.ack(ack.sequence);
             }
             Response::Retry(retry) => {
-                if self.count_response() {
+                let is_for_current_batch = self.count_response();
+                if is_for_current_batch {
                     self.retries += 1;
                     let pause_ms = retry.after_milliseconds.min(RETRY_PAUSE_MAX_MS);
                     tokio::time::sleep(Duration::from_millis(pause_ms)).await;
@@ -343,7 +347,7 @@ impl Storm {
                     self.outdated = self.unanswered;
                 }
             }
-            // The list replaces the configured addresses, whose members may have been removed.
+            // Use the cluster's current members, because configured ones may have been removed.
             Response::Members(members) if !members.addresses.is_empty() => {
                 self.aggregators = members.addresses;
             }

@@ -68,8 +68,8 @@ pub(super) fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Al
         processes: Vec::new(),
     };
 
-    // The number in the command line is padded to reach the size. It is not part of the
-    // fingerprint.
+    // Pad the number in the command line with zeros until the alert has `ALERT_BYTES`. That number
+    // does not affect the fingerprint.
     let missing = ALERT_BYTES.saturating_sub(alert.encoded_len() + COMMAND_LINE_OVERHEAD_BYTES);
     let digits = missing.saturating_sub("storm ".len());
     alert

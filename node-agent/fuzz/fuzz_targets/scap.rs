@@ -1,5 +1,5 @@
-//! Any file as a capture, the whole way: blocks, present-day events, the state of the machine,
-//! rules, alerts.
+//! Replays arbitrary bytes as a `.scap` file through all stages: reading blocks, converting old
+//! events, tracking the host's state, and evaluating rules.
 
 #![no_main]
 
@@ -13,7 +13,8 @@ use tiercel_scap::CaptureState;
 use tiercel_scap::file::{Reader, ScapError};
 
 thread_local! {
-    /// Made once: the rules do not change and the engine keeps nothing of an event.
+    /// The engine is created once, because the rules do not change and it keeps no state between
+    /// events.
     static ENGINE: RefCell<Engine> = RefCell::new(engine());
 }
 

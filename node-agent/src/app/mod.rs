@@ -38,11 +38,13 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
     System::with_tokio_rt(runtime).block_on(async {
         let (mut signals, failure) = ShutdownSignal::new().context("failed to register signal handlers")?;
         let hangup = signal(SignalKind::hangup()).context("failed to register a handler for SIGHUP")?;
-let needs_metrics = config.webserver_listen.is_some() || config.snapshots.is_some();
-let metrics = needs_metrics
-    .then(metrics::install)
-    .transpose()
-    .context("failed to install the metrics recorder")?;
+
+        let needs_metrics = config.webserver_listen.is_some() || config.snapshots.is_some();
+        let metrics = needs_metrics
+            .then(metrics::install)
+            .transpose()
+            .context("failed to install the metrics recorder")?;
+
         let mut supervision = Supervision::new(failure);
         if watches.is_some() {
             supervision.add_probe(helper::report_health);
@@ -104,7 +106,8 @@ fn runtime() -> Runtime {
     runtime.expect("the kernel grants threads and an epoll instance at the start")
 }
 
-/// Returns the memory that only the start has needed, and keeps the rest out of the swap space.
+/// Releases the memory that was needed only for starting, and keeps the rest from being swapped
+/// out.
 fn settle_memory() {
     memory::release_free();
     memory::release_startup_code();

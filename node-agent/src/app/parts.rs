@@ -39,7 +39,7 @@ impl Watches {
     }
 }
 
-/// Where the next rules come from.
+/// The sources from which rules are reloaded.
 pub(super) struct RuleSources {
     pub(super) loader: RuleLoader,
     pub(super) watch: RuleWatch,
@@ -87,7 +87,7 @@ impl Parts {
             Outputs::start(&config.outputs).context("failed to open the local outputs")?;
         let uplink = config.uplink.as_ref().map(open_uplink).transpose()?;
         if let (Some(bundles), Some(uplink)) = (&rule_sources.bundles, &uplink) {
-            // The first heartbeat already names the bundle.
+            // Report the rule bundle now, so that the first heartbeat includes it.
             uplink.bundles().report(bundles.status());
         }
 
@@ -210,7 +210,8 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
 
     let handle = uplink::start(uplink_config, fallback).context("failed to start the uplink")?;
 
-    // An agent that can join replaces an invalid certificate by itself.
+    // An invalid certificate needs an operator only without `uplink.join`. With it, the agent gets
+    // a new certificate by itself.
     if let Some(Err(error)) = handle.verify_certificate()
         && config.join.is_none()
     {

@@ -31,8 +31,8 @@ use crate::shutdown::{self, GRACE_PERIOD, ShutdownReport, Stop};
 use crate::status::{self, Server};
 use crate::uplink::{ConnectionState, UplinkHandle};
 
-/// Part of the grace period that is reserved for the steps after capture, which waits while
-/// detection is busy.
+/// Part of the grace period that is reserved for the steps after capture. Stopping capture can take
+/// long, because it waits while detection is busy.
 const AFTER_CAPTURE: Duration = Duration::from_secs(6);
 
 /// Part of the grace period that is reserved for the steps after detection.
@@ -126,7 +126,8 @@ impl Running {
     /// Stops reading events, evaluates those that were read, sends the alerts, and closes the
     /// connections.
     pub(super) async fn stop(self, config: &Config, stop: &Stop, server: &Server) -> Statistics {
-        // After a clean shutdown, the next start must not blame the bundle on trial for a crash.
+        // A new rule bundle is on trial: if the agent dies meanwhile, the next start blames the
+        // bundle. A clean shutdown is no crash, so it ends the trial.
         if let (Stop::Signal(_), Some(bundles)) = (stop, &config.bundles) {
             Bundles::end_trial(bundles);
         }

@@ -115,13 +115,13 @@ impl Supervision {
 /// Logs and publishes each change of a state, and tells the service manager whether the agent is
 /// alive.
 async fn watch(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
-    let mut known = BTreeMap::new();
+    let mut previous_states = BTreeMap::new();
     let mut stalled_rounds = 0;
     loop {
         probe();
         let all = components().all();
         for component in &all {
-            let previous = known.insert(component.name.clone(), component.state);
+            let previous = previous_states.insert(component.name.clone(), component.state);
             if previous != Some(component.state) {
                 publish(component, previous);
             }

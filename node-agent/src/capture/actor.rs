@@ -178,8 +178,8 @@ impl CaptureActor {
         }
     }
 
-    /// Forwards a few batches; returns the delay until the next turn, `None` to continue
-    /// immediately.
+    /// Forwards a few batches to detection. Returns the delay until the next turn, or `None` if the
+    /// next turn should start immediately.
     fn turn(&mut self) -> Option<Duration> {
         for _ in 0..TURN_BATCHES_MAX {
             if !self.send_pending() {
@@ -360,10 +360,10 @@ impl Handler<StopCapture> for CaptureActor {
     /// Reads the remaining events up to a limit, forwards them with the drop counts, and stops the
     /// actor.
     fn handle(&mut self, _: StopCapture, _: &mut Self::Context) -> Self::Result {
-        let mut last: Vec<KernelEventBatch> = self.pending.take().into_iter().collect();
-        while !self.finished && last.len() < LAST_BATCHES_MAX {
+        let mut last_batches: Vec<KernelEventBatch> = self.pending.take().into_iter().collect();
+        while !self.finished && last_batches.len() < LAST_BATCHES_MAX {
             let progress = self.read_batch();
-            last.extend(self.pending.take());
+            last_batches.extend(self.pending.take());
             if progress != Progress::More {
                 break;
             }
@@ -372,13 +372,13 @@ impl Handler<StopCapture> for CaptureActor {
         self.finished = true;
         let report = self.source.drops();
         self.metrics.publish(&report);
-        self.metrics.queued.increment(last.len() as f64);
+        self.metrics.queued.increment(last_batches.len() as f64);
 
         // Unlike a normal turn, the last one waits for space in the mailbox of detection.
         let detect = self.detect.clone();
         let drops = self.drops.clone();
         let forward = async move {
-            for batch in last {
+            for batch in last_batches {
                 if detect.send(batch).await.is_err() {
                     error!("failed to forward the last events: the detection stage has stopped");
                 }

@@ -66,8 +66,8 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let tls = uplink.map_or_else(new_files, |uplink| uplink.tls.clone());
     let name = &config.node_name;
 
-    // A configuration from an earlier attempt that is still waiting is replaced, because its
-    // address may be wrong.
+    // An earlier attempt may have written a configuration with which the agent is still waiting to
+    // join. Ignore that one, so that it is replaced: its server address may be wrong.
     let is_waiting = uplink.is_some_and(|uplink| is_waiting_to_join(uplink, file, name));
     let uplink = uplink.filter(|_| !is_waiting);
 

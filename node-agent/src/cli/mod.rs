@@ -101,8 +101,8 @@ pub(crate) fn main() -> ExitCode {
         return ExitCode::from(INVALID_USAGE);
     }
 
-    // Several commands read TLS keys: no core dump, and no access to the memory without
-    // CAP_SYS_PTRACE.
+    // Several commands read TLS keys. Protect them: disable core dumps, and deny access to this
+    // process's memory without CAP_SYS_PTRACE.
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
         eprintln!("warning: failed to disable core dumps: {error}");
     }

@@ -29,8 +29,8 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    /// Returns the rule files and the capture file. If `--rules` is the last flag, it contains the
-    /// capture file as well.
+    /// Returns the rule files and the capture file. If `--rules` is the last flag, clap takes the
+    /// capture file for its last value.
     fn files(&self) -> anyhow::Result<(&[PathBuf], &Path)> {
         let (rules, recording) = match (&self.recording, self.rules.as_slice()) {
             (Some(recording), rules) => (rules, recording),

@@ -77,7 +77,8 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
         .map(|seconds| Instant::now() + Duration::from_secs(seconds));
     let mut has_started = false;
     let summary = recorder.record(&arguments.file, || {
-        // This line means that the hooks are attached. Scripts wait for it.
+        // The first call of this closure means that the hooks are attached. Scripts wait for this
+        // message.
         if !std::mem::replace(&mut has_started, true) {
             eprintln!("recording to {}", arguments.file.display());
         }
@@ -107,9 +108,8 @@ fn parse_size(text: &str) -> Result<ByteSize, String> {
     text.to_owned().try_into()
 }
 
-/// Returns the default rules and the configured rules, with either of which the file may be
-/// replayed. The paths that these rules name are looked up while recording, because a replay
-/// cannot look them up.
+/// Returns the default rules and the configured rules, because the file may be replayed with
+/// either. The paths that these rules name are resolved while recording, which a replay cannot do.
 fn rule_sets(config: &Config) -> anyhow::Result<[RuleSet; 2]> {
     let mut default = config.rules.clone();
     default.files.clear();

@@ -233,7 +233,7 @@ fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
     }
 
     let mut engine = Engine::new(set, output_context());
-    let (run, failures) = engine.check_examples();
+    let (examples_run, failures) = engine.check_examples();
     for failure in &failures {
         writeln!(out, "{failure}")?;
     }
@@ -246,7 +246,7 @@ fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
     writeln!(
         out,
         "{} examples passed, {} failed; {untested} of {} rules have no example that matches",
-        run - failures.len(),
+        examples_run - failures.len(),
         failures.len(),
         tested.len()
     )?;

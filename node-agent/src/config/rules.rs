@@ -14,8 +14,8 @@ use tiercel_oci::Reference;
 use super::raw::{RawAddition, RawMatching, RawPull, RawRules, RawSelector, RawSwitch};
 use super::{PullConfig, RulesConfig};
 
-/// The allowed values of `rules.correlation_memory`, in bytes. The lower limit has room for the
-/// largest entries of several correlations.
+/// The allowed values of `rules.correlation_memory`, in bytes. The minimum is enough for several
+/// correlations to store their largest possible entry.
 const CORRELATION_MEMORY: RangeInclusive<u64> = 64 << 10..=1 << 30;
 
 /// Checks the section `rules`. `with_audit` says whether the agent gets Kubernetes audit events.

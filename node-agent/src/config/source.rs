@@ -25,7 +25,8 @@ pub trait ConfigSource: std::fmt::Debug + Send {
 pub struct AgentFile {
     /// `None` for the default file.
     pub path: Option<PathBuf>,
-    /// The hashes of the keys at the start, with which a reload compares the file.
+    /// The hash of each setting when the agent started. A reload compares the file with these
+    /// hashes to find the changed settings.
     pub keys: KeyHashes,
 }
 

@@ -1,4 +1,4 @@
-//! YAML and variables in, the configuration or all errors out.
+//! Tests that parse YAML and environment variables, and check the configuration or its errors.
 
 use expect_test::{expect, expect_file};
 
@@ -8,7 +8,7 @@ fn parse(text: &str) -> Result<Config, ConfigErrors> {
     Config::parse("agent.yaml", text, [], "web-1")
 }
 
-/// Each text has one error.
+/// Checks that each configuration text causes one error, which contains the text paired with it.
 #[track_caller]
 fn check_errors(cases: &[(&str, &str)]) {
     for (text, expected) in cases {

@@ -1,4 +1,5 @@
-//! From the file as written to the configuration: defaults, ranges, and keys that need each other.
+//! Converts the parsed file to the configuration: applies defaults, and checks ranges and
+//! dependencies between keys.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -36,7 +37,8 @@ const METADATA_TIMEOUT_MAX: TimeSpan = TimeSpan(Duration::from_secs(10));
 /// Falco's port, so that probes and scrapers that are set up for Falco keep working.
 const WEBSERVER_LISTEN_DEFAULT: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8765);
-/// Falco's path, so that existing webhook configurations need another address only.
+/// Falco's URL path, so that an existing webhook configuration only has to change the host and
+/// port.
 const AUDIT_PATH_DEFAULT: &str = "/k8s-audit";
 /// Where a pod finds the API server and its own credentials.
 const KUBERNETES_API: &str = "https://kubernetes.default.svc";
@@ -109,7 +111,8 @@ fn node_name(name: Located<String>, document: &mut Document) -> String {
     name.value
 }
 
-/// Checks the keys for rule bundles. Returns `None` unless there are both keys and an uplink.
+/// Checks `rules.public_keys`, which verify the signatures of rule bundles. Returns `None`, which
+/// disables bundles, unless there are both public keys and an uplink.
 fn bundles(
     keys: &[Located<String>],
     node: RawNode,

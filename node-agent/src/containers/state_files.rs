@@ -26,15 +26,15 @@ pub(crate) fn find(candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
         .or_else(|| runc(&host_path(Path::new(RUNC_STATES)), candidate))
 }
 
-/// Reads a candidate from the state of runc. The candidate is confirmed only if that state lists
-/// its cgroup among the cgroups that runc has created.
+/// Reads the state file of runc for a cgroup that may be a container. Returns `None` unless the
+/// file lists that cgroup among those that runc has created.
 fn runc(states: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
     let state: RuncState = read(&states.join(&*candidate.name).join("state.json"))?;
-    let created = state
+    let is_created_by_runc = state
         .cgroup_paths
         .values()
         .any(|path| path.ends_with(&*candidate.cgroup));
-    if !created {
+    if !is_created_by_runc {
         return None;
     }
 

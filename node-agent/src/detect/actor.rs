@@ -40,8 +40,8 @@ pub struct Finish {
     pub deadline: Instant,
 }
 
-/// Tells detection whom to notify of the system calls that the rules need, whenever the rules
-/// change.
+/// Registers the capture actor with detection. Whenever the rules change, detection tells capture
+/// which system calls they need.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct RuleSubscribers {
@@ -105,8 +105,8 @@ pub struct DetectActor {
     failure: Failure,
     shutdown_report: Arc<ShutdownReport>,
     subscribers: Option<RuleSubscribers>,
-    /// The mailbox of capture was full when the rules changed. The message is sent again with the
-    /// next heartbeat.
+    /// Whether capture has yet to learn which system calls the new rules need, because its mailbox
+    /// was full. The notification is retried with the next heartbeat.
     must_notify_capture: bool,
     metrics: DetectMetrics,
     statistics: Statistics,

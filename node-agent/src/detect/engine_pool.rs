@@ -52,7 +52,7 @@ struct Workers {
     evaluated: Receiver<Evaluated>,
     /// Chunks in the queue or being evaluated.
     pending: usize,
-    /// Alerts of this round with the positions of their chunks.
+    /// The alerts since the last call of `finish`, each list with the position of its chunk.
     results: Vec<(usize, Vec<Alert>)>,
     /// Allocations of evaluated chunks, for reuse.
     spare: Vec<Vec<Event>>,
@@ -89,14 +89,16 @@ impl EnginePool {
         }
     }
 
-    /// Takes over the partial matches of the correlations that have not changed, and the events
-    /// that wait for their turn. Call it after [`EnginePool::finish`] of the previous pool.
+    /// Takes over the state of the pool with the previous rules: the partial matches of unchanged
+    /// correlations, and the events that are queued for correlation. Call it after
+    /// [`EnginePool::finish`] of the previous pool.
     pub fn continue_from(&mut self, mut previous: Self) {
         self.engine.continue_from(&mut previous.engine);
         self.hits.unordered = previous.hits.unordered;
 
-        // The hits of the waiting events refer to the previous rules, so they are found again. The
-        // alerts are discarded, because the previous rules have already raised them.
+        // The queued hits refer to the previous rules, so their events are evaluated again with the
+        // new rules. The resulting alerts are discarded: the previous rules have already raised the
+        // alerts for these events.
         while let Some((event, _)) = previous.hits.next(None) {
             let hits = self.engine.evaluate_rules(&event, &mut Vec::new()).into();
             self.hits.add((event, hits));
@@ -110,7 +112,7 @@ impl EnginePool {
         self.engine.take_correlation_counters()
     }
 
-    /// Returns the number of events that were correlated before earlier ones.
+    /// Returns the number of events that were correlated out of order.
     pub fn unordered(&self) -> u64 {
         self.hits.unordered
     }

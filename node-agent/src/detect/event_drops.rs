@@ -268,9 +268,9 @@ impl Interval {
             number("interval_end_ns", self.end.0),
         ];
 
-        if let Some(first) = self.cgroups.first() {
-            fields.push(number("n_drops_cgroup", first.undelivered()));
-            fields.extend(cgroup_fields(first));
+        if let Some(worst_cgroup) = self.cgroups.first() {
+            fields.push(number("n_drops_cgroup", worst_cgroup.undelivered()));
+            fields.extend(cgroup_fields(worst_cgroup));
         }
 
         // Without exec, fork and credential events the process table is wrong.
@@ -291,27 +291,27 @@ impl Interval {
 
     /// Returns an alert about the cgroup with the most drops, if there were many.
     fn rate_alert(&self, context: &OutputContext) -> Option<Alert> {
-        let first = self
+        let worst_cgroup = self
             .cgroups
             .first()
-            .filter(|first| first.undelivered() >= CGROUP_DROPS_MIN)?;
-        let mut fields = cgroup_fields(first);
+            .filter(|cgroup| cgroup.undelivered() >= CGROUP_DROPS_MIN)?;
+        let mut fields = cgroup_fields(worst_cgroup);
         fields.extend([
-            number("n_drops", first.undelivered()),
-            number("n_drops_rate_limited", first.rate_limited),
+            number("n_drops", worst_cgroup.undelivered()),
+            number("n_drops_rate_limited", worst_cgroup.rate_limited),
             number("n_cgroups", self.cgroups.len() as u64),
             number("interval_start_ns", self.start.0),
             number("interval_end_ns", self.end.0),
         ]);
 
-        let name = first
-            .path
-            .as_ref()
-            .map_or_else(|| format!("with ID {}", first.id), ToString::to_string);
+        let name = worst_cgroup.path.as_ref().map_or_else(
+            || format!("with ID {}", worst_cgroup.id),
+            ToString::to_string,
+        );
         let message = format!(
             "{RATE_RULE}. Cgroup {name} causes more events than the agent can process: {} dropped because a buffer was full, \
              {} above the rate limit.",
-            first.dropped, first.rate_limited,
+            worst_cgroup.dropped, worst_cgroup.rate_limited,
         );
         Some(internal_alert::alert(
             context,
@@ -366,7 +366,8 @@ mod tests {
         }
     }
 
-    /// Each step: second, and the arguments of [`report`].
+    /// Runs the steps, and compares the actions that they cause. A step is `(second, critical,
+    /// bulk, rate_limited)`; the last three are the arguments of [`report`].
     #[track_caller]
     fn check(policy: DropPolicy, steps: &[(u64, u64, u64, u64)], expected: Expect) {
         let context = OutputContext::new("web-1".into(), TimeZone::UTC);

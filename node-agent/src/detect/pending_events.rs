@@ -32,8 +32,8 @@ pub struct PendingCounts {
 #[derive(Debug, Default)]
 pub(super) struct PendingEvents {
     events: VecDeque<Event>,
-    /// The remaining ticks of each container without metadata. At 0 its events are no longer
-    /// delayed.
+    /// The containers without metadata, each with the number of ticks for which its events may
+    /// still be delayed.
     containers: Vec<(Text, u32)>,
     ticks_max: u32,
     counts: PendingCounts,

@@ -17,8 +17,8 @@ use crate::host_files::{MOUNT_NAMESPACE, PID_NAMESPACE};
 /// Limit of cgroup paths; above it, the least recently used half is evicted.
 const CGROUPS_MAX: usize = 16_384;
 
-/// Time after which a runtime must confirm a container again if its cgroup has a plain name instead
-/// of a container ID. Unlike IDs, names can be reused.
+/// How long the container of a cgroup is cached if the cgroup has a plain name instead of a
+/// container ID. Names can be reused, so the runtime's state file is then read again.
 const CONFIRMED_NS: u64 = 10_000_000_000;
 
 /// Interval at which metadata is fetched while requests are pending.
@@ -131,8 +131,8 @@ impl Containers {
 
         match cgroup::membership(&change.path) {
             Membership::Host => {}
-            // The runtime writes its state file later, and the next cgroup with this name may be
-            // another container.
+            // A cgroup with a plain name cannot be looked up yet, because the runtime writes its
+            // state file later. Its cached container is forgotten, because names are reused.
             Membership::Candidate(_) => self.remove_cgroup(&change.path, now_ns),
             Membership::Container { engine, id }
                 if cgroup::is_container_root(&change.path, &id) =>
@@ -268,7 +268,8 @@ impl Containers {
     ) -> Option<Arc<Container>> {
         let path = process.cgroup;
 
-        // The cached result is used, unless it has expired and the caller wants a confirmation.
+        // The cached result is used, except for an expired one if `process.confirm` is set. Only
+        // results for plain container names expire.
         if let Some(cgroup) = self.cgroups.get_mut(path)
             && (!process.confirm
                 || cgroup
@@ -389,8 +390,9 @@ impl Containers {
             .filter_map(|update| self.update(update, host))
             .collect();
 
-        // `checked` has the runtimes that were already chosen for a check in this call.
-        let mut checked = FxHashSet::default();
+        // Missing metadata is requested again for each container. A container with metadata is
+        // requested only as a health check, and one such request for each runtime is enough.
+        let mut checked_engines = FxHashSet::default();
         let running = self
             .containers
             .values_mut()
@@ -404,9 +406,10 @@ impl Containers {
             } = &*known.container;
             let has_metadata = image_repository.is_some();
             let is_due = if has_metadata {
-                // This request only checks that the runtime responds. It names a running container,
-                // because any other request would start a Docker daemon that was stopped.
-                self.seconds.is_multiple_of(REPEAT_SECONDS) && checked.insert(engine.clone())
+                // The check asks about a running container, because any other request would start
+                // a Docker daemon that was stopped.
+                self.seconds.is_multiple_of(REPEAT_SECONDS)
+                    && checked_engines.insert(engine.clone())
             } else {
                 (self.seconds - known.added_at).is_multiple_of(REPEAT_SECONDS)
             };

@@ -64,8 +64,8 @@ impl KnownFile {
             return false;
         };
 
-        // The same last component of the path counts as the same file. A bind mount of a directory
-        // keeps that component, and the mount can be gone before a lookup.
+        // A file with the same base name counts as the known file, without a lookup. It may have
+        // been opened through a bind mount of its directory, which can be gone by now.
         let has_same_name = |name: &Text| name.rsplit('/').next() == file.path.rsplit('/').next();
         if self.names.iter().any(has_same_name) {
             return false;
@@ -107,9 +107,8 @@ impl FileIdentities {
         }
     }
 
-    /// Returns the paths in rules that refer to this file. A file of an overlay is also recognised
-    /// by the file in its layer. An unknown file with several hard links causes a rebuild of the
-    /// map, at most once per second. `pids` returns processes that see the file at its path.
+    /// Returns the paths in rules that refer to this file. `pids` returns processes through which
+    /// `file.path` can be looked up.
     pub(super) fn paths_of(
         &mut self,
         file: &FileObject,
@@ -117,16 +116,18 @@ impl FileIdentities {
         now_ns: u64,
         host: &mut dyn Host,
     ) -> &[Text] {
-        // A directory or a pipe can get the number of a replaced file. The type is 0 if it is
-        // unknown.
+        // Only regular files and files of unknown type (0) are recognised, because a directory or
+        // a pipe can reuse the inode number of a replaced file.
         if !matches!(file.mode & TYPE_MASK, REGULAR | 0) {
             return &[];
         }
 
-        let visible = (file.device, file.inode);
+        // Files are keyed by device and inode number. An overlay file that is not known by its own
+        // numbers is searched by those of the underlying file in its layer.
+        let own_key = (file.device, file.inode);
         let key = match file.in_layer {
-            Some(in_layer) if !self.files.contains_key(&visible) => in_layer,
-            _ => visible,
+            Some(in_layer) if !self.files.contains_key(&own_key) => in_layer,
+            _ => own_key,
         };
 
         // The map of files is rebuilt if this may be a new hard link to a file in the rules, or if
@@ -150,9 +151,9 @@ impl FileIdentities {
         known.map_or(&[], |known| known.names.as_slice())
     }
 
-    /// Returns whether the entry for the device and inode number in `key` is outdated, because that
-    /// number belonged to another file at the time of the event. A file with several hard links is
-    /// assumed to be the known one, because an attacker could use a link to hide the access.
+    /// Returns whether the entry for `key` (device and inode number) is outdated: `file` has reused
+    /// the inode number of a file in the rules. A file with several hard links never counts as a
+    /// reuse, because an attacker could use a link to hide the access.
     fn is_outdated(
         &mut self,
         key: (u64, u64),
@@ -169,7 +170,7 @@ impl FileIdentities {
         }
 
         // The file has an unexpected path, so the paths in the rules are looked up again.
-        let timeouts = host.timeouts();
+        let timeouts_before = host.timeouts();
         let is_same = host
             .named_files(&known.names, Some(now_ns))
             .iter()
@@ -179,7 +180,7 @@ impl FileIdentities {
         }
 
         // A lookup that has timed out proves nothing.
-        !is_same && host.timeouts() == timeouts
+        !is_same && host.timeouts() == timeouts_before
     }
 
     fn is_older_than(&self, age_ns: u64, now_ns: u64) -> bool {
@@ -205,7 +206,8 @@ impl FileIdentities {
         let mut files = files.into_iter().peekable();
         while let Some(file) = files.next() {
             let known = self.files.entry((file.device, file.inode)).or_default();
-            // A file in a volume is followed by a copy that has the device of the volume.
+            // For a file in a volume, the next entry has the same path and the device of the
+            // volume; see `Host::named_files`.
             known.volume = files
                 .peek()
                 .filter(|next| next.path == file.path && next.device != file.device)

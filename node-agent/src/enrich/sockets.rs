@@ -203,8 +203,8 @@ fn name(socket: &SocketObject, state: SocketState, local: Option<Endpoint>) -> T
     text.unwrap_or_default().into()
 }
 
-/// Infers the state of a socket from before the start of the capture. The side with an ephemeral
-/// port is taken as the client.
+/// Infers the state of a socket that was opened before the capture started. The side with an
+/// ephemeral port is taken as the client.
 fn infer(socket: &SocketObject) -> SocketState {
     let local = endpoint(socket.local.as_ref());
     let peer = endpoint(socket.remote.as_ref()).filter(|end| end.port != 0);

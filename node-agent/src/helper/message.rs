@@ -4,7 +4,8 @@
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 
-/// Limit of the size of a message. It is above the limits for the account files of the host.
+/// Limit of the size of a message. It leaves room for the largest `/etc/passwd` and `/etc/group`
+/// that are read.
 const MESSAGE_BYTES_MAX: u32 = 128 << 20;
 
 pub(super) fn send(mut socket: &UnixStream, message: &[u8]) -> io::Result<()> {

@@ -1,9 +1,9 @@
 //! Runs lookups that can block in processes of their own, with a deadline.
 //!
-//! Whoever serves a file system can keep a reader in the kernel for ever, where no signal ends it.
-//! A thread in that state would prevent the exit of the agent, and keep its spool and its port in
-//! use. So the agent starts a supervisor before it drops its privileges, and the supervisor starts
-//! a worker whenever the agent needs one.
+//! A hanging file system can block a reader in the kernel for ever, where no signal ends it. A
+//! thread in that state would keep the agent from exiting, and from releasing its spool and its
+//! port. So lookups run in worker processes. They are started on demand by a supervisor process,
+//! which the agent starts before it drops its privileges.
 //!
 //! If the supervisor does not answer, threads take the place of workers. In commands that capture
 //! no events, lookups run on the calling thread.

@@ -28,15 +28,15 @@ const STUCK_MAX: usize = 16;
 /// measured, not the wait for a CPU, because otherwise a busy machine would use up the budget.
 const SLOW: Duration = Duration::from_millis(20);
 
-/// A slow lookup adds this multiple of its duration to the debt, which decreases in real time. So
-/// slow lookups take at most a third of the time.
+/// The time budget is kept as a debt: a slow lookup adds this multiple of its duration, and each
+/// passing second removes one second. So slow lookups take at most a third of the time.
 const SLOW_FACTOR: u32 = 3;
 
 /// Lookups are rejected while the debt is larger than this. It allows about two timeouts in a row.
 const DEBT_MAX: Duration = Duration::from_secs(1);
 
-/// How long a lookup without an answer stays in the agent's health report. This is shorter than an
-/// outage that raises an alert, so that a single timeout raises none.
+/// How long a lookup without an answer stays in the agent's health report. A problem must last
+/// longer than this to raise an alert, so a single timeout raises none.
 const LOSS_SHOWN: Duration = Duration::from_secs(10);
 
 /// Time after which a supervisor that failed to start a worker is asked again. The machine may only

@@ -85,7 +85,8 @@ pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
         Role::Supervisor => keep_only(READING | CapabilitySet::SYS_CHROOT)?,
         Role::Files => {
             keep_only(READING)?;
-            seccomp::restrict(false);
+            let starts_programs = false;
+            seccomp::restrict(starts_programs);
         }
         Role::Names => {
             enter_host();

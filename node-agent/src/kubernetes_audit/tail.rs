@@ -27,17 +27,17 @@ pub fn tail(path: PathBuf, reads_old_events: bool, sink: AuditSink) {
         let mut tail = Tail::new(path, !reads_old_events);
         loop {
             // Reading blocks, so the reader moves to another thread and comes back with the events.
-            let read = tokio::task::spawn_blocking(move || {
+            let reading = tokio::task::spawn_blocking(move || {
                 let events = tail.read();
                 (tail, events)
             });
             // A blocking task fails only while the runtime shuts down.
-            let Ok((returned, read)) = read.await else {
+            let Ok((returned_tail, result)) = reading.await else {
                 return;
             };
-            tail = returned;
+            tail = returned_tail;
 
-            match read {
+            match result {
                 Ok(events) if events.is_empty() => tokio::time::sleep(POLL_INTERVAL).await,
                 Ok(events) => {
                     let count = events.len();
@@ -92,7 +92,8 @@ impl Tail {
     pub(super) fn read(&mut self) -> io::Result<Vec<AuditEvent>> {
         let mut events = Vec::new();
         if self.file.is_none() {
-            match self.open(false) {
+            let at_end = false;
+            match self.open(at_end) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(events),
                 result => result?,
             }

@@ -50,7 +50,8 @@ const LIMITS: Limits = Limits {
     streams_max: 1,
     // API servers give up after this time by default.
     body_timeout: Duration::from_secs(30),
-    // The pending batches stay charged, and one more must fit to be told that it has to wait.
+    // The bodies of pending batches count against this limit. One more body must fit, so that its
+    // request can be read and rejected with status 429.
     buffered_bytes_max: (BATCHES_MAX + 1) * BODY_BYTES_MAX,
 };
 

@@ -113,6 +113,8 @@ impl Grpc {
                 attempt = opener.open();
             }
         };
+
+        // After the stop, clients get `FINISH_TIMEOUT` to read the last alerts.
         let finish_timeout = async move {
             stopping.cancelled().await;
             sleep(FINISH_TIMEOUT).await;

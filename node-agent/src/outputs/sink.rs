@@ -78,7 +78,8 @@ impl LogFile {
         if let Some(old) = self.open.take_if(|open| Some(open.identity) != at_path) {
             info!(path = %self.path.display(), "output file was moved or removed, opening it again");
             if old.was_removed() {
-                // If the channel is full, a removal is about to be reported.
+                // A full channel is ignored: it already holds a removal that has yet to be
+                // reported.
                 _ = self.removals.try_send(self.path.clone());
             }
         }
@@ -137,9 +138,9 @@ impl OpenFile {
     }
 }
 
-/// Returns flags for `open` with which it follows a symbolic link only if the link belongs to root
-/// or to the agent's user. Otherwise whoever can write to the directory could make the agent append
-/// their command lines to any file.
+/// Returns the flags that keep `open` from following a symbolic link, unless the link belongs to
+/// root or to the agent's user. Without this check, anyone who can write to the directory could
+/// redirect the alerts, which contain text that they control, into any file.
 fn link_flags(path: &Path) -> io::Result<i32> {
     let link = fs::symlink_metadata(path)
         .ok()

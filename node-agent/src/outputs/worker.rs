@@ -27,7 +27,7 @@ pub(super) const DROPPED: &str = "Tiercel internal: output dropped alerts";
 /// How often a destination is checked while there are no alerts.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a source that can wait checks a full queue.
+/// How often [`Worker::send`] checks whether a full queue has room again.
 const WAIT_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long one line is retried. A line that a server never accepts must not block the following
@@ -227,8 +227,8 @@ impl<W: LineWriter> Delivery<W> {
 
             let retried_for = queued.failed_at.get_or_insert_with(Instant::now).elapsed();
             let drop_reason = drop_reason(self.shared.queue.is_full(queued.lane), retried_for);
-            // The delay also precedes a drop, because it protects the destination from the next
-            // line.
+            // The thread sleeps even if this alert will be dropped, so that the failing destination
+            // does not get the next line at once.
             tokio::time::sleep(delay).await;
             if let Some(reason) = drop_reason {
                 break reason;

@@ -27,7 +27,8 @@ pub struct Recording {
 
 impl Recording {
     /// Opens a capture file and verifies all of its frames. Events are decoded later, by the
-    /// source. The answers are read now, because they follow the events that need them.
+    /// source. The recorded host lookups are decoded now, because the file has each of them only
+    /// after the event that needs it.
     pub fn open(path: &Path) -> Result<Self, RecordingError> {
         let mut frames = Frames::open(path)?;
         let mut snapshot = None;

@@ -23,8 +23,8 @@ const COMPONENT: &str = "rule_artifacts";
 /// The file with the copies, in the state directory. The number is the version of its format.
 const FILE_NAME: &str = "artifacts-1.json";
 
-/// The directory of the rule files in an image for a closed network. These files are used as long
-/// as nothing has been pulled.
+/// The directory with the rule files that an image for air-gapped networks brings along. These
+/// files are used as long as nothing has been pulled.
 const PREINSTALLED: &str = "/usr/share/tiercel/rules";
 
 /// The pause after a failed pull starts at this time, and doubles up to [`RETRY_MAX`].
@@ -63,8 +63,8 @@ impl Artifacts {
         }
     }
 
-    /// Returns the files of the copies. If there are none, pulls them first, without saving them,
-    /// and blocks meanwhile. The second value says why files are missing.
+    /// Returns the rule files of the local copies. Without copies, blocks to pull them first, but
+    /// does not save them. The second value is an error if files are missing.
     pub fn get(mut self) -> (Pulled, anyhow::Result<()>) {
         let pulled = if self.files().is_none() {
             self.pull_blocking()
@@ -100,13 +100,13 @@ impl Artifacts {
     /// Pulls until an attempt succeeds, and then at the configured interval, if there is one.
     async fn run(mut self, sender: watch::Sender<Pulled>) {
         let mut is_due = self.config.at_start || !self.is_complete();
-        let mut retry = RETRY_MIN;
+        let mut retry_delay = RETRY_MIN;
         loop {
             let result = if is_due { self.pull().await } else { Ok(()) };
             let result = result.and(self.save()).and(self.check_files());
 
             let files = self.files();
-            let active = if files.is_some() {
+            let active_rules = if files.is_some() {
                 "the last copy is"
             } else {
                 "the built-in rules are"
@@ -114,16 +114,16 @@ impl Artifacts {
             let problem = result
                 .as_ref()
                 .err()
-                .map(|error| format!("{active} active: {error:#}"));
+                .map(|error| format!("{active_rules} active: {error:#}"));
             report_problem(COMPONENT, problem);
             sender.send_replace(files.map_or(Pulled::Missing, Pulled::Files));
 
             let pause = if result.is_err() {
-                let pause = retry;
-                retry = (retry * 2).min(RETRY_MAX);
+                let pause = retry_delay;
+                retry_delay = (retry_delay * 2).min(RETRY_MAX);
                 pause
             } else if let Some(interval) = self.config.interval {
-                retry = RETRY_MIN;
+                retry_delay = RETRY_MIN;
                 until_next(interval)
             } else {
                 return;
@@ -199,6 +199,7 @@ impl Artifacts {
 
     /// Replaces the copies of the artifacts that can be pulled. Returns the first error.
     async fn pull(&mut self) -> anyhow::Result<()> {
+        // The new copies are collected separately, and replace the current ones only after a check.
         let mut new = Self {
             copies: BTreeMap::new(),
             ..self.clone()

@@ -527,9 +527,9 @@ mod tests {
     fn threat_feeds_are_loaded_and_described() {
         let mut text = String::new();
 
-        // Each list has a field, a pattern in which `#` stands for `0.0` to `255.255`, further
-        // items, a value for which its rule must fire, and a value for which the rule must stay
-        // quiet.
+        // A case is `(field, pattern, more, fires, quiet)`. Its list has the items of `pattern`,
+        // with `#` replaced by `0.0` to `255.255`, and the items in `more`. Its rule must match the
+        // value `fires`, and must not match the value `quiet`.
         for (field, pattern, more, fires, quiet) in [
             ("fd.sip", "10.#.7", "'::1'", "10.200.3.7", "10.200.3.8"),
             (

@@ -82,8 +82,9 @@ impl Inventory {
         let (kept_before, removed): (Vec<_>, _) =
             old.names().partition(|name| after.contains_key(name));
 
-        // A rule that has moved counts as changed, because the order decides which rule matches
-        // first.
+        // `kept` and `kept_before` have the same rules, in the new and in the old order. A rule has
+        // changed if its position or its digest differs. The position counts because the order
+        // decides which rule matches first.
         let changed = kept
             .into_iter()
             .zip(kept_before)

@@ -176,9 +176,9 @@ impl RuleLoader {
         Outcome::Loaded(Box::new(self.activate(candidate, FileErrors::new(), None)))
     }
 
-    /// Uses new rule files from registries. The first pulled files are loaded as at the start, that
-    /// is, even if the configured files have errors: they are still better than the built-in rules
-    /// that were active meanwhile.
+    /// Uses new rule files from registries. The first pulled files are activated even if the
+    /// configured files have errors, as at the start. That is better than keeping the built-in
+    /// rules, which have stood in until now.
     pub(super) fn use_pulled(&mut self, pulled: Pulled) -> Outcome {
         let previous = std::mem::replace(&mut self.pulled, pulled);
         if self.uses_bundle || previous == self.pulled {
@@ -187,7 +187,7 @@ impl RuleLoader {
 
         match previous {
             Pulled::Unused | Pulled::Files(_) => return self.reload(),
-            // The changes are reported against the previous run, not against the interim rules.
+            // Changes are reported against the previous run, not against the stand-in rules.
             Pulled::Pending => self.status.inventory = Inventory::default(),
             Pulled::Missing => {}
         }
@@ -281,6 +281,8 @@ impl RuleLoader {
         }
         let restored = self.compile(files);
 
+        // Collects the saved versions of all files. They are compiled only if one of the files that
+        // are still invalid has a saved version.
         let mut previous = self.base_files();
         for path in self.config.sigma_files.iter().chain(&self.config.files) {
             previous.extend(saved.files_at(path));
@@ -314,7 +316,8 @@ impl RuleLoader {
         errors: FileErrors,
         saved: Option<Inventory>,
     ) -> LoadedRules {
-        let previous = if self.status.inventory.sha256.is_empty() {
+        let is_first_load = self.status.inventory.sha256.is_empty();
+        let previous = if is_first_load {
             saved
         } else {
             Some(std::mem::take(&mut self.status.inventory))
@@ -335,13 +338,15 @@ impl RuleLoader {
             files: valid.map(|file| (file.name, file.text)).collect(),
         });
 
-        // The interim rules before the first pull are neither reported as a change nor saved.
+        // Until the first pull from a registry has ended, the built-in rules stand in. They are
+        // neither reported as a change nor saved.
         if self.pulled == Pulled::Pending {
             self.changes = None;
             self.unsaved = None;
         }
 
-        // Switches that are meant for pulled rules select nothing among the interim rules.
+        // Unused switches are not reported while there are no pulled rules, because they may refer
+        // to those rules.
         let unused_switches = if matches!(self.pulled, Pulled::Pending | Pulled::Missing) {
             Vec::new()
         } else {

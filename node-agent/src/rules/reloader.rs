@@ -45,8 +45,8 @@ const WRITER_TIMEOUT: Duration = Duration::from_secs(2);
 #[rtype(result = "()")]
 pub struct ReplaceRules(pub Box<LoadedRules>);
 
-/// Asks self-protection which process has last changed a rule file since the previous such message.
-/// The paths are the files to watch from now on.
+/// Asks self-protection for the last process that has changed a rule file since the previous
+/// request. The paths are the files to watch from now on.
 #[derive(Debug, Message)]
 #[rtype(result = "Option<RuleWriter>")]
 pub struct TakeRuleWriter(pub Vec<PathBuf>);
@@ -70,7 +70,7 @@ pub struct Reloader {
     pub bundles: Option<(Bundles, BundleExchange)>,
     /// The rules from registries. The channel is closed when no more rules will be pulled.
     pub pulled: watch::Receiver<Pulled>,
-    /// Watches the files since before the first load.
+    /// Watches the rule files. It was started before the first load, so that no change is missed.
     pub watch: RuleWatch,
     pub context: OutputContext,
     /// Receives the status after each load.
@@ -228,6 +228,7 @@ impl Reloader {
         {
             count_reload("loaded", 1);
             self.report_load("bundle", None).await;
+            // Errors are possible only after a return from a bundle to the configured files.
             self.report_errors(
                 LOAD_FAILED,
                 "The agent has no bundle and needs its configured files.",

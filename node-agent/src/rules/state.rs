@@ -97,8 +97,8 @@ impl RulesStatus {
         if self.without_plugin > 0 {
             parts.push(format!("{} rules lack their plugin", self.without_plugin));
         }
-        // Owners matter only in Kubernetes. Hosts without pods often share their rules with a
-        // cluster, and miss nothing.
+        // Missing pod owners (`k8smeta.*`) are a problem only in Kubernetes. Other hosts often use
+        // the same rule files, but have no pods for such rules to match.
         let lacks_owners =
             self.lacks_owners && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
         if lacks_owners {

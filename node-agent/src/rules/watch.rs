@@ -29,8 +29,8 @@ pub struct RuleWatch {
     checked_at: Instant,
 }
 
-/// The metadata of a file that differs after each change. It has the change time (ctime), which
-/// cannot be set as the modification time can.
+/// The metadata that reveals every change of a file. It includes the change time (ctime), because
+/// unlike the modification time, a program cannot set it.
 #[derive(Debug, PartialEq, Eq)]
 struct Version {
     path: PathBuf,
@@ -164,8 +164,8 @@ mod tests {
             ("mv v1 rules", "rm rules/a.yaml"),
             (":", "mv v1 rules"),
         ] {
-            // The watch checks after each of the four commands. It reports the change once, at the
-            // check after the one that first saw it.
+            // The watch checks after each of the four commands. The second check sees the change,
+            // and the third reports it, because the files have then stopped changing.
             assert_eq!(
                 reports(setup, &[":", change, ":", ":"]),
                 [false, false, true, false],

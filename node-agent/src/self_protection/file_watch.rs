@@ -256,6 +256,7 @@ impl WatchedDirectory {
     /// Converts an event to a change; `None` if the agent caused the event itself, or if the file
     /// does not belong to the agent.
     fn change(&self, event: Event<'_>) -> Option<Change> {
+        // The ID is 0 if the kernel does not reveal the process.
         if event.pid == std::process::id() || event.pid == 0 {
             return None;
         }
@@ -265,10 +266,11 @@ impl WatchedDirectory {
             names,
             is_spool,
         } = &self.directory;
-        let (path, is_own) = match event.name.filter(|name| !name.is_empty() && *name != ".") {
+        let watches_all_files = names.is_empty();
+        let (path, is_watched) = match event.name.filter(|name| !name.is_empty() && *name != ".") {
             Some(name) => (
                 path.join(name),
-                names.is_empty() || names.contains(Path::new(name)),
+                watches_all_files || names.contains(Path::new(name)),
             ),
             // The event is about the directory itself. A removal always matters, but a change of
             // its attributes only if all its files belong to the agent.
@@ -276,11 +278,11 @@ impl WatchedDirectory {
                 let is_gone = event
                     .mask
                     .intersects(MaskFlags::FAN_DELETE_SELF | MaskFlags::FAN_MOVE_SELF);
-                (path.clone(), names.is_empty() || is_gone)
+                (path.clone(), watches_all_files || is_gone)
             }
         };
 
-        is_own.then(|| Change {
+        is_watched.then(|| Change {
             path,
             verb: verb(event.mask),
             pid: event.pid,

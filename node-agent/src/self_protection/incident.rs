@@ -175,7 +175,8 @@ impl TamperAction {
         }
     }
 
-    /// Returns the priority of the alert.
+    /// Returns the priority of the alert. An ordinary way to stop the agent is a notice. Opening a
+    /// BPF object or changing a file outside the spool is a warning. Everything else is critical.
     pub(super) fn priority(&self) -> Priority {
         match self {
             Self::Signal {

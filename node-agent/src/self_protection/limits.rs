@@ -6,7 +6,8 @@ use std::path::Path;
 use procfs::process::{LimitValue, Process};
 use serde::{Deserialize, Serialize};
 
-/// CPU time that the threads of the agent can use between two heartbeats.
+/// A run that was this close to its CPU limit at its last heartbeat has probably reached the limit:
+/// its threads can use this much CPU time between two heartbeats.
 const CPU_MARGIN_SECONDS: u64 = 8;
 
 /// cgroup v1 shows the absence of a memory limit as a number near 2^63, so values from this one

@@ -127,14 +127,16 @@ impl Monitor {
             }
         };
 
-        // The pinned map outlives the agent, so it has the signal that ended the previous run.
-        // Several agents can run on one machine, so its name includes the state directory's ID.
+        // A BPF map records the last signal to the agent. It is pinned in the BPF file system, so
+        // it outlives the agent and shows what ended the previous run. Its name includes the ID of
+        // the state directory, because several agents can run on one machine.
         let pinned =
             Path::new(BPF_FILE_SYSTEM).join(format!("tiercel_agent_{}", marker.directory_id()));
         let boot_offset_ns = now.0.saturating_sub(boot_ns());
         let signal = pinned_signal(&pinned).and_then(|event| self.incident(&event, boot_offset_ns));
 
         self.marker = Some(marker);
+        // The map of this run takes the place of the previous run's.
         drop(fs::remove_file(&pinned));
         match self.programs.pin_last_signal(&pinned) {
             Ok(()) => self.pinned_signal = Some(pinned),

@@ -136,8 +136,8 @@ fn modified_at(file: &File) -> io::Result<Timestamp> {
 }
 
 impl UncleanShutdown {
-    /// Returns an alert with the time without monitoring. `last_signal` is the last signal that the
-    /// earlier run received.
+    /// Returns the alert about the unclean shutdown, which says for how long the host was not
+    /// monitored. `last_signal` is the last signal that the earlier run received.
     pub(super) fn alert(
         &self,
         last_signal: Option<&Incident>,

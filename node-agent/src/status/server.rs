@@ -172,8 +172,9 @@ fn router(options: &WebserverOptions, status: Status) -> Router {
         routes.push(("/metrics", get(handler)));
     }
 
-    // The path of the liveness probe can be any text, even that of another route. The router would
-    // reject some of these texts as patterns, so the fallback compares it.
+    // The path of the liveness probe is configurable, and replaces a route with the same path. It
+    // is served by the fallback handler, because the router would reject some paths as invalid
+    // patterns.
     let mut router = Router::new();
     for (path, handler) in routes {
         if path != options.health_path {

@@ -34,8 +34,8 @@ const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the states of the components are compared with those in the last heartbeat.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// After this time, the connection repeats the last heartbeat. The worker sends a heartbeat every
-/// 10 s, so it must be waiting for its disk.
+/// After this time without a new heartbeat, the connection repeats the last one. The worker
+/// normally provides one every 10 s, so a longer gap means that it is blocked on the disk.
 const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// Opens one connection after the other.
@@ -125,8 +125,9 @@ impl Connection {
         address: &str,
         requests: mpsc::Receiver<v1::ForwardRequest>,
     ) -> Result<Streaming<v1::ForwardResponse>, String> {
-        // The flag is cleared, so that after a failed join the next attempt tries the files as they
-        // are: `tiercel-agent join` may have replaced the certificate.
+        // A revoked certificate makes `credentials` join the cluster again. The flag is cleared, so
+        // that after a failed join the next attempt uses the certificate on disk: `tiercel-agent
+        // join` may have replaced it meanwhile.
         let is_revoked = std::mem::take(&mut self.is_revoked);
         let credentials = self.credentials(is_revoked).await;
         let tls = ClientTls::new(credentials.map_err(|error| Chain(&*error).to_string())?);
@@ -157,17 +158,17 @@ impl Connection {
         mut responses: Streaming<v1::ForwardResponse>,
     ) -> String {
         let mut last_heartbeat = None;
-        let mut checks = tokio::time::interval(HEALTH_INTERVAL);
-        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut health_checks = tokio::time::interval(HEALTH_INTERVAL);
+        health_checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
         loop {
             tokio::select! {
-                _ = checks.tick() => if let Some(request) = last_heartbeat.as_mut().and_then(repeat_heartbeat) {
+                _ = health_checks.tick() => if let Some(request) = last_heartbeat.as_mut().and_then(repeat_heartbeat) {
                     // If the queue is full, a later heartbeat gets through.
                     requests.try_send(request).unwrap_or_default();
                 },
                 command = self.inbox.recv() => match command {
-                    Some(ConnectionCommand::Request { attempt: of, mut request }) if of == attempt => {
+                    Some(ConnectionCommand::Request { attempt: target, mut request }) if target == attempt => {
                         if let Some(v1::forward_request::Kind::Heartbeat(heartbeat)) = &mut request.kind {
                             heartbeat.components = problems();
                             last_heartbeat = Some((Instant::now(), heartbeat.clone()));
@@ -176,10 +177,10 @@ impl Connection {
                             return "connection was closed".to_owned();
                         }
                     }
-                    Some(ConnectionCommand::Disconnect { attempt: of }) if of == attempt => {
+                    Some(ConnectionCommand::Disconnect { attempt: target }) if target == attempt => {
                         return "closed by the agent".to_owned();
                     }
-                    Some(ConnectionCommand::Goodbye { attempt: of, done }) if of == attempt => {
+                    Some(ConnectionCommand::Goodbye { attempt: target, done }) if target == attempt => {
                         say_goodbye(requests, responses).await;
                         // The caller may have timed out.
                         done.send(()).unwrap_or_default();

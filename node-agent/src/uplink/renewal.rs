@@ -9,8 +9,8 @@ use tiercel_proto::v1::RenewCertificateRequest;
 use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_tls::{ClientTls, Credentials, TlsFiles};
 
-/// A certificate is renewed this long before it expires, which is one day after an aggregator has
-/// issued it. The host can be off, or the renewal can fail, for this long.
+/// A certificate is renewed six days before it expires, that is, one day after it was issued. So
+/// the host can be off, or renewals can fail, for six days.
 const RENEW_BEFORE: Duration = Duration::from_hours(6 * 24);
 
 /// How often the expiration is checked. The interval is short because a host may be on only

@@ -383,13 +383,14 @@ impl StateMachine {
     ) -> Vec<Command> {
         let window = &mut self.lanes[lane.index()];
 
-        // The expected sequence may be out of date if the rejected batch was sent before the last
-        // ack.
+        // The sequence that the cluster expects is ignored if the rejected batch was sent before
+        // the last ack arrived, because it may then be out of date.
         let expected = expected.filter(|_| window.older_than_ack == 0);
         window.older_than_ack = window.older_than_ack.saturating_sub(1);
         window.unanswered = window.unanswered.saturating_sub(1);
 
-        // An empty window means that this batch was sent before the first rejection arrived.
+        // The window is empty if an earlier rejection has already rewound the lane, so nothing is
+        // left to do.
         let Some((oldest, _)) = window.sent.front().copied() else {
             return Vec::new();
         };

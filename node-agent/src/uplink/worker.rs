@@ -471,8 +471,8 @@ impl Worker {
     }
 
     fn command_connection(&mut self, command: ConnectionCommand) {
-        // The windows limit the number of commands below the capacity of the queue. A lost request
-        // would be sent again after the ack timeout.
+        // The queue cannot fill up, because each lane has only a few unacked batches. If a request
+        // were lost all the same, it would be sent again after the ack timeout.
         if let Err(error) = self.connection.try_send(command) {
             tracing::error!(%error, "failed to send a command to the connection");
         }

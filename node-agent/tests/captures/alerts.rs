@@ -19,7 +19,7 @@ fn alerts_are_identical_to_falco() {
         return;
     }
 
-    // The number of alerts of each capture, and each single alert, counts as one comparison.
+    // For each capture, compare the number of alerts, and then each alert with Falco's.
     let rules = falco_rules(&folder);
     let mut score = Score::default();
     for (name, path) in files(&results, ".ndjson") {

@@ -23,24 +23,24 @@ fn events_without_an_alert_allocate_nothing() {
     events
         .iter()
         .for_each(|event| engine.evaluate(event, &mut alerts));
-    let mut allocating: BTreeMap<&str, u64> = BTreeMap::new();
-    let mut quiet = 0;
+    let mut allocations_by_type: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut without_alert = 0;
     for event in &events {
         alerts.clear();
         let before = counting::allocations();
         engine.evaluate(event, &mut alerts);
         let allocations = counting::allocations() - before;
         if alerts.is_empty() {
-            quiet += 1;
+            without_alert += 1;
             if allocations > 0 {
-                *allocating.entry(event.kind.name()).or_default() += allocations;
+                *allocations_by_type.entry(event.kind.name()).or_default() += allocations;
             }
         }
     }
-    println!("allocations: none for {quiet} events without an alert");
-    assert!(quiet > 0, "all events cause alerts");
+    println!("allocations: none for {without_alert} events without an alert");
+    assert!(without_alert > 0, "all events cause alerts");
     assert!(
-        allocating.is_empty(),
-        "allocations by event type: {allocating:?}"
+        allocations_by_type.is_empty(),
+        "allocations by event type: {allocations_by_type:?}"
     );
 }

@@ -17,7 +17,7 @@ const CASES: u32 = 16;
 /// Limit for the uncompressed size, so that debug builds finish in seconds.
 const BYTES_MAX: u64 = 300_000;
 
-/// Number of block ends at which each file is truncated.
+/// Number of truncated variants of each file. Each is cut at the end of a block.
 const CUTS: usize = 10;
 
 #[test]

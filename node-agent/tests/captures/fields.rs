@@ -10,9 +10,9 @@ use tiercel_detection::field::{FieldFlags, FieldRef};
 
 use super::{Score, captures, each_event, engine, files, folder, part};
 
-/// Agreement at the last change. The remaining differences are uninitialised or stale memory that
-/// Falco prints: `proc.exe_ino.ctime_duration_*` without a value, and the data of reads that
-/// returned nothing.
+/// Minimum share of values that must equal Falco's, in parts per million. The known differences
+/// arise where Falco prints uninitialised or stale memory: `proc.exe_ino.ctime_duration_*` without
+/// a value, and the data of reads that returned nothing.
 const FLOOR_PPM: u64 = 993_200;
 
 /// Limit for the values in messages; buffers may be long.
@@ -53,12 +53,12 @@ fn compare(
 ) {
     // The values are read from the alerts of a rule that matches every event and prints all fields.
     let mut engine = engine(&[rule(names)]);
-    let mut compared = 0;
+    let mut compared_events = 0;
     each_event(capture, |event| {
         let Some(expected) = expected.get(&event.number) else {
             return;
         };
-        compared += 1;
+        compared_events += 1;
         let mut alerts = Vec::new();
         engine.evaluate(event, &mut alerts);
         let alert = alerts.first().expect("the rule matches every event");
@@ -87,11 +87,13 @@ fn compare(
             }
         }
     });
+
+    // Each event that Falco has reported must also have been read here.
     score.count(
         name,
-        compared == expected.len(),
+        compared_events == expected.len(),
         || "events".to_owned(),
-        || format!("{compared} instead of {}", expected.len()),
+        || format!("{compared_events} instead of {}", expected.len()),
     );
 }
 
@@ -101,7 +103,7 @@ fn show(value: Option<&Value>) -> String {
     })
 }
 
-/// Sorts lists, whose order in Falco is that of a hash table.
+/// Sorts the items of a list, because Falco prints them in the arbitrary order of a hash table.
 fn normalize(value: &Value) -> Value {
     let Value::Array(items) = value else {
         return value.clone();
@@ -124,7 +126,8 @@ fn rule(names: &BTreeSet<&String>) -> RuleFile {
     }
 }
 
-/// Falco outputs only the type of networks, which are meant for conditions.
+/// Returns whether a field can be used in an output. Network fields are only for conditions: Falco
+/// prints their type instead of a value.
 fn is_printable(name: &str) -> bool {
     FieldRef::parse(name).is_ok_and(|field| !field.field().flags.has(FieldFlags::FILTER_ONLY))
 }

@@ -8,9 +8,10 @@ use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
 use super::{Score, captures, each_event, engine, folder, part};
 
-/// Agreement at the last change. The remaining differences: Falco does not match generic events of
-/// old captures by the name of their system call if it has a type of its own by now, and one
-/// capture has cgroups that end with line feeds.
+/// Minimum share of results that must equal Falco's, in parts per million. There are two known
+/// differences. First, old captures store some system calls as generic events; Falco does not match
+/// these by name if the call now has its own event type. Second, one capture has cgroups that end
+/// with line feeds.
 const FLOOR_PPM: u64 = 998_900;
 
 #[derive(Deserialize)]
@@ -65,16 +66,17 @@ fn filters_match_the_same_events_as_falco() {
         );
     }
 
-    // Each remaining filter becomes a rule whose name is its index, and must match the same events.
+    // Each filter that loads must match the same events as in Falco. To test that, it becomes a
+    // rule that is named after its index in `filters`.
     let rules = rules(&filters);
     for (name, path) in captures(&folder) {
         let mut engine = engine(std::slice::from_ref(&rules));
-        let mut matched: BTreeMap<usize, Vec<u64>> = BTreeMap::new();
+        let mut event_numbers_by_filter: BTreeMap<usize, Vec<u64>> = BTreeMap::new();
         let mut alerts = Vec::new();
         each_event(&path, |event| {
             engine.evaluate(event, &mut alerts);
             for alert in alerts.drain(..) {
-                matched
+                event_numbers_by_filter
                     .entry(alert.rule.parse().unwrap())
                     .or_default()
                     .push(event.number);
@@ -87,15 +89,18 @@ fn filters_match_the_same_events_as_falco() {
             let Some((_, expected)) = expected else {
                 continue;
             };
-            let found = matched.get(&index).map(Vec::as_slice).unwrap_or_default();
+            let found = event_numbers_by_filter
+                .get(&index)
+                .map(Vec::as_slice)
+                .unwrap_or_default();
             score.count(
                 &name,
                 same(found, expected),
                 || filter.to_string(),
                 || {
-                    let first = &found[..found.len().min(5)];
+                    let first_five = &found[..found.len().min(5)];
                     format!(
-                        "{} {first:?} instead of {} {:?}",
+                        "{} {first_five:?} instead of {} {:?}",
                         found.len(),
                         expected.n,
                         expected.first

@@ -15,9 +15,8 @@ struct Counts {
     filtered: u64,
 }
 
-/// Asserts for all captures that the kernel filters of the rules let every event with an alert
-/// pass. Returns, by event type, how many events the rules use and how many of these are filtered
-/// out.
+/// Asserts that the kernel filters derived from `rules` discard no event that causes an alert, in
+/// any capture. Returns the total and filtered counts of each event type that the rules use.
 fn assert_no_alert_is_filtered(rules: &[RuleFile]) -> BTreeMap<&'static str, Counts> {
     let mut kinds: BTreeMap<&'static str, Counts> = BTreeMap::new();
     let Some(folder) = folder() else { return kinds };

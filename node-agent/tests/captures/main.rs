@@ -37,7 +37,7 @@ use tiercel_scap::file::{Reader, ScapError};
 #[global_allocator]
 static ALLOCATOR: counting::Counting = counting::Counting;
 
-/// Number of captures of `make compat-data`, for which the limits of the tests are valid.
+/// Number of captures that `make compat-data` provides. The minimum scores apply only to this set.
 const DEFAULT_CAPTURES: usize = 22;
 
 /// Number of differences in a report, most frequent first.
@@ -83,8 +83,8 @@ fn files(folder: &Path, ending: &str) -> BTreeMap<String, PathBuf> {
     paths.filter_map(named).collect()
 }
 
-/// Returns the captures by the name that their results have: the relative path with `_` instead of
-/// `/`.
+/// Returns all `.scap` files below `folder` by name. A name is the relative path without the
+/// extension and with `_` instead of `/`, as in the file names of Falco's results.
 fn captures(folder: &Path) -> BTreeMap<String, PathBuf> {
     let mut found = BTreeMap::new();
     let mut pending = vec![folder.to_owned()];
@@ -155,6 +155,7 @@ struct Score {
     total: u64,
     /// Equal and total results by capture.
     captures: BTreeMap<String, (u64, u64)>,
+    /// The count and the first example of each kind of difference.
     kinds: BTreeMap<String, (u64, String)>,
 }
 
@@ -199,29 +200,30 @@ impl Score {
             println!("  {capture}: agreed {agreed} of {total}");
         }
 
-        let mut kinds: Vec<_> = self.kinds.iter().collect();
-        kinds.sort_by_key(|(_, (count, _))| std::cmp::Reverse(*count));
+        let mut differences: Vec<_> = self.kinds.iter().collect();
+        differences.sort_by_key(|(_, (count, _))| std::cmp::Reverse(*count));
         let listed = if std::env::var_os("TIERCEL_COMPAT_ALL").is_some() {
             usize::MAX
         } else {
             LISTED_MAX
         };
-        for (kind, (count, example)) in kinds.iter().take(listed) {
+        for (kind, (count, example)) in differences.iter().take(listed) {
             println!("  {count:>7} {kind}: {example}");
         }
-        if kinds.len() > listed {
+        if differences.len() > listed {
             println!(
                 "  and {} more; TIERCEL_COMPAT_ALL=1 lists all",
-                kinds.len() - listed
+                differences.len() - listed
             );
         }
 
         assert!(self.total > 0, "{what}: nothing was compared");
-        let reached = self.agreed * 1_000_000 / self.total;
-        let is_default = folder().is_some_and(|folder| captures(&folder).len() == DEFAULT_CAPTURES);
+        let agreed_ppm = self.agreed * 1_000_000 / self.total;
+        let is_default_set =
+            folder().is_some_and(|folder| captures(&folder).len() == DEFAULT_CAPTURES);
         assert!(
-            !is_default || reached >= floor_ppm,
-            "{what}: {reached} ppm agree, expected at least {floor_ppm}"
+            !is_default_set || agreed_ppm >= floor_ppm,
+            "{what}: {agreed_ppm} ppm agree, expected at least {floor_ppm}"
         );
     }
 }

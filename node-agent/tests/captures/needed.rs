@@ -1,4 +1,4 @@
-//! Events contain every field that a rule reads, although the others may be left out.
+//! Events may omit fields that no rule reads, but must contain every field that a rule does read.
 
 use std::path::Path;
 
@@ -10,8 +10,8 @@ use tiercel_scap::file::Reader;
 
 use super::{engine, folder, part};
 
-/// Returns the alerts of a rule that prints the field: for complete events, and for those that are
-/// limited to the rule.
+/// Evaluates a rule that prints `field`, and returns two lists of alerts: one from complete events,
+/// and one from events with only the fields that the rule needs.
 fn alerts(capture: &Path, field: &str) -> [Vec<Alert>; 2] {
     let text = format!(
         "- {{rule: r, desc: d, priority: INFO, condition: evt.type = open, output: '%{field}'}}"
@@ -39,7 +39,7 @@ fn fields_have_the_same_values_if_events_are_limited_to_the_rules() {
     let Some(capture) = folder().and_then(|folder| part(&folder, "falco/cat_write.scap")) else {
         return;
     };
-    // It is only usable in `by`.
+    // `proc.akey` is skipped, because it is valid only in the `by` list of a correlation.
     let ids = FieldId::all().filter(|id| *id != FieldId::ProcAkey);
     let names = ids
         .map(|id| id.field().name)

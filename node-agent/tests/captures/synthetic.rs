@@ -44,7 +44,31 @@ fn host(threads: &[(i64, i64, i64)]) -> Capture {
     Capture::new().block(0x7777, b"later").block(0x215, &list)
 }
 
-/// Appends an event in the current layout.
+/// Creates a capture with one running process, which has one thread and no parent.
+fn host_with_process(pid: i64) -> Capture {
+    host(&[(pid, pid, 0)])
+}
+
+/// Returns the parameters of a `procexit` event. `reaper` is the new parent of the children of the
+/// exiting process, or 0 if it is unknown.
+fn exit_parameters(reaper: i64) -> [Vec<u8>; 5] {
+    [wide(0), wide(0), vec![0], vec![0], wide(reaper)]
+}
+
+/// Returns the parameters of the clone event with which process 9, a child of process 7, starts in
+/// a Docker container.
+fn clone_in_container(container_id: &str) -> Vec<Vec<u8>> {
+    const IN_PID_NAMESPACE: u32 = 1 << 29;
+    const CGROUPS_INDEX: usize = 14;
+    const VIRTUAL_TID_INDEX: usize = 18;
+
+    let mut parameters = clone(0, 9, 7, IN_PID_NAMESPACE);
+    parameters[CGROUPS_INDEX] = text(&format!("cpuset=/docker/{container_id}"));
+    parameters[VIRTUAL_TID_INDEX] = wide(1);
+    parameters
+}
+
+/// Appends an event of type `code` by thread `tid`, in the current layout. `at` is in seconds.
 fn then(capture: Capture, at: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> Capture {
     capture.event(Layout::Second, at, tid, code, values)
 }
@@ -166,9 +190,10 @@ fn all_versions_of_the_process_list_are_read() {
             panic!("{version}: {}", metadata.processes.len())
         };
 
-        // Returns `value` if this version has the field, which was added in version `first`.
-        let since =
-            |first: u8, value: i64, default: i64| if version >= first { value } else { default };
+        // Returns `value` if this version has the field, and otherwise `default`.
+        let since = |added_in: u8, value: i64, default: i64| {
+            if version >= added_in { value } else { default }
+        };
         assert_eq!(
             (second.tid, second.pid, second.ptid),
             (8, 8, 7),
@@ -205,9 +230,9 @@ fn all_versions_of_the_process_list_are_read() {
         assert_eq!(first.sid, since(6, 11, -1), "{version}");
         assert_eq!(first.exe_path.is_empty(), version < 7, "{version}");
         assert_eq!(first.vpgid, since(8, 12, -1), "{version}");
-        let tail = (i64::from(first.login_uid), i64::from(first.tty), first.pgid);
+        let added_in_9 = (i64::from(first.login_uid), i64::from(first.tty), first.pgid);
         assert_eq!(
-            tail,
+            added_in_9,
             (
                 since(9, 1000, u32::MAX.into()),
                 since(9, 34_816, 0),
@@ -243,7 +268,7 @@ fn all_versions_of_the_process_list_are_read() {
 fn both_descriptor_lists_are_read() {
     // An entry has the descriptor, the inode, the type (16 is a file, 7 a pipe) and data of that
     // type.
-    let entry = [
+    let file = [
         wide(3),
         wide(42),
         vec![16],
@@ -252,7 +277,7 @@ fn both_descriptor_lists_are_read() {
     ]
     .concat();
     let pipe = [wide(4), wide(43), vec![7], counted(b"pipe:[43]")].concat();
-    let sized = |entry: &[u8]| {
+    let with_length = |entry: &[u8]| {
         [
             word(u32::try_from(entry.len() + 4).unwrap()),
             entry.to_vec(),
@@ -260,21 +285,26 @@ fn both_descriptor_lists_are_read() {
         .concat()
     };
     // Entries of unknown type are skipped by their length.
-    let later = [wide(5), wide(44), vec![99], b"anything".to_vec()].concat();
-    let with_device = [entry.clone(), word(0x0803)].concat();
+    let unknown_type = [wide(5), wide(44), vec![99], b"anything".to_vec()].concat();
+    let file_with_device = [file.clone(), word(0x0803)].concat();
 
     // The first two block types have the old format. In the new format, 0x218, each entry begins
     // with its length, and a file also has its device.
     for (kind, entries) in [
-        (0x203, [entry.clone(), pipe.clone()].concat()),
-        (0x8001_abcd, [entry.clone(), pipe.clone()].concat()),
+        (0x203, [file.clone(), pipe.clone()].concat()),
+        (0x8001_abcd, [file.clone(), pipe.clone()].concat()),
         (
             0x218,
-            [sized(&with_device), sized(&pipe), sized(&later)].concat(),
+            [
+                with_length(&file_with_device),
+                with_length(&pipe),
+                with_length(&unknown_type),
+            ]
+            .concat(),
         ),
     ] {
         // The list belongs to thread 7, which then reads descriptors 3 and 4.
-        let capture = host(&[(7, 7, 0)]).block(kind, &[wide(7), entries].concat());
+        let capture = host_with_process(7).block(kind, &[wide(7), entries].concat());
         let capture = read(read(capture, 7, 3), 7, 4);
         let device = if kind == 0x218 { "803" } else { "0" };
         let expected = [
@@ -301,7 +331,7 @@ fn all_event_layouts_are_read() {
             word(5),
             wide(6),
         ];
-        let capture = host(&[(7, 7, 0)]).event(layout, 1, 7, OPEN, &values);
+        let capture = host_with_process(7).event(layout, 1, 7, OPEN, &values);
         check(
             capture,
             &["evt.type", "fd.name", "fd.ino", "proc.name"],
@@ -320,13 +350,13 @@ fn state_only_events_are_numbered_but_not_evaluated() {
         word(0),
         wide(0),
     ];
-    let capture = host(&[(7, 7, 0)]).flagged(1, 1, 7, OPEN, &values);
+    let capture = host_with_process(7).flagged(1, 1, 7, OPEN, &values);
     check(
         read(capture, 7, 5),
         &["evt.num", "evt.type", "fd.name"],
         &["2 read /etc/shadow"],
     );
-    let capture = host(&[(7, 7, 0)]).flagged(0, 1, 7, OPEN, &values);
+    let capture = host_with_process(7).flagged(0, 1, 7, OPEN, &values);
     check(
         capture,
         &["evt.num", "evt.type", "fd.name"],
@@ -336,7 +366,7 @@ fn state_only_events_are_numbered_but_not_evaluated() {
 
 #[test]
 fn a_second_capture_in_a_file_resets_the_state() {
-    let first = open(host(&[(7, 7, 0)]), 7, 5, "/etc/shadow");
+    let first = open(host_with_process(7), 7, 5, "/etc/shadow");
     let second = read(host(&[(9, 9, 0)]), 9, 5);
     let again = read(second, 7, 5);
     let expected = ["open /etc/shadow cat", "read - cat", "read - <NA>"];
@@ -349,7 +379,7 @@ fn a_second_capture_in_a_file_resets_the_state() {
 
 #[test]
 fn enter_events_belong_to_one_exit_event() {
-    let capture = host(&[(7, 7, 0)]).event(Layout::First, 1, 7, CLOSE - 1, &[wide(3)]);
+    let capture = host_with_process(7).event(Layout::First, 1, 7, CLOSE - 1, &[wide(3)]);
     let capture = capture.event(Layout::First, 1, 7, CLOSE, &[wide(0)]);
     let capture = capture.event(Layout::First, 2, 7, CLOSE, &[wide(0)]);
     check(
@@ -362,7 +392,7 @@ fn enter_events_belong_to_one_exit_event() {
 #[test]
 fn vfork_children_are_created_by_their_own_event() {
     const VFORK: u32 = 1 << 27;
-    let capture = then(host(&[(7, 7, 0)]), 1, 7, CLONE, &clone(8, 7, 0, VFORK));
+    let capture = then(host_with_process(7), 1, 7, CLONE, &clone(8, 7, 0, VFORK));
     let capture = then(capture, 1, 8, CLONE, &clone(0, 8, 7, VFORK));
     let capture = then(capture, 2, 7, CLONE, &clone(9, 7, 0, 0));
     let capture = read(read(capture, 9, 3), 10, 3);
@@ -382,21 +412,14 @@ fn unknown_parents_are_omitted() {
 
 #[test]
 fn threads_keep_the_descriptors_after_the_main_thread_exited() {
-    // Process 7 opens descriptor 3 and starts thread 8. Parameter 4 of the clone is the process ID.
+    // Process 7 opens descriptor 3 and starts thread 8.
     let clone_thread = 1 << 13;
-    let thread = clone(0, 8, 1, clone_thread);
-    let thread = [&thread[..4], &[wide(7)][..], &thread[5..]].concat();
-    let capture = open(host(&[(7, 7, 0)]), 7, 3, "/etc/hosts");
+    let pid_index = 4;
+    let mut thread = clone(0, 8, 1, clone_thread);
+    thread[pid_index] = wide(7);
+    let capture = open(host_with_process(7), 7, 3, "/etc/hosts");
     let capture = then(capture, 1, 8, CLONE, &thread);
-    let exit = |capture, tid| {
-        then(
-            capture,
-            3,
-            tid,
-            PROCEXIT,
-            &[wide(0), wide(0), vec![0], vec![0], wide(0)],
-        )
-    };
+    let exit = |capture, tid| then(capture, 3, tid, PROCEXIT, &exit_parameters(0));
 
     // After the main thread has exited, thread 8 still reads the file. After thread 8 has exited
     // too, a read finds neither the descriptor nor the process.
@@ -417,19 +440,11 @@ fn threads_keep_the_descriptors_after_the_main_thread_exited() {
 fn orphans_are_reparented_to_the_nearest_subreaper() {
     const SET_CHILD_SUBREAPER: u32 = 36;
 
-    // The chain of parents is 1, 7, 8, 9. Process 8 exits, and its event names the new parent of
-    // its children as `reaper`, or 0 if that is unknown. Process 7 can make itself a subreaper.
+    // Process 1 is the parent of 7, 7 of 8, and 8 of 9. When process 8 exits, process 9 is an
+    // orphan.
     let family = || host(&[(1, 1, 0), (7, 7, 1), (8, 8, 7), (9, 9, 8)]);
-    let exit = |capture, reaper| {
-        then(
-            capture,
-            3,
-            8,
-            PROCEXIT,
-            &[wide(0), wide(0), vec![0], vec![0], wide(reaper)],
-        )
-    };
-    let with_subreaper = |capture| {
+    let exit_of_8 = |capture, reaper| then(capture, 3, 8, PROCEXIT, &exit_parameters(reaper));
+    let with_subreaper_7 = |capture| {
         then(
             capture,
             1,
@@ -439,16 +454,16 @@ fn orphans_are_reparented_to_the_nearest_subreaper() {
         )
     };
 
-    // The `read` line has the new parent of process 9: init without a subreaper, else the
-    // subreaper, unless the exit event names another process.
+    // The `read` line shows the new parent of process 9. By default that is process 1. A subreaper
+    // takes precedence, and a reaper named in the exit event takes precedence over both.
     for (capture, expected) in [
-        (exit(family(), 0), vec!["procexit 7", "read 1"]),
+        (exit_of_8(family(), 0), vec!["procexit 7", "read 1"]),
         (
-            exit(with_subreaper(family()), 0),
+            exit_of_8(with_subreaper_7(family()), 0),
             vec!["prctl 1", "procexit 7", "read 7"],
         ),
         (
-            exit(with_subreaper(family()), 1),
+            exit_of_8(with_subreaper_7(family()), 1),
             vec!["prctl 1", "procexit 7", "read 1"],
         ),
     ] {
@@ -458,7 +473,7 @@ fn orphans_are_reparented_to_the_nearest_subreaper() {
 
 #[test]
 fn bound_datagram_sockets_are_named_by_their_latest_peer() {
-    let capture = host(&[(7, 7, 0)]);
+    let capture = host_with_process(7);
     let capture = then(capture, 1, 7, SOCKET, &[wide(3), word(2), word(2), word(0)]);
     let address = [vec![2], ipv4([0; 4], 53)].concat();
     let capture = then(capture, 1, 7, BIND, &[wide(0), address, wide(3)]);
@@ -482,7 +497,7 @@ fn connections_between_mapped_addresses_are_ipv4() {
     // of `source` to port 80 of the mapped address 10.0.0.9.
     let connect = |source: Vec<u8>| {
         let capture = then(
-            host(&[(7, 7, 0)]),
+            host_with_process(7),
             1,
             7,
             SOCKET,
@@ -526,7 +541,7 @@ fn creat_reports_the_overlay_layer() {
             wide(6),
             flags.to_le_bytes().to_vec(),
         ];
-        let capture = then(host(&[(7, 7, 0)]), 1, 7, CREAT, &values);
+        let capture = then(host_with_process(7), 1, 7, CREAT, &values);
         check(
             capture,
             &["fd.is_upper_layer", "fd.is_lower_layer"],
@@ -548,7 +563,7 @@ fn older_execs_take_the_path_from_the_enter_event() {
     const AT_FDCWD: i64 = -100;
     const AT_EMPTY_PATH: u32 = 1;
     let run = |fd: i64, name: &str, flags: u32| {
-        let capture = open(host(&[(7, 7, 0)]), 7, 5, "/opt/tools");
+        let capture = open(host_with_process(7), 7, 5, "/opt/tools");
         let capture = then(
             capture,
             1,
@@ -571,7 +586,7 @@ fn older_execs_take_the_path_from_the_enter_event() {
 
 #[test]
 fn attributes_that_an_older_execve_lacks_are_kept() {
-    let entry = then(host(&[(7, 7, 0)]), 1, 7, EXECVE - 1, &[text("/bin/bash")]);
+    let entry = then(host_with_process(7), 1, 7, EXECVE - 1, &[text("/bin/bash")]);
     let capture = then(entry, 1, 7, EXECVE, &executed());
     let fields = [
         "proc.exepath",
@@ -612,7 +627,7 @@ fn large_container_events_are_read() {
     let document = serde_json::json!({"container": {
         "type": 0, "id": &id[..12], "name": "web", "image": "nginx:1", "labels": {"long": label},
     }});
-    let capture = read(host(&[(7, 7, 0)]), 7, 3);
+    let capture = read(host_with_process(7), 7, 3);
     let capture = capture.event(
         Layout::Large,
         1,
@@ -621,11 +636,7 @@ fn large_container_events_are_read() {
         &[text(&document.to_string())],
     );
 
-    // Process 9 starts in the container: it is in a PID namespace (the flag), and parameters 14 and
-    // 18 of its clone are its cgroups and its thread ID in that namespace.
-    let mut inside = clone(0, 9, 7, 1 << 29);
-    inside[14] = text(&format!("cpuset=/docker/{id}"));
-    inside[18] = wide(1);
+    let inside = clone_in_container(id);
     let capture = then(capture, 2, 9, CLONE, &inside);
     let expected = [
         "read host host",
@@ -665,12 +676,9 @@ fn loopback_addresses_are_local_in_a_container() {
     let document =
         serde_json::json!({"container": {"type": 0, "id": &id[..12], "ip": "172.17.0.2"}});
 
-    // Process 9 starts in the container: it is in a PID namespace (the flag), and parameters 14 and
-    // 18 of its clone are its cgroups and its thread ID in that namespace. It creates a TCP socket.
-    let mut inside = clone(0, 9, 7, 1 << 29);
-    inside[14] = text(&format!("cpuset=/docker/{}", &id[..64]));
-    inside[18] = wide(1);
-    let start = host(&[(7, 7, 0)]).event(
+    // The container appears, and process 9 starts in it and creates a TCP socket.
+    let inside = clone_in_container(&id[..64]);
+    let start = host_with_process(7).event(
         Layout::Large,
         1,
         -1,
@@ -711,7 +719,7 @@ fn loopback_addresses_are_local_in_a_container() {
 #[test]
 fn descriptions_of_containers_and_accounts_create_no_process() {
     let capture =
-        read(host(&[(7, 7, 0)]), 7, 3).event(Layout::Large, 3, 0, CONTAINER, &[text("{}")]);
+        read(host_with_process(7), 7, 3).event(Layout::Large, 3, 0, CONTAINER, &[text("{}")]);
     let capture = then(
         capture,
         4,
@@ -731,7 +739,7 @@ fn calls_relative_to_a_directory_have_its_descriptor() {
     // Process 7 opens `/srv` as descriptor 3. It then makes four calls relative to that descriptor,
     // or relative to the working directory (-100, `AT_FDCWD`), which has no `fd.name`.
     for (fd, expected) in [(3, "3 /srv"), (-100, "-100 -")] {
-        let mut capture = open(host(&[(7, 7, 0)]), 7, 3, "/srv");
+        let mut capture = open(host_with_process(7), 7, 3, "/srv");
         for code in [MKDIRAT, UNLINKAT, FCHMODAT] {
             capture = then(
                 capture,
@@ -793,7 +801,13 @@ fn udp_socket_from_before_the_capture_gets_its_role_from_its_first_use() {
         ),
     ] {
         check(
-            then(host(&[(7, 7, 0)]).block(0x203, &bound), 1, 7, code, &values),
+            then(
+                host_with_process(7).block(0x203, &bound),
+                1,
+                7,
+                code,
+                &values,
+            ),
             &["fd.sport"],
             &[server_port],
         );
@@ -811,7 +825,7 @@ fn socket_without_an_address_has_the_unspecified_one() {
             &[wide(3), word(family), word(1), word(0)],
         )
     };
-    let capture = [1, 2, 10].into_iter().fold(host(&[(7, 7, 0)]), socket);
+    let capture = [1, 2, 10].into_iter().fold(host_with_process(7), socket);
     for (condition, expected) in [
         ("fd.ip != 2001:db8::1", &["ipv4", "ipv6"][..]),
         ("fd.net != 10.0.0.0/8", &["ipv4", "ipv6"]),

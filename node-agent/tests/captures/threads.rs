@@ -116,7 +116,8 @@ fn alerts_do_not_depend_on_threads_or_batches() {
     );
 }
 
-/// They follow the alerts of the rules for the same batch, so they are compared alone.
+/// Correlations are tested without other rules. Within a batch, their alerts come after those of
+/// plain rules, so the order of a mix would depend on the batch lengths.
 #[test]
 fn alerts_of_correlations_do_not_depend_on_threads_or_batches() {
     let Some(folder) = folder() else { return };

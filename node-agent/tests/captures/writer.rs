@@ -4,7 +4,7 @@
 pub(crate) const PROCESSES: [u32; 9] = [
     0x202, 0x207, 0x209, 0x210, 0x211, 0x212, 0x213, 0x214, 0x215,
 ];
-/// Types of the first three versions before they were registered.
+/// Provisional block types that versions 1 to 3 of the process list had before registration.
 pub(crate) const PROCESSES_EARLY: [u32; 3] = [0x8000_abcd, 0x8013_abcd, 0x8014_abcd];
 
 /// Events whose parameters may exceed 64 KiB.
@@ -12,11 +12,11 @@ const LARGE: [u16; 3] = [322, 324, 402];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
-    /// Without the number of parameters.
+    /// The event header has no parameter count.
     First,
-    /// With the number of parameters.
+    /// The event header has a parameter count.
     Second,
-    /// With 32-bit lengths if the event is in [`LARGE`].
+    /// The parameter lengths have 32 bits if the event type is in [`LARGE`].
     Large,
 }
 
@@ -151,8 +151,14 @@ pub(crate) fn word(number: u32) -> Vec<u8> {
 /// Returns an entry of the process list in this version of the format. Most fields have an
 /// arbitrary but distinct number, so that a test notices if the reader confuses two fields.
 pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
-    // Returns the bytes only if this version has the field, which was added in version `first`.
-    let since = |first: u8, bytes: Vec<u8>| if version >= first { bytes } else { Vec::new() };
+    // Returns the bytes only if this version has the field.
+    let since = |added_in: u8, bytes: Vec<u8>| {
+        if version >= added_in {
+            bytes
+        } else {
+            Vec::new()
+        }
+    };
     let words = |numbers: &[u32]| {
         numbers
             .iter()
@@ -167,17 +173,17 @@ pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
     };
     let body = [
         wides(&[tid, pid, ptid]),
-        since(6, wide(11)),
-        since(8, wide(12)),
+        since(6, wide(11)), // session ID
+        since(8, wide(12)), // virtual process group ID
         counted(b"cat"),
         counted(b"/bin/cat"),
         since(7, counted(b"/usr/bin/cat")),
         counted(b"-n\0/etc/passwd\0"),
         counted(b"/root"),
-        wide(1024),
-        words(&[0, 500, 501]),
-        since(2, words(&[21, 22, 23])),
-        since(2, wides(&[24, 25])),
+        wide(1024),                     // descriptor limit
+        words(&[0, 500, 501]),          // flags, user ID, group ID
+        since(2, words(&[21, 22, 23])), // memory in KiB
+        since(2, wides(&[24, 25])),     // page faults
         since(3, counted(b"HOME=/root\0TERM=xterm\0")),
         since(4, wides(&[tid, pid])),
         since(4, counted(b"cpuset=/\0")),
@@ -186,9 +192,9 @@ pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
             9,
             [
                 wide(31),
-                words(&[34_816, 1000]),
+                words(&[34_816, 1000]), // terminal, login user ID
                 vec![1],
-                wides(&[41, 42, 43]),
+                wides(&[41, 42, 43]), // capabilities
                 vec![0],
             ]
             .concat(),
@@ -196,9 +202,9 @@ pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
         since(
             9,
             [
-                wides(&[51, 52, 53]),
+                wides(&[51, 52, 53]), // inode of the executable, and its times
                 vec![0, 1],
-                wide(13),
+                wide(13), // process group ID
                 b"later".to_vec(),
             ]
             .concat(),

@@ -24,7 +24,7 @@ fn start(folder: tempfile::TempDir, shell: &mut Shell) -> Agent {
     Agent::launch(Place::Host, folder, shell.process.id(), "", "")
 }
 
-/// Returns the rule and the fields, without the times, which each sensor takes itself.
+/// Returns the rule and the fields of an alert, without the times: they differ between sensors.
 fn without_times(alert: &Value) -> Value {
     let mut fields = alert["output_fields"].as_object().unwrap().clone();
     fields.retain(|name, _| {
@@ -51,8 +51,8 @@ fn replay_has_the_alerts_of_the_live_run() {
         .unwrap();
     agent.wait("the recorder has started", || recording.exists());
 
-    // Each round writes and executes a file, which causes five alerts of the correlation `Pair`.
-    // The `many` files cause one alert of `Many`, so there are six alerts.
+    // Each of the five rounds writes and executes a file, which is one alert of the correlation
+    // `Pair`. The `many` files together cause one alert of `Many`, so there are six alerts.
     shell.run("for i in 1 2 3 4 5; do cp /bin/true new; mv new $i; ./$i; touch many$i; done");
     agent.nth_alert("Pair", 5);
     nix::sys::signal::kill(pid_of(&recorder), nix::sys::signal::Signal::SIGINT).unwrap();

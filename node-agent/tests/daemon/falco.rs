@@ -48,7 +48,7 @@ fn start_falco(folder: tempfile::TempDir, process_tree: u32, more: &str, flags: 
 /// Returns the different lines about privileges in the status files of all threads.
 fn privileges(agent: &Agent) -> BTreeSet<String> {
     let threads = fs::read_dir(format!("/proc/{}/task", agent.pid())).unwrap();
-    // Threads of the start may still be exiting.
+    // Threads that were needed only during startup may still be exiting.
     let status: String = threads
         .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok())
         .collect();
@@ -185,7 +185,7 @@ fn log_rotation_and_new_rules_work_with_the_seccomp_filter() {
     agent.nth_alert("Shadow read", 1);
     fs::rename(agent.path("alerts.jsonl"), agent.path("alerts.1")).unwrap();
     agent.signal(Signal::SIGUSR1);
-    // The file did not exist at the start.
+    // Create a rule file that was missing when the agent started.
     fs::write(
         agent.path("more.yaml"),
         rule("Directory", "evt.type = chdir", "%evt.args"),
@@ -220,7 +220,7 @@ fn sighup_applies_the_settings_of_rules_and_names_the_other_changes() {
     );
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 1);
 
-    // A setting for rules takes effect. The changed output is only named in the log.
+    // A changed rule setting takes effect. A changed output does not, and is only logged.
     reload("rules: [{disable: {tag: host}}]\nstdout_output: {enabled: true}");
     agent.nth_alert("Tiercel internal: rules changed", 1);
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 0);

@@ -3,7 +3,7 @@
 use super::rules::rule;
 use super::*;
 
-/// So that the first events wait for names on a busy machine too.
+/// A long metadata timeout, so that even on a busy machine, events wait for their user names.
 const PATIENT: &str = "containers: {metadata_timeout: 10s}";
 
 /// Returns a directory with rules that print names.
@@ -67,8 +67,8 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
             ))
         };
 
-        // The rule `Names` prints `<USER GROUP HOME>`, and `Argument` the user that a setuid sets.
-        // `check_names` checks the output of the rule's alert with the given number.
+        // The rule `Names` prints `<USER GROUP HOME>`. The rule `Argument` prints the target user
+        // of a setuid call.
         run_as(61_234, 61_235);
         check_names(&agent, "Names", 1, "<alice.ldap domain users /home/alice>");
         check_names(&agent, "Argument", 1, " alice.ldap >");
@@ -103,11 +103,12 @@ fn ids_in_failed_calls_are_not_looked_up() {
     }
     let mut shell = Shell::start();
     let agent = Agent::start_in(with_rules(), shell.process.id(), PATIENT);
-    // The chart reaches `getent` only through the root directory of init, which the kernel hides if
-    // init has more capabilities.
+    // In the Helm chart's container, the agent runs the host's `getent` through `/proc/1/root`. The
+    // kernel denies that access if init has more capabilities than the agent.
     let has_getent = agent.place != Place::Chart || Path::new("/proc/1/root/bin/getent").exists();
-    // The lookup of an unknown user has the first of these results, and never the second.
-    let (result, other) = if has_getent {
+
+    // Without `getent`, the lookup of an unknown user fails.
+    let (expected_result, wrong_result) = if has_getent {
         ("unknown", "failed")
     } else {
         ("failed", "unknown")
@@ -125,8 +126,12 @@ fn ids_in_failed_calls_are_not_looked_up() {
             "{commands}; setpriv --reuid 6123{number} /bin/true names"
         ));
         agent.nth_alert("Names", number);
-        assert_eq!(count(other), 0, "lookups with the result `{other}`");
-        count(result)
+        assert_eq!(
+            count(wrong_result),
+            0,
+            "lookups with the result `{wrong_result}`"
+        );
+        count(expected_result)
     };
 
     // An unprivileged process fails to switch to 100 different users. These calls cause 100 alerts,
@@ -157,7 +162,7 @@ fn seccomp_filter_permits_reading_the_type_of_a_socket() {
     fs::write(folder.path().join("rules.d/types.yaml"), types).unwrap();
     let agent = Agent::start_in(folder, shell.process.id(), "");
     assert_eq!(agent.metric("tiercel_agent_seccomp_active"), 1);
-    // The process ends with the input of the shell.
+    // This process keeps its descriptors open until the standard input of the shell is closed.
     writeln!(
         shell.process.stdin.as_mut().unwrap(),
         "bash -c 'exec 5<>/dev/udp/127.0.0.1/9 6</dev/full; read'"

@@ -6,9 +6,9 @@ use super::host::START_CONTAINER;
 use super::rules::rule;
 use super::*;
 
-/// Mounts `outer` on top of `inner`. When the server of `inner` is stopped, that of `outer` reads
-/// requests and never answers, so that not even SIGKILL ends their senders. The shell continues in
-/// the new mount namespace.
+/// Mounts the FUSE file system `outer` on top of `inner`, and keeps the shell in the new mount
+/// namespace. When the server of `inner` is stopped, the server of `outer` accepts requests but
+/// never answers. A process that waits for such an answer survives even SIGKILL.
 const MOUNTS: &str = r"
     mkdir -p lower/data inner outer && ln -s data lower/link
     bindfs -f -o attr_timeout=0,entry_timeout=0,suid,dev lower inner >&2 & inner=$!
@@ -88,8 +88,8 @@ fn hung_file_system_does_not_stop_detection_without_the_helper() {
                 .contains("tiercel-helper does not answer")
         });
 
-        // The agent is paused, so that it reads the rename only after stopping `$inner` has made
-        // the file system hang. The alert behind the rename must still arrive.
+        // Pause the agent, so that it sees the rename only when the file system already hangs. The
+        // later read of `/etc/shadow` must still cause an alert.
         agent.signal(Signal::SIGSTOP);
         shell.run("mv link/a link/b; kill -STOP $inner; true </etc/shadow");
         agent.signal(Signal::SIGCONT);
@@ -118,8 +118,8 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
     let scope = shell.process.id();
     let agent = Agent::launch(Place::Host, folder, scope, "", "");
 
-    // The agent is paused, so that it reads the calls only after stopping `$inner` has made the
-    // file system hang. The alert behind the calls must still arrive.
+    // Pause the agent, so that it sees `CALLS` only when the file system already hangs. The later
+    // read of `/etc/shadow` must still cause an alert.
     agent.signal(Signal::SIGSTOP);
     shell.run(&format!(
         "{START_CONTAINER}{CALLS}\nkill -STOP $inner; true </etc/shadow"
@@ -164,7 +164,9 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
         2
     );
 
-    // The next agent finds processes whose working directory, root and program hang.
+    // A new agent starts and detects, although running processes have their working directory, root
+    // and program on the hung file system. When that file system answers again, the lookups
+    // recover.
     let agent = Agent::launch(Place::Host, folder, scope, "", "");
     shell.run("true </etc/shadow");
     agent.nth_alert("Shadow read", 3);
@@ -191,29 +193,30 @@ fn alert_is_marked_if_a_field_that_is_read_on_demand_times_out() {
     fs::write(folder.path().join("rules.d/z.yaml"), count).unwrap();
     let mut shell = Shell::start();
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
-    let fields = |number| agent.nth_alert("Count", number)["output_fields"].clone();
+    let fields_of_alert = |number| agent.nth_alert("Count", number)["output_fields"].clone();
 
     // With running workers, the field has a value and the alert is not marked.
     shell.run("true </etc/hosts");
     assert!(
-        fields(1)["proc.fdopencount"].is_number() && fields(1)["evt.is_incomplete"].is_null(),
+        fields_of_alert(1)["proc.fdopencount"].is_number()
+            && fields_of_alert(1)["evt.is_incomplete"].is_null(),
         "{}",
-        fields(1)
+        fields_of_alert(1)
     );
 
     // Each round causes one alert with running workers and one with stopped workers. The second
     // alert must be marked exactly if it lacks the field. Up to ten rounds are needed, because the
     // periodic lookup of accounts can take the stopped worker, and a new worker then reads the
     // field in time.
-    let find = format!(
+    let find_workers = format!(
         "workers=$(pgrep -P $(pgrep -P {} tiercel-helper) tiercel-files)",
         agent.pid()
     );
     let mut alerts = (1..=10).map(|round| {
-        shell.run(&format!("{find}; sleep 1; true </etc/hosts"));
-        fields(2 * round);
+        shell.run(&format!("{find_workers}; sleep 1; true </etc/hosts"));
+        fields_of_alert(2 * round);
         shell.run("kill -STOP $workers; true </etc/hosts");
-        let fields = fields(2 * round + 1);
+        let fields = fields_of_alert(2 * round + 1);
         shell.run("kill -CONT $workers");
         assert_eq!(
             fields["proc.fdopencount"].is_null(),

@@ -38,8 +38,8 @@ const SHADOW_RULE: &str = r#"
   tags: [host, T1003.008]
 "#;
 
-/// Returns the longest wait for a condition, also on a loaded machine. Emulated machines set a
-/// factor.
+/// Returns the time limit for a condition, which is long enough for a loaded machine. On emulated
+/// machines, it is multiplied by a slowdown factor.
 fn timeout() -> Duration {
     Duration::from_secs(
         30 * std::env::var("TIERCEL_TEST_SLOWDOWN").map_or(1, |factor| factor.parse().unwrap()),
@@ -113,8 +113,8 @@ impl Agent {
         fs::write(folder.path().join("agent.yaml"), config).unwrap();
         let log = fs::File::create(folder.path().join("agent.log")).unwrap();
 
-        // `container` has the shell commands that put the agent into its place. The agent's command
-        // line is in `$@`.
+        // `container` has the shell commands that start the agent in a container, if `place` needs
+        // one. They get the agent's command line in `$@`.
         let (namespaces, container) = match place {
             Place::Host => ("--mount", ""),
             Place::Pod => ("--mount --pid --kill-child", include_str!("pod.sh")),
@@ -158,7 +158,7 @@ impl Agent {
 
     fn alerts(&self) -> Vec<Value> {
         let text = fs::read_to_string(self.path("alerts.jsonl")).unwrap_or_default();
-        // A read can see the first pages of a write that is in progress.
+        // Skip an incomplete last line: the agent may still be writing it.
         let lines = text
             .split_inclusive('\n')
             .filter(|line| line.ends_with('\n'));
@@ -393,7 +393,8 @@ fn agent_is_not_dumpable() {
         "",
         other_group,
     );
-    // The files of a process have its group only while it is dumpable.
+    // The files in `/proc/PID` belong to the process's group only while the process is dumpable.
+    // Group 1 thus shows that an ordinary process is dumpable.
     assert_eq!(agent.read("dumpable"), "1\n");
     assert_eq!(
         fs::metadata(format!("/proc/{}/mem", agent.pid()))
@@ -405,10 +406,11 @@ fn agent_is_not_dumpable() {
 
 #[test]
 fn memory_is_locked_on_machines_with_swap_space() {
-    const FORBIDDEN: &str =
+    const SWAP_FORBIDDEN: &str =
         "mount -t tmpfs none /sys/fs/cgroup; echo 0 >/sys/fs/cgroup/memory.swap.max";
-    const ALLOWED: &str = "mount -t tmpfs none /sys/fs/cgroup";
-    const LIMITED: &str = r#"ulimit -l 64; set -- setpriv --bounding-set -sys_resource "$@""#;
+    const SWAP_ALLOWED: &str = "mount -t tmpfs none /sys/fs/cgroup";
+    const LOW_MEMLOCK_LIMIT: &str =
+        r#"ulimit -l 64; set -- setpriv --bounding-set -sys_resource "$@""#;
     if !can_capture() {
         return;
     }
@@ -416,7 +418,7 @@ fn memory_is_locked_on_machines_with_swap_space() {
 
     // Starts an agent that sees this much swap space in a fake `/proc/meminfo`, after further shell
     // commands. Returns whether it has locked its memory, did not need to, or was limited.
-    let state = |swap_kb: u32, commands: &str| {
+    let lock_state = |swap_kb: u32, commands: &str| {
         let swap = format!("sed 's/^SwapTotal:.*/SwapTotal: {swap_kb} kB/' /proc/meminfo >meminfo");
         let commands = format!("{swap}; mount --bind meminfo /proc/meminfo; {commands}");
         let agent = Agent::launch(
@@ -444,20 +446,23 @@ fn memory_is_locked_on_machines_with_swap_space() {
         }
     };
 
-    // Memory is locked only if there is swap space that the cgroup may use (`ALLOWED`, not
-    // `FORBIDDEN`), and if the agent can raise its limit for locked memory (not `LIMITED`).
+    // The agent locks its memory only if its cgroup may use swap space, and if it can raise its
+    // limit for locked memory.
     let can_raise_limit = Command::new("sh")
         .args(["-c", "ulimit -l unlimited"])
         .status()
         .unwrap()
         .success();
     assert_eq!(
-        state(1024, ALLOWED),
+        lock_state(1024, SWAP_ALLOWED),
         if can_raise_limit { "locked" } else { "limited" }
     );
-    assert_eq!(state(0, ALLOWED), "not needed");
-    assert_eq!(state(1024, FORBIDDEN), "not needed");
-    assert_eq!(state(1024, &format!("{ALLOWED}; {LIMITED}")), "limited");
+    assert_eq!(lock_state(0, SWAP_ALLOWED), "not needed");
+    assert_eq!(lock_state(1024, SWAP_FORBIDDEN), "not needed");
+    assert_eq!(
+        lock_state(1024, &format!("{SWAP_ALLOWED}; {LOW_MEMLOCK_LIMIT}")),
+        "limited"
+    );
 }
 
 #[test]
@@ -631,7 +636,7 @@ fn unacked_alerts_survive_a_restart() {
     assert_eq!(status.code(), Some(0));
 
     let agent = Agent::start_in(folder, shell.process.id(), &more);
-    // The third one is the alert about the SIGTERM.
+    // Besides the two reads, the spool has the alert about the SIGTERM that stopped the agent.
     agent.wait("the alerts are recovered", || {
         agent.metric("tiercel_agent_spool_alerts_recovered_total") == 3
     });
@@ -704,7 +709,7 @@ fn replay_always_produces_the_same_alerts() {
     );
 }
 
-/// `dev/demo/record.sh` creates it.
+/// `dev/demo/record.sh` creates the capture file of the demo.
 #[test]
 fn capture_file_of_the_demo_produces_its_alerts() {
     let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("../dev/demo/demo.tcap");

@@ -28,8 +28,8 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
             links,
         );
 
-        // Each way replaces the only rule with the rule in the file `new`. The new rule is named
-        // after the program that makes the change.
+        // Each entry of `ways` replaces the only rule with the rule in the file `new`, through one
+        // of these links. The new rule is named after the program that makes the change.
         let mut previous = "Shadow read";
         let ways = [
             ("cp", "cp new outside"),

@@ -22,8 +22,8 @@ const RULE: &str = "
 /// Four families of 250 children with one child each. Every process opens the marker twice.
 const OPENS: usize = 4 * 250 * 4;
 
-/// Evaluates the events without access to /proc, so that a process whose fork is late stays
-/// unknown.
+/// Evaluates the events and returns the alerts. The enricher has no access to /proc, so it knows a
+/// new process only if the fork event arrives before the other events of that process.
 fn evaluate(
     events: &[KernelEvent],
     snapshot: &Snapshot,

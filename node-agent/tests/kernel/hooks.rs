@@ -104,8 +104,8 @@ fn rule_changes_drop_no_events() {
     };
     let mut source = KernelSource::open(&options).unwrap();
 
-    // Both sets of system calls need all hooks. Detaching a hook waits for every CPU, which would
-    // allow only a few changes.
+    // The test switches between two sets of system calls that both need all hooks, so that no hook
+    // is detached. Detaching waits for every CPU, and would leave time for only a few changes.
     let all = RequiredSyscalls::all();
     let fewer = RequiredSyscalls::for_kinds(
         &[kinds::OPENAT, kinds::CONNECT, kinds::ASYNCEVENT]
@@ -118,13 +118,13 @@ fn rule_changes_drop_no_events() {
     let (pid, directory) = (workload.pid(), workload.directory.path().to_owned());
     let mut events = Vec::new();
     std::thread::scope(|scope| {
-        let actor = scope.spawn(|| workload.run());
+        let workload_thread = scope.spawn(|| workload.run());
         let mut changes = 0;
-        while !actor.is_finished() {
+        while !workload_thread.is_finished() {
             source.set_syscalls([&fewer, &all][changes % 2]).unwrap();
             source.next_batch(&mut events).unwrap();
             changes += 1;
-            if changes == CHANGES && !actor.is_finished() {
+            if changes == CHANGES && !workload_thread.is_finished() {
                 std::fs::write(directory.join(STOP), "").unwrap();
             }
         }
@@ -135,9 +135,11 @@ fn rule_changes_drop_no_events() {
     });
 
     // Read the remaining events, up to the exit of the workload.
-    let ended = |some: &[KernelEvent]| some.iter().any(|event| is_exit_of(event, pid));
-    let was_seen = ended(&events);
-    events.extend(drain_until(&mut source, |rest| was_seen || ended(rest)));
+    let contains_exit = |some: &[KernelEvent]| some.iter().any(|event| is_exit_of(event, pid));
+    let has_exited = contains_exit(&events);
+    events.extend(drain_until(&mut source, |rest| {
+        has_exited || contains_exit(rest)
+    }));
 
     // The workload has written the number of its opens to `count`. Each open must be an event.
     let is_flood = |event: &&KernelEvent| match &event.data {

@@ -44,7 +44,8 @@ const PLAIN: &str = "/etc/hostname";
 /// A local port without a listener.
 const DISCARD: u16 = 9;
 
-/// A missing directory. The failed chdir ends a round, and is always captured.
+/// A missing directory. The workload ends each round with a failed `chdir` to it, which the sensors
+/// always capture.
 const END: &str = "/no/such/end";
 
 /// Runs the workload of most tests, which makes system calls with many different arguments. The
@@ -267,17 +268,22 @@ pub(crate) fn random_tree(directory: &Path) {
     )
     .unwrap();
 
-    // This generates a relative path of up to `most` parts.
-    let path = |parts: Vec<&'static str>, most| {
-        prop::collection::vec(prop::sample::select(parts), 1..=most)
+    // This generates a relative path of up to `parts_max` parts.
+    let path = |parts: Vec<&'static str>, parts_max| {
+        prop::collection::vec(prop::sample::select(parts), 1..=parts_max)
             .prop_map(|parts| parts.join("/"))
     };
-    // `spelled` may contain `..` and leave the tree, so it is only opened for reading.
-    let spelled = path([&NAMES[..], &[".", "./", ".."]].concat(), 3);
-    // A round has 150 steps. A step is one of the ten kinds of `change_tree` with its source and
-    // target, and a path to open.
+    // `path_with_dots` may contain `..` and leave the tree, so it is only opened for reading.
+    let path_with_dots = path([&NAMES[..], &[".", "./", ".."]].concat(), 3);
+    // A round has 150 steps. Each step has the three arguments of `change_tree`, and a path to
+    // open.
     let steps = prop::collection::vec(
-        (0..10, path(NAMES.into(), 2), path(NAMES.into(), 2), spelled),
+        (
+            0..10,
+            path(NAMES.into(), 2),
+            path(NAMES.into(), 2),
+            path_with_dots,
+        ),
         150,
     );
 
@@ -286,15 +292,15 @@ pub(crate) fn random_tree(directory: &Path) {
         let root = directory.join(round.to_string());
         fs::create_dir(&root).unwrap();
         std::env::set_current_dir(&root).unwrap();
-        for (kind, from, to, spelled) in steps.new_tree(&mut runner).unwrap().current() {
+        for (kind, from, to, path_with_dots) in steps.new_tree(&mut runner).unwrap().current() {
             // Most random changes are impossible.
             drop(change_tree(kind, &root.join(from), &root.join(&to)));
 
             // Open both paths in their absolute and in their relative form.
             for path in [
-                root.join(&spelled),
+                root.join(&path_with_dots),
                 root.join(&to),
-                spelled.into(),
+                path_with_dots.into(),
                 to.into(),
             ] {
                 drop(fs::File::open(path));
@@ -334,8 +340,8 @@ fn change_tree(kind: i32, from: &Path, to: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Leaves a container: a process that started in its own mount namespace runs a command in that of
-/// the host.
+/// Escapes from a container: a process starts in its own mount namespace, and then runs a command
+/// in the host's mount namespace.
 pub(crate) fn leave(_: &Path) {
     let outside = fs::File::open("/proc/self/ns/mnt").unwrap();
     let host_mounts = format!(
@@ -461,21 +467,21 @@ fn compare(
     mut workload: Workload,
     sets: impl Iterator<Item = Vec<RuleFile>>,
 ) -> (usize, FilteredSyscalls) {
-    let (mut filtered, mut whole) = (
+    let (mut filtered, mut unfiltered) = (
         Sensor::open(&workload, true),
         Sensor::open(&workload, false),
     );
 
     workload.send("go\n");
-    let mut count = 0;
+    let mut alert_count = 0;
     for files in sets {
         let rules = load(&files);
-        whole.set_rules(rules.clone());
+        unfiltered.set_rules(rules.clone());
         filtered.set_rules(rules);
 
         // A line starts the next round of the workload.
         workload.send("\n");
-        let (expected, found) = (whole.alerts(), filtered.alerts());
+        let (expected, found) = (unfiltered.alerts(), filtered.alerts());
         let missing: Vec<&String> = expected
             .iter()
             .filter(|alert| !found.contains(alert))
@@ -498,18 +504,18 @@ fn compare(
             "{name}: the filters suppress {missing:#?} of the rules\n{}",
             texts.join("\n")
         );
-        count += expected.len();
+        alert_count += expected.len();
     }
 
     assert_eq!(
-        whole.filtered(),
+        unfiltered.filtered(),
         FilteredSyscalls::default(),
         "events were filtered although filtering is disabled"
     );
     let syscalls = filtered.filtered();
     workload.finish();
-    eprintln!("{name}: {count} alerts, filtered {syscalls:?}");
-    (count, syscalls)
+    eprintln!("{name}: {alert_count} alerts, filtered {syscalls:?}");
+    (alert_count, syscalls)
 }
 
 #[test]
@@ -699,7 +705,7 @@ fn duplicated_sockets_keep_the_name_of_their_connection() {
         name: "duplicates.yaml".to_owned(),
         text: rules_of(&conditions),
     }];
-    // With ports that the kernel has chosen, only the connection tells the client from the server.
+    // The kernel chooses the ports, so only the connect event shows which end is the server.
     let (count, _) = compare(
         "duplicated sockets",
         workload,
@@ -775,7 +781,7 @@ fn pick(items: &'static [&'static str]) -> prop::sample::Select<&'static str> {
 
 /// Generates a random comparison for a rule condition. The kernel filters support it, and its
 /// values occur in the workload.
-fn check() -> impl Strategy<Value = String> {
+fn comparison() -> impl Strategy<Value = String> {
     let path = pick(&["fd.name", "fd.nameraw", "fd.directory", "fd.filename"]);
     let operator = pick(&["=", "!=", "startswith", "endswith", "contains"]);
     let part = pick(&[
@@ -840,7 +846,7 @@ fn condition() -> impl Strategy<Value = String> {
         "evt.type in (dup, dup2, dup3)",
         "evt.type in (ptrace, bpf, kill, rename, renameat)",
     ]);
-    let tests = check().prop_recursive(2, 6, 3, |inner| {
+    let tests = comparison().prop_recursive(2, 6, 3, |inner| {
         prop_oneof![
             3 => prop::collection::vec(inner.clone(), 2..4).prop_map(|parts| format!("({})", parts.join(" and "))),
             2 => prop::collection::vec(inner.clone(), 2..4).prop_map(|parts| format!("({})", parts.join(" or "))),

@@ -30,7 +30,7 @@ pub(crate) fn native_name(name: &str) -> &str {
         .map_or(name, |(_, newer)| newer)
 }
 
-/// Compares lines that begin with the names of calls. The expected lines are those of x86-64.
+/// Compares lines that each begin with the name of a system call. `expected` has the x86-64 names.
 #[track_caller]
 pub(crate) fn check_calls(expected: &expect_test::Expect, actual: &str) {
     if cfg!(target_arch = "x86_64") {

@@ -89,7 +89,7 @@ fn process_table_matches_proc_after_drops() {
     let mut latest_ns = 0;
     // Handles the available events. Returns the time of the last one and the number of dropped
     // events.
-    let mut take = |enricher: &mut Enricher| {
+    let mut handle_batch = |enricher: &mut Enricher| {
         let mut batch = Vec::new();
         source.next_batch(&mut batch).unwrap();
         batch.iter().for_each(|event| drop(enricher.handle(event)));
@@ -99,31 +99,31 @@ fn process_table_matches_proc_after_drops() {
     std::thread::scope(|scope| {
         // Nothing reads the ring buffer while the workload starts 100 processes, so events are
         // dropped and the process table differs from `/proc`.
-        let actor = scope.spawn(|| workload.run());
+        let workload_thread = scope.spawn(|| workload.run());
         wait_until("start of all processes", || {
-            actor.is_finished() || directory.join("complete").exists()
+            workload_thread.is_finished() || directory.join("complete").exists()
         });
         let complete_ns = boot_ns();
         wait_until("delivery of their events", || {
-            let (handled_ns, _) = take(&mut enricher);
+            let (handled_ns, _) = handle_batch(&mut enricher);
             handled_ns > complete_ns
         });
-        let (_, dropped) = take(&mut enricher);
+        let (_, dropped) = handle_batch(&mut enricher);
         assert!(dropped > 0, "the smallest buffer must overflow");
-        let real = proc_rows(&directory);
-        assert!(real.len() > 50, "{real:?}");
+        let in_proc = proc_rows(&directory);
+        assert!(in_proc.len() > 50, "{in_proc:?}");
         assert_ne!(
             table_rows(&directory, &enricher),
-            real,
+            in_proc,
             "the drops did not affect the table"
         );
 
         // Once the enricher knows about the drops, it repairs the table.
         enricher.report_drops(true);
         wait_until("resynchronisation", || {
-            take(&mut enricher);
+            handle_batch(&mut enricher);
             enricher.continue_resync_when_idle();
-            table_rows(&directory, &enricher) == real
+            table_rows(&directory, &enricher) == in_proc
         });
         fs::write(directory.join(STOP), "").unwrap();
     });

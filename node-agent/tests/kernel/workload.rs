@@ -146,7 +146,7 @@ fn run_until_stopped(directory: &Path, children: Vec<Child>, terminal: Option<Ow
     let started = std::time::Instant::now();
     fs::write(directory.join("complete"), "").unwrap();
     while !directory.join(STOP).exists() && started.elapsed() < LIFETIME_MAX {
-        // The time of this event shows the test how far it has read.
+        // Keep causing events. When the test reads one, it knows that it has read all earlier ones.
         open_absent(1);
         thread::sleep(std::time::Duration::from_millis(10));
     }
@@ -273,7 +273,7 @@ fn wait_until_idle(pid: u32) {
     }
 }
 
-/// Waits until the children with the second script run `cat`.
+/// Waits until those children of `long_lived_processes` that run `exec cat` have become `cat`.
 fn wait_for_programs(children: &[Child]) {
     for child in children.iter().skip(1).step_by(3) {
         let name = format!("/proc/{}/comm", child.id());
@@ -759,7 +759,7 @@ fn slow_connections(directory: &Path) {
 
     // The backlog is full again, and a signal interrupts the next connect.
     let interrupted = socket();
-    let connecting = usize::try_from(call(libc::SYS_gettid, &[])).unwrap();
+    let connecting_tid = usize::try_from(call(libc::SYS_gettid, &[])).unwrap();
     thread::scope(|scope| {
         scope.spawn(|| {
             thread::sleep(CONNECT_WAIT);
@@ -767,7 +767,7 @@ fn slow_connections(directory: &Path) {
             assert_eq!(
                 call(
                     libc::SYS_tgkill,
-                    &[process, connecting, Signal::SIGUSR1 as usize]
+                    &[process, connecting_tid, Signal::SIGUSR1 as usize]
                 ),
                 0
             );
@@ -783,7 +783,7 @@ fn slow_connections(directory: &Path) {
     ];
     let data = b"hello";
     let to = [address.as_ptr() as usize, address.len()];
-    let sent = [
+    let sendto_arguments = [
         sender,
         data.as_ptr() as usize,
         data.len(),
@@ -791,7 +791,7 @@ fn slow_connections(directory: &Path) {
         to[0],
         to[1],
     ];
-    assert_eq!(call(libc::SYS_sendto, &sent), 5);
+    assert_eq!(call(libc::SYS_sendto, &sendto_arguments), 5);
 }
 
 /// Sends as many datagrams as one system call accepts. The last one has a different receiver.

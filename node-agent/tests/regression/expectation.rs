@@ -38,12 +38,12 @@ pub(super) fn of(case: &Case) -> Vec<Expectation> {
 
     // The structured data lacks a rule name that is a raw string in Go. Such a detection is skipped
     // here, because `assertion` below parses it with the name.
-    let raw_name = case.expect.iter().any(|text| text.contains(".OfRule(`"));
+    let has_raw_rule_name = case.expect.iter().any(|text| text.contains(".OfRule(`"));
     let detections = case.detections.iter().filter(|detection| {
-        !(raw_name
-            && detection.rule.is_none()
-            && detection.priority.is_none()
-            && !detection.count.starts_with('>'))
+        let is_minimum = detection.count.starts_with('>');
+        let lacks_name = detection.rule.is_none() && detection.priority.is_none();
+        let is_parsed_from_go = has_raw_rule_name && lacks_name && !is_minimum;
+        !is_parsed_from_go
     });
     expected.extend(detections.cloned().map(Expectation::Alerts));
 
@@ -94,9 +94,9 @@ fn assertion(text: &str) -> Option<Expectation> {
         "True" if text.contains("At(0).Successful") => Some(Expectation::FirstFileIsValid),
         // This is the number of alerts of a rule whose name is a raw string.
         "Equal" if text.contains(".OfRule(`") => {
-            let (count, of) = rest.split_once(", ")?;
+            let (count, actual) = rest.split_once(", ")?;
             let detection = Detection {
-                rule: Some(pieces(of)),
+                rule: Some(pieces(actual)),
                 priority: None,
                 count: count.to_owned(),
             };
@@ -104,8 +104,8 @@ fn assertion(text: &str) -> Option<Expectation> {
         }
         // This is the number of errors or warnings.
         "Equal" => {
-            let (count, of) = rest.split_once(", ")?;
-            let kind = kind(of).filter(|_| of.ends_with(".Count())"))?;
+            let (count, actual) = rest.split_once(", ")?;
+            let kind = kind(actual).filter(|_| actual.ends_with(".Count())"))?;
             Some(Expectation::DiagnosticCount {
                 kind,
                 count: count.parse().ok()?,
@@ -135,7 +135,7 @@ fn pieces(expression: &str) -> String {
         .collect()
 }
 
-/// `warnings. OfItemName("x"). OfMessage("y")`.
+/// Parses Go calls such as `OfItemName("x").OfMessage("y")` into the properties of a warning.
 fn filters(text: &str) -> HashMap<String, String> {
     let calls = Regex::new(r#"(Of[A-Za-z]+)\(("(?:[^"\\]|\\.)*")\)"#).unwrap();
     let calls = calls

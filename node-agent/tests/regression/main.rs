@@ -26,9 +26,9 @@ const PARALLEL: usize = 2;
 
 /// Expected number of passed cases. Falco 0.44.1 passes one less.
 ///
-/// Both fail nine cases that expect an alert before and after each call, and those for gVisor.
-/// Tiercel fails a case because it reports all errors of a file, not only the first one. Falco
-/// fails two cases because its messages have changed.
+/// Tiercel and Falco both fail the gVisor cases, and nine cases that expect an alert before and
+/// after each system call. Tiercel fails one more case, because it reports all errors of a file and
+/// not only the first. Falco fails two more, because its messages have changed.
 const PASSED_MIN: usize = 127;
 
 /// The result of a case.

@@ -39,7 +39,7 @@ impl Invocation {
         self.arguments.push(argument.to_owned());
     }
 
-    /// `-o`.
+    /// Adds `-o OPTION`, which overrides a key of the configuration.
     pub(super) fn set(&mut self, option: &str) {
         self.argument("-o");
         self.argument(option);

@@ -213,7 +213,8 @@ fn rule_info(suite: &Suite) -> CaseResult {
     )
 }
 
-/// Fails before it reads the capture file, which is missing.
+/// Checks that an invalid `rule_matching` value is rejected. The agent fails before it reads the
+/// capture file, so the case works without that file.
 fn wrong_matching(suite: &Suite) -> CaseResult {
     let mut run = suite.plain();
     run.config = suite

@@ -21,7 +21,8 @@ use super::image::{self, IMAGE};
 const TEST: &str = "faults_of_agents_are_shown_until_they_heal";
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Agents with the name of the thread that is stopped, and its component.
+/// Pairs of a thread to stop and the component that then fails. Each pair gets its own agent, which
+/// is named after the thread.
 const STAGES: [(&str, &str); 4] = [
     ("capture", "capture_loop"),
     ("detect", "detect"),
@@ -119,8 +120,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
     }
     let scratch = Scratch::new("faults").unwrap();
     let (here, agent_program) = (scratch.path().display(), binary("tiercel-agent").unwrap());
-    // Containers detach from their engine, and must stay in the process tree for an agent that
-    // starts later.
+    // Containers detach from their engine. As a subreaper, this test adopts them, so that they stay
+    // in the process tree that the agent monitors.
     nix::sys::prctl::set_child_subreaper(true).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
     if let Err(why) = engine.prepare(&image::layer(&scratch)) {
@@ -160,7 +161,7 @@ fn faults_of_agents_are_shown_until_they_heal() {
     let watchdog = UnixDatagram::bind(scratch.join("notify")).unwrap();
 
     // Starts an agent. `prefix` is a command that wraps it, and `change` edits its configuration.
-    let start = |name: &str, prefix: &str, change: &dyn Fn(&mut Value)| {
+    let start_agent = |name: &str, prefix: &str, change: &dyn Fn(&mut Value)| {
         let program = script(
             &scratch,
             &format!("{name}.sh"),
@@ -186,8 +187,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
 
     // Only the agent `detect` reports to the watchdog.
     let systemd = format!("env WATCHDOG_USEC=120000000 NOTIFY_SOCKET={here}/notify");
-    let stages =
-        STAGES.map(|(name, _)| start(name, if name == "detect" { &systemd } else { "" }, &|_| ()));
+    let stages = STAGES
+        .map(|(name, _)| start_agent(name, if name == "detect" { &systemd } else { "" }, &|_| ()));
 
     // The container is first seen while its runtime hangs.
     let work = "for i in $(/bin/seq 800); do /bin/sleep 0.25; done";
@@ -219,7 +220,7 @@ fn faults_of_agents_are_shown_until_they_heal() {
     let with_getent = format!(
         "unshare --mount sh -ec 'mount --bind {here}/getent /usr/bin/getent; exec \"$@\"' sh"
     );
-    let sources = start("sources", &with_getent, &|config| {
+    let sources = start_agent("sources", &with_getent, &|config| {
         config["rules"]["watch"] = true.into();
         config["containers"] = engine.section();
         let (url, token) = (
@@ -255,12 +256,12 @@ fn faults_of_agents_are_shown_until_they_heal() {
         .map(|(it, (name, _))| it.daemon().pause_thread(name).unwrap())
         .collect();
 
-    // `failed` is the expected state of the stopped threads, and `degraded` that of the sources.
-    let faults = |failed, degraded| {
-        let stages = STAGES.map(|(name, component)| (name, component, failed));
+    // Lists the expected state of each faulty component, as (agent, component, state).
+    let faults = |thread_state, source_state| {
+        let stages = STAGES.map(|(name, component)| (name, component, thread_state));
         [
             stages,
-            SOURCES.map(|component| ("sources", component, degraded)),
+            SOURCES.map(|component| ("sources", component, source_state)),
         ]
         .concat()
     };

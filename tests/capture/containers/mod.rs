@@ -104,8 +104,8 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
     check_counts(&agent, engine.name, SHORT_LIVED);
 
     // One more container shares the namespaces of the host, and is privileged if that is possible.
-    let bare = name(SHORT_LIVED);
-    let options = ["--network=host", "--pid=host", "--name", &bare];
+    let unisolated = name(SHORT_LIVED);
+    let options = ["--network=host", "--pid=host", "--name", &unisolated];
     let privileged = match engine.start(&[options.as_slice(), &["--privileged"]].concat(), PROGRAM)
     {
         Ok(_) => true,
@@ -148,7 +148,7 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
         );
     }
 
-    let fields = alert_of(&alerts, &bare);
+    let fields = alert_of(&alerts, &unisolated);
     for (field, expected) in [
         ("container.privileged", privileged),
         ("container.host_pid", true),
@@ -211,8 +211,8 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
         return skip(TEST, "dockerd is not installed");
     }
     let scratch = Scratch::new(TEST).unwrap();
-    // Containers detach from their engine, and must stay in the process tree for an agent that
-    // starts later.
+    // Containers detach from their engine. As a subreaper, this test adopts them, so that they stay
+    // in the process tree that the agent monitors.
     nix::sys::prctl::set_child_subreaper(true).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
     if let Err(why) = engine.prepare(&image::layer(&scratch)) {

@@ -1,4 +1,4 @@
-//! An imported configuration of Alertmanager does what `amtool` says of the original.
+//! An imported Alertmanager configuration behaves like the original, according to `amtool`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -25,7 +25,7 @@ const PRIORITIES: [(&str, &str); 5] = [
     ("Notice", "information"),
 ];
 
-/// Labels with values that alerts have, and others.
+/// Labels for random matchers. Some of their values occur in the test alerts, and some do not.
 const LABELS: [(&str, &[&str]); 9] = [
     (
         "severity",

@@ -1,5 +1,5 @@
-//! Ways to connect a shell to the network. `way remote` provides the other end, in a private
-//! network.
+//! Ways to connect a shell to the network. The shell command `way remote` provides the other end of
+//! the connection, in a private network.
 
 use crate::harness::workloads::attack_steps::{AttackStep, step};
 

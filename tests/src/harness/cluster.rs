@@ -488,12 +488,12 @@ impl Addresses {
         Self::for_replacement(host, 0)
     }
 
-    /// Like [`Addresses::on`], but the default ports move up by 10 for each of `nodes`
-    /// replacements, so that a new node can run beside the node that it replaces.
-    fn for_replacement(host: &Host, nodes: u16) -> anyhow::Result<Self> {
+    /// Like [`Addresses::on`], but adds `10 * replacements` to the default ports, so that a new
+    /// node can run beside the node that it replaces.
+    fn for_replacement(host: &Host, replacements: u16) -> anyhow::Result<Self> {
         let [ingest, raft, http_input, api] = match &host.network {
             Some(_) => [5050, 5051, 2801, 2802]
-                .map(|port| SocketAddr::new(host.address, port + 10 * nodes)),
+                .map(|port| SocketAddr::new(host.address, port + 10 * replacements)),
             None => [
                 free_address()?,
                 free_address()?,

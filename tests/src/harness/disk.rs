@@ -57,8 +57,8 @@ impl SmallDisk {
             i64::try_from(found.fragment_size()).context("failed to convert the block size")?;
 
         let mut length = 0;
-        // Other processes write concurrently, so the size is halved until not even one block is
-        // free.
+        // Other processes write concurrently, so the free space can shrink. Allocate it in pieces,
+        // and halve the piece whenever it does not fit, until less than one block is free.
         let mut piece = i64::try_from(found.blocks_available())
             .context("failed to convert the free space")?
             * page;

@@ -169,8 +169,8 @@ fn keep_namespace(number: u8, directory: &Path) -> anyhow::Result<Daemon> {
 fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
     let link = link(usize::from(number));
     let network = namespace(keeper);
-    let near = Ipv4Addr::new(10, 77, number, 1);
-    let far = Ipv4Addr::new(10, 77, number, 2);
+    let router_address = Ipv4Addr::new(10, 77, number, 1);
+    let host_address = Ipv4Addr::new(10, 77, number, 2);
 
     run(
         "ip",
@@ -179,7 +179,7 @@ fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
             keeper.pid()
         ),
     )?;
-    run("ip", &format!("address add {near}/30 dev {link}"))?;
+    run("ip", &format!("address add {router_address}/30 dev {link}"))?;
     run("ip", &format!("link set {link} up"))?;
 
     let inside = |command: &str| {
@@ -189,11 +189,11 @@ fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
         )
     };
     inside("link set lo up")?;
-    inside(&format!("address add {far}/30 dev eth0"))?;
+    inside(&format!("address add {host_address}/30 dev eth0"))?;
     inside("link set eth0 up")?;
-    inside(&format!("route add default via {near}"))?;
+    inside(&format!("route add default via {router_address}"))?;
     Ok(Host {
-        address: far.into(),
+        address: host_address.into(),
         network: Some(network),
         disk: None,
     })

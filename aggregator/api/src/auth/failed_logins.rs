@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 /// This many wrong passwords in a row cause the first delay. Each further failure doubles the
 /// delay.
-const FREE: u32 = 5;
+const UNDELAYED_ATTEMPTS: u32 = 5;
 const DELAY_MAX: Duration = Duration::from_secs(900);
 
-/// Limit for the entries. When it is reached, the entry with the fewest failures is evicted.
-/// Otherwise attempts for invented users could remove the delay for a real user.
+/// Limit for the entries. A full table evicts the entry with the fewest failures, so that attempts
+/// for invented users cannot remove the delay for a real user.
 const ENTRIES_MAX: usize = 10_000;
 
-/// The recent failures for each pair of address and user. So an attacker can lock a user out only
-/// at the attacker's own address.
+/// The recent failures for each pair of address and user. The address is part of the key, so that
+/// an attacker cannot lock a user out at other addresses.
 #[derive(Debug, Default)]
 pub(crate) struct FailedLogins(Mutex<HashMap<(IpAddr, String), Failures>>);
 
@@ -32,7 +32,7 @@ impl Failures {
     }
 
     fn delay(self) -> Duration {
-        match self.count.checked_sub(FREE) {
+        match self.count.checked_sub(UNDELAYED_ATTEMPTS) {
             None => Duration::ZERO,
             Some(further) => Duration::from_secs(1 << further.min(16)).min(DELAY_MAX),
         }
@@ -116,7 +116,7 @@ mod tests {
         let (attacker, ada) = (address("2001:db8::1"), address("2001:db8:1::1"));
 
         // After the free attempts, the attacker's whole network must wait one second.
-        for _ in 0..FREE {
+        for _ in 0..UNDELAYED_ATTEMPTS {
             logins.attempt(attacker, "ada", start).unwrap();
         }
         assert_eq!(
@@ -151,7 +151,7 @@ mod tests {
             IpAddr::from([10, 0, 0, 1]),
             Instant::now(),
         );
-        for _ in 0..FREE {
+        for _ in 0..UNDELAYED_ATTEMPTS {
             logins.attempt(address, "ada", now).unwrap();
         }
         for user in 0..=ENTRIES_MAX {

@@ -27,8 +27,8 @@ pub(crate) async fn verify_login(
     }
 }
 
-/// Returns the login method that the password proves. The answer and its time do not depend on
-/// whether the user exists.
+/// Checks a password, and returns the login method of its user. Neither the error nor the response
+/// time reveals whether the user exists.
 pub(crate) async fn verify_password(
     api: &Api,
     request: &Parts,

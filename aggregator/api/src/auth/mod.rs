@@ -108,7 +108,7 @@ impl Authenticator {
         }
     }
 
-    /// Returns the address of a client, for limits.
+    /// Returns the client address by which logins are rate-limited.
     pub(crate) fn client_address(&self, request: &Parts) -> IpAddr {
         self.proxy
             .client_address(remote_address(request).ip(), &request.headers)
@@ -188,7 +188,8 @@ impl Principal {
         })
     }
 
-    /// Whether the sender still has the same permissions, for responses that take long.
+    /// Whether the sender's credentials and permissions are unchanged. Long responses, such as
+    /// streams, check this repeatedly.
     pub(crate) fn is_valid(&self, api: &Api) -> bool {
         let user = self.author.person();
         let access = match (self.secret, self.author.kind) {
@@ -385,7 +386,7 @@ async fn authenticate(api: &Arc<Api>, request: &Parts) -> Result<Principal, ApiE
         return Ok(principal);
     }
 
-    // A request without any secret is not worth a line in the log.
+    // If the request has no secret at all, return that error without logging it.
     secret?;
     tracing::warn!(
         peer = address.to_string(),
@@ -518,9 +519,10 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
     Some(principal)
 }
 
-/// Rejects changes that a page of another site makes a browser send with the certificate of its
-/// user. Programs send neither header. A page whose host name was changed to resolve to this node
-/// (DNS rebinding) gets no connection, because our certificate has another name.
+/// Protects against cross-site request forgery: a page of another site can make a browser send a
+/// request with the user's certificate. Clients other than browsers send neither `Sec-Fetch-Site`
+/// nor `Origin`, and pass. DNS rebinding needs no check, because our certificate does not have the
+/// attacker's host name.
 fn check_origin(api: &Api, request: &Parts) -> Result<(), ApiError> {
     let is_same_origin = match (
         header(request, "sec-fetch-site"),

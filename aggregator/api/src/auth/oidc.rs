@@ -71,7 +71,7 @@ pub(crate) struct OidcLogin {
     state: CsrfToken,
     nonce: Nonce,
     verifier: PkceCodeVerifier,
-    /// Path of the web UI.
+    /// The page of the web UI to open after the login.
     pub(crate) return_to: String,
 }
 
@@ -271,7 +271,7 @@ impl Oidc {
     fn access(&self, Claims(claims): &Claims) -> anyhow::Result<Access> {
         let claim = &self.settings.groups_claim;
 
-        // Entra ID sends only a reference if the user has more than 200 groups.
+        // If the user has more than 200 groups, Entra ID sends a link to them instead of the list.
         let is_reference = claims
             .get("_claim_names")
             .is_some_and(|names| names.get(claim).is_some());

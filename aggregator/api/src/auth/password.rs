@@ -32,7 +32,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The password of an unknown user is compared with this hash, so that the login takes as long as
 /// for a known user.
-const OF_NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5bm9ib2R5bm9ib2Q$tXWnCCG9GQ3kPOtyKKBy2hYaYd4RkSm+rwEFFIbHLbQ";
+const DUMMY_HASH: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5bm9ib2R5bm9ib2Q$tXWnCCG9GQ3kPOtyKKBy2hYaYd4RkSm+rwEFFIbHLbQ";
 
 /// Computes the hashes of passwords, with limits for how many run and wait.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl Passwords {
         let verify = move || {
             let text = hash
                 .as_ref()
-                .map_or(OF_NOBODY, |PasswordHash(text)| &**text);
+                .map_or(DUMMY_HASH, |PasswordHash(text)| &**text);
             let parsed = phc::PasswordHash::new(text);
             let is_equal = parsed.is_ok_and(|parsed| {
                 Argon2::default()
@@ -170,8 +170,8 @@ mod tests {
         assert!(verify("correct horse battery", Some(&hash)).await);
         assert!(!verify("correct horse", Some(&hash)).await);
 
-        // An unknown user has no hash. The password is then compared with `OF_NOBODY`, but it never
-        // counts as right.
+        // An unknown user has no hash. The password is compared with `DUMMY_HASH`, and is rejected
+        // even if it matches.
         assert!(!verify("nobody", None).await);
 
         assert!(matches!(
@@ -181,7 +181,7 @@ mod tests {
 
         let parameters = |text: &str| phc::PasswordHash::new(text).unwrap().params.to_string();
         assert_eq!(
-            parameters(OF_NOBODY),
+            parameters(DUMMY_HASH),
             parameters(&hash.0),
             "unknown users take the same time"
         );

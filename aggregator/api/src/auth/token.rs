@@ -38,7 +38,7 @@ pub struct Token {
     pub(super) name: String,
     /// Determines the permissions.
     pub(super) role: ClientRole,
-    /// Recognizes the token in revocations.
+    /// Identifies this token in the revocations of agents.
     pub(crate) hash: SecretHash,
     /// Random for each process, so that the time of a comparison reveals nothing about the token.
     key: hmac::Key,

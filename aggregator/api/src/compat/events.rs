@@ -159,7 +159,7 @@ pub(crate) async fn search(
     })?;
 
     // The history has no page numbers, so the earlier pages are read too, and then skipped.
-    let all = facets(&api, query.clone(), None).await?.alerts;
+    let total = facets(&api, query.clone(), None).await?.alerts;
     let query = Query {
         limit: end,
         ..query
@@ -167,7 +167,7 @@ pub(crate) async fn search(
     let found = search::run(&api, query, |history, query| history.query(query)).await?;
 
     let events: Vec<String> = found.alerts.iter().skip(end - limit).map(event).collect();
-    let statistics = json!({"returned": events.len(), "all": all});
+    let statistics = json!({"returned": events.len(), "all": total});
     let body = format!(
         "{{\"results\":[{}],\"statistics\":{statistics}}}",
         events.join(",")

@@ -95,8 +95,8 @@ pub(crate) async fn report(
     Ok(Json(rest::Empty {}))
 }
 
-/// Returns the findings that a PagerDuty incident is about. Its key is either the key of a group,
-/// or the fingerprint of the finding that opened the incident.
+/// Returns the findings that a PagerDuty incident is about. `incident_key` is either the key of a
+/// notification group, or the fingerprint of the finding that opened the incident.
 fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<Fingerprint> {
     let group_key = incident_key.strip_prefix(GROUP_KEY_PREFIX);
     let Some(Ok(Fingerprint(key))) = group_key.map(parse_fingerprint) else {

@@ -36,8 +36,8 @@ const MATCHERS_MAX: usize = 32;
 const PREVIEW_TOP_MAX: usize = 10;
 /// Limit for the findings that a preview counts: the cluster tracks no more.
 const PREVIEW_FINDINGS_MAX: usize = 100_000;
-/// The steps of the histogram in a preview. A day has 96 quarters of an hour, and one more is
-/// needed because the day begins and ends within a step.
+/// The number of steps in the histogram of a preview: 96 steps of 15 minutes for 24 hours, and one
+/// more because the period begins and ends in the middle of a step.
 const PREVIEW_STEPS: u64 = 97;
 
 /// A silence as a client writes it. `createdBy`, which Alertmanager's clients send, is ignored: the
@@ -127,7 +127,7 @@ pub(crate) async fn set(
     UrlQuery(parameters): UrlQuery<SetParameters>,
     posted: Result<Json<PostableSilence>, ApiError>,
 ) -> Result<impl IntoResponse, PlainError> {
-    // The body is unwrapped here, so that its error gets the format of Alertmanager too.
+    // The error of an invalid body is returned from here, so that it has Alertmanager's format.
     let Json(posted) = posted?;
     if posted.id.is_some() {
         // The silence may have been created through another node.
@@ -137,8 +137,9 @@ pub(crate) async fn set(
     let mut silence = posted.check(parameters.force)?;
     let now = api.view.now();
 
-    // A silence counts the alerts that it has matched, so only a silence with the same matchers is
-    // updated. With other matchers, a new silence is created and the old one expires.
+    // A silence is updated in place only if its matchers stay the same, because its count of
+    // matched alerts would otherwise be wrong. With other matchers, the old silence expires and a
+    // new one is created.
     let mut outdated = None;
     if let Some(replaced) = replaced.transpose()?
         && replaced.state(now) != SilenceState::Expired
@@ -154,6 +155,8 @@ pub(crate) async fn set(
     if let Some(id) = outdated {
         apply_user_action(&api, &principal, UserAction::ExpireSilence { id }).await?;
     }
+
+    // Findings that already exist are silenced at once, not only with their next alert.
     findings::silence(&api, &principal.author, &silence).await;
 
     let id = silence.id;
@@ -382,7 +385,7 @@ impl PostableMatcher {
                 // Alertmanager has no operators such as `<=`, so clients send them at the start of
                 // the value. Responses do the same.
                 if let Some((order, _)) = value.split_once(' ')
-                    && ORDERS.contains(&order)
+                    && ORDERING_OPERATORS.contains(&order)
                 {
                     return parse_matcher(&format!("{name} {order} {}", &value[order.len()..]));
                 }
@@ -401,7 +404,7 @@ impl PostableMatcher {
 }
 
 /// Operators that Alertmanager does not have.
-const ORDERS: [&str; 4] = ["<=", ">=", "<", ">"];
+const ORDERING_OPERATORS: [&str; 4] = ["<=", ">=", "<", ">"];
 
 fn parse_matcher(text: &str) -> Result<Matcher, ApiError> {
     if text.len() > TEXT_BYTES_MAX {
@@ -421,7 +424,7 @@ fn parse_filter(text: &str) -> Result<Matcher, ApiError> {
     Matcher::of_parts(label_name(name), operator, value).map_err(|error| bad_matcher(&error))
 }
 
-/// Replaces Alertmanager's name for the rule.
+/// Translates Alertmanager's label `alertname` to `rule`.
 fn label_name(name: &str) -> &str {
     if name == "alertname" { "rule" } else { name }
 }
@@ -438,7 +441,7 @@ fn describe_matcher(matcher: &Matcher) -> rest::Matcher {
     let (name, operator, value) = matcher.parts();
     rest::Matcher {
         name: name.to_owned(),
-        value: if ORDERS.contains(&operator) {
+        value: if ORDERING_OPERATORS.contains(&operator) {
             format!("{operator} {value}")
         } else {
             value.to_owned()

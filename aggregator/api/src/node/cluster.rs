@@ -45,7 +45,7 @@ pub struct ReplicatedCounters {
     /// Time of the last applied command.
     pub as_of: UnixMillis,
     pub counters: Counters,
-    /// Difference between sums that must be equal; always 0.
+    /// The difference between totals and the sums of their parts. Anything but 0 is a bug.
     pub imbalance: u64,
     /// Pending notifications of each receiver.
     pub backlogs: Vec<Backlog>,

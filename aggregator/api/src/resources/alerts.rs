@@ -38,8 +38,8 @@ pub(crate) async fn by_id(
     find(api, principal, id, hint).await
 }
 
-/// Finds an alert in the history that the sender may see; `hint` is part of the error if it does
-/// not exist.
+/// Finds an alert by its ID, if the sender may see it. `hint` becomes part of the error if the
+/// alert is not found.
 pub(crate) async fn find(
     api: &Api,
     principal: &Principal,
@@ -156,7 +156,7 @@ pub(crate) fn tree_id(alert: &HistoryAlert) -> Option<String> {
     if let Some(tree) = &alert.processes.first()?.tree {
         return Some(format!("{}/{tree}", alert.sender.name));
     }
-    // Agents of earlier releases do not know the tree.
+    // Older agents send no tree ID, so the topmost process from `specific` identifies the tree.
     let top = specific(&alert.processes).last()?;
     Some(format!(
         "{}/{}/{}",

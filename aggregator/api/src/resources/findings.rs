@@ -86,8 +86,8 @@ pub(crate) type Latest = HashMap<Fingerprint, Cursor>;
 /// Narrows findings to a search. Removes the findings without a matching alert, and replaces the
 /// counts, times and hosts of the others by those of their matching alerts.
 ///
-/// Returns the position of the latest matching alert of each finding that was counted again, and
-/// whether all alerts were counted.
+/// Returns two values: the position of the latest matching alert of each recounted finding, and
+/// whether the search was complete.
 pub(crate) async fn count_within(
     api: &Api,
     query: &Query,
@@ -157,8 +157,8 @@ pub(crate) fn select(
     found
 }
 
-/// Reads the latest alert of each finding, if the history has it. For the findings in `latest`, the
-/// alert at that position is read instead. This function blocks.
+/// Reads the latest alert of each finding, if the history has it. If a search has narrowed a
+/// finding, `latest` has the position of the alert to read. This function blocks.
 pub(crate) fn read_latest<'a>(
     api: &Api,
     findings: impl Iterator<Item = &'a Entry>,
@@ -248,9 +248,9 @@ pub(crate) fn new_status(
     }
 }
 
-/// Keeps a user with a scope from ending the notifications about alerts outside of that scope.
-/// Fails if the user resolves a finding as expected although `filter` hides some of its alerts.
-/// This can happen because the finding of a workload can have alerts on any host.
+/// Fails if a user resolves a finding as expected (benign or false positive) but cannot see all of
+/// its alerts through `filter`. Such a resolution would stop notifications about alerts outside of
+/// the user's scope. The finding of a workload, for example, can have alerts on any host.
 pub(crate) async fn check_reach(
     api: &Api,
     filter: Filter,

@@ -18,7 +18,8 @@ use crate::{Api, ApiError};
 /// Limit for the findings that one decision about an incident changes.
 const CHANGED_MAX: usize = 1_000;
 
-/// Returns an incident, or a candidate for one, from the replicated state.
+/// Returns an incident from the replicated state. It may be a candidate, which has only one finding
+/// so far.
 pub(crate) fn get(api: &Api, id: AlertId) -> Option<Arc<Incident>> {
     let mut incident = None;
     api.view
@@ -61,9 +62,9 @@ pub(crate) fn alerts_of(incident: &Incident, filter: Filter) -> Query {
     }
 }
 
-/// Returns the incidents that have an alert that matches the query, the most urgent first. Each
-/// incident looks as if it had only the matching alerts. The flag says whether all alerts were
-/// searched.
+/// Returns the incidents with an alert that matches the query, the most urgent first. The counts
+/// and times of each incident include only its matching alerts. Also returns whether the search was
+/// complete.
 pub(crate) async fn within(
     api: &Api,
     query: &Query,
@@ -114,6 +115,8 @@ pub(crate) fn narrow(incident: &Incident, counts: &IncidentCounts) -> Option<Inc
         true
     });
     incident.has_more_findings &= counts.findings.len() > incident.findings.len();
+
+    // The smallest priority is the most severe one.
     incident.priority = incident
         .findings
         .iter()

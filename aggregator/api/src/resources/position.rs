@@ -32,8 +32,9 @@ impl Position {
         position
     }
 
-    /// Parses the ID of a stream event, or the `head` of a list. The `head` of a list of alerts has
-    /// only the position of the alerts; findings and notes then continue from now.
+    /// Parses a position, which is the ID of a stream event or the `head` field of a list response.
+    /// If the text has only a position for alerts, findings and notes start at their current
+    /// position.
     pub(crate) fn parse(text: &str, api: &Api) -> Result<Self, ApiError> {
         let invalid = |error: &dyn fmt::Display| {
             ApiError::parameter("after", error, "`head` of an earlier response")

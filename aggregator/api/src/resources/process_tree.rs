@@ -143,17 +143,17 @@ impl<'a> Tree<'a> {
         for (index, node) in self.nodes.iter().enumerate() {
             children.entry(node.parent).or_default().push(index);
         }
-        // The youngest sibling comes first, so that the oldest is the first to be popped.
+        // Siblings are pushed onto the stack youngest first, so that the oldest is visited first.
         for siblings in children.values_mut() {
             siblings.sort_by_key(|child| Reverse((self.nodes[*child].process.started_at, *child)));
         }
 
         let mut processes = Vec::new();
         let mut positions = vec![0; self.nodes.len()];
-        let mut pending = children.remove(&None).unwrap_or_default();
-        while let Some(index) = pending.pop() {
+        let mut stack = children.remove(&None).unwrap_or_default();
+        while let Some(index) = stack.pop() {
             positions[index] = processes.len();
-            pending.extend(children.remove(&Some(index)).into_iter().flatten());
+            stack.extend(children.remove(&Some(index)).into_iter().flatten());
 
             let Node {
                 process,

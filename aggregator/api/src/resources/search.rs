@@ -53,7 +53,8 @@ pub(crate) async fn run<T: Send + 'static>(
     run_in(api, api.backend.clone(), query, search).await
 }
 
-/// Like [`run`], but in a given backend. The history of this node is enough for new alerts.
+/// Like [`run`], but in the given backend. Callers that need only new alerts pass the local
+/// history.
 pub(crate) async fn run_in<T: Send + 'static>(
     api: &Api,
     backend: Arc<dyn Backend>,
@@ -64,7 +65,8 @@ pub(crate) async fn run_in<T: Send + 'static>(
         add_findings(api, &mut query, &[]);
     }
 
-    // A clone of an earlier query shares the flag of that query, which is already set.
+    // Use a new cancellation flag: a cloned query shares the flag of an earlier search, which was
+    // set when that search ended.
     query.cancelled = Arc::default();
     let _cancel = Cancel(Arc::clone(&query.cancelled));
 

@@ -1,4 +1,5 @@
-//! A route with its permission, and its description from the types of its handler.
+//! Endpoints: a route, its permission, and an OpenAPI description that is derived from the types of
+//! its handler.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -33,8 +34,8 @@ pub(crate) struct Endpoint {
     pub(crate) route: MethodRouter<Arc<Api>>,
 }
 
-/// Creates a route that the OpenAPI document describes. The summary also names the function in
-/// generated clients: `List alerts` becomes `listAlerts`, so changing it breaks them.
+/// Creates a route that the OpenAPI document describes. Changing the summary breaks generated
+/// clients, which name a function after it: `List alerts` becomes `listAlerts`.
 pub(crate) fn route<F, Extractors, Arguments>(
     method: Method,
     path: &'static str,
@@ -146,7 +147,7 @@ impl<T> IntoResponse for Constant<T> {
 pub(crate) struct Operation<'a> {
     pub(super) requests: &'a mut SchemaGenerator,
     pub(super) responses: &'a mut SchemaGenerator,
-    /// Schema of the only parameter in the path, or of a tuple.
+    /// The schema of the path parameters: one value, or a tuple if there are several.
     pub(super) path: Option<Schema>,
     /// Schemas of objects whose properties are the query parameters.
     pub(super) queries: Vec<Schema>,

@@ -10,7 +10,8 @@ use tiercel_rest as rest;
 use super::endpoint::{Endpoint, Operation};
 use crate::auth::Permission;
 
-/// Descriptions of parameters in paths, by the segments that end with the parameter.
+/// Descriptions of path parameters. The key is the end of the path up to and including the
+/// parameter.
 const PATH_PARAMETERS: [(&str, &str); 15] = [
     ("/agent-tokens/{id}", "ID of the token."),
     ("/agents/{name}", "Name in the certificate of the agent."),

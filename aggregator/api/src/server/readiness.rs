@@ -28,7 +28,7 @@ const DISK_FREE_LOW_PERCENT: u64 = 15;
 const CERTIFICATE_LOW_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Paths that a quarantined node serves.
-const OF_HEALTH: [&str; 2] = ["/api/v1/status", "/api/v1/cluster/doctor"];
+const PATHS_IN_QUARANTINE: [&str; 2] = ["/api/v1/status", "/api/v1/cluster/doctor"];
 
 /// One condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,9 +89,11 @@ pub(crate) async fn require_no_quarantine(
     request: Request,
 ) -> Result<Request, ApiError> {
     match api.view.quarantine_reason() {
-        Some(reason) if !OF_HEALTH.contains(&request.uri().path()) => Err(ApiError::Unavailable {
-            message: in_quarantine(&reason),
-        }),
+        Some(reason) if !PATHS_IN_QUARANTINE.contains(&request.uri().path()) => {
+            Err(ApiError::Unavailable {
+                message: in_quarantine(&reason),
+            })
+        }
         Some(_) | None => Ok(request),
     }
 }
@@ -258,8 +260,8 @@ fn component(component: &Component) -> Check {
         tiercel_health::State::Degraded | tiercel_health::State::Failed => State::Warn,
     };
 
-    // The reason of a receiver ends with its response, which can quote alerts. That part is left
-    // out, because `/readyz` needs no login.
+    // The error of a receiver ends with the remote response, which can quote alerts. That response
+    // is left out, because `/readyz` needs no login.
     let mut public = component.clone();
     if component.receiver().is_some()
         && let Some((start, _)) = component.reason.split_once(": ")
@@ -290,6 +292,12 @@ mod tests {
             .collect()
     }
 
+    /// Returns the name and the state of the check with this name.
+    fn state_of(name: &str, health: Health) -> (&'static str, &'static str) {
+        let mut states = states(health).into_iter();
+        states.find(|(known, _)| *known == name).unwrap()
+    }
+
     #[test]
     fn only_stuck_actors_take_a_node_out_of_service() {
         for (name, expected) in [
@@ -312,10 +320,13 @@ mod tests {
                 name != "receiver/a"
             );
             assert_eq!(
-                states(Health {
-                    components: vec![failed],
-                    ..testing::health()
-                })[6],
+                state_of(
+                    name,
+                    Health {
+                        components: vec![failed],
+                        ..testing::health()
+                    }
+                ),
                 (name, expected)
             );
         }
@@ -336,17 +347,20 @@ mod tests {
         .map(|name| (name, "ok"));
         assert_eq!(states(good.clone()), all_ok);
 
-        // Each case spoils one value, and looks at the check with that index in `all_ok`. The disk
-        // fails with one free byte, and warns with 4 of 250 GiB free.
+        // Each case makes one value unhealthy. The disk check fails with one free byte, and warns
+        // with 4 of 250 GiB free.
         let disk = Some(DiskSpace {
             free_bytes: 1,
             total_bytes: 100,
         });
         assert_eq!(
-            states(Health {
-                disk,
-                ..good.clone()
-            })[4],
+            state_of(
+                "disk",
+                Health {
+                    disk,
+                    ..good.clone()
+                }
+            ),
             ("disk", "fail")
         );
         let disk = Some(DiskSpace {
@@ -354,40 +368,55 @@ mod tests {
             total_bytes: 250 << 30,
         });
         assert_eq!(
-            states(Health {
-                disk,
-                ..good.clone()
-            })[4],
+            state_of(
+                "disk",
+                Health {
+                    disk,
+                    ..good.clone()
+                }
+            ),
             ("disk", "warn")
         );
         assert_eq!(
-            states(Health {
-                certificate_error: Some("expired".to_owned()),
-                ..good.clone()
-            })[5],
+            state_of(
+                "certificate",
+                Health {
+                    certificate_error: Some("expired".to_owned()),
+                    ..good.clone()
+                }
+            ),
             ("certificate", "fail")
         );
         let soon = good.now.plus_ms(3_600_000);
         assert_eq!(
-            states(Health {
-                certificate_ends_at: soon,
-                ..good.clone()
-            })[5],
+            state_of(
+                "certificate",
+                Health {
+                    certificate_ends_at: soon,
+                    ..good.clone()
+                }
+            ),
             ("certificate", "warn")
         );
         let quarantine = Some("it differs".to_owned());
         assert_eq!(
-            states(Health {
-                quarantine,
-                ..good.clone()
-            })[0],
+            state_of(
+                "state",
+                Health {
+                    quarantine,
+                    ..good.clone()
+                }
+            ),
             ("state", "fail")
         );
         assert_eq!(
-            states(Health {
-                is_known: false,
-                ..good
-            })[2],
+            state_of(
+                "member",
+                Health {
+                    is_known: false,
+                    ..good
+                }
+            ),
             ("member", "fail")
         );
     }

@@ -42,8 +42,8 @@ impl StreamPermits {
         let mut by_user = self.by_user.lock().unwrap_or_else(PoisonError::into_inner);
         // Users without a stream are removed.
         by_user.retain(|_, permits| permits.available_permits() < STREAMS_OF_USER_MAX);
-        let own = by_user.entry(user.to_owned());
-        let own = own
+        let user_permits = by_user.entry(user.to_owned());
+        let user_permits = user_permits
             .or_insert_with(|| Arc::new(Semaphore::new(STREAMS_OF_USER_MAX)))
             .clone();
 
@@ -51,7 +51,7 @@ impl StreamPermits {
             message: format!("{whose} has {max} streams and exports already"),
             hint: "close other pages, or use another member".to_owned(),
         };
-        let of_user = own
+        let of_user = user_permits
             .try_acquire_owned()
             .map_err(|_| too_many("this user", STREAMS_OF_USER_MAX))?;
         let of_node = self

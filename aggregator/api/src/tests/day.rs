@@ -1,5 +1,5 @@
-//! Generated days in their real time, from the routes to the responses. Seeds are random, and
-//! printed on failure.
+//! End-to-end tests with a generated day of alerts, from routing to the API responses. Seeds are
+//! random, and are printed on failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,8 @@ use tiercel_state::{
 
 use super::*;
 
-/// A server that has received a day, and has sent everything to a pager.
+/// A server that has processed a day of alerts, and has delivered all notifications to the receiver
+/// `pager`.
 struct Day {
     seed: u64,
     server: TestServer,
@@ -25,7 +26,8 @@ struct Day {
     client: Client,
 }
 
-/// The seeds of a test: `TIERCEL_DAYS` (default: 1) from `TIERCEL_DAY_SEED` (default: random).
+/// Returns `TIERCEL_DAYS` consecutive seeds (default: 1), beginning with `TIERCEL_DAY_SEED`
+/// (default: random).
 fn seeds() -> std::ops::Range<u64> {
     let variable = |name| {
         std::env::var(name)
@@ -141,8 +143,8 @@ impl Day {
                 }
             });
             server.history.record(index, records.collect());
-            // A block ends after every 400 alerts, because a search that stops early still reads
-            // one whole block.
+            // Flush a block after every 400 alerts. Small blocks let a search stop early, because a
+            // search always reads at least one whole block.
             assert!(index % 400 > 0 || server.history.flush());
             deliver(&mut state, &mut notifications);
         }
@@ -486,7 +488,7 @@ async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], cont
             .map(|it| it.as_u64().unwrap())
             .sum::<u64>()
     };
-    let shown = BTreeMap::from_iter(
+    let in_histogram = BTreeMap::from_iter(
         histogram["alerts"]
             .as_object()
             .unwrap()
@@ -497,7 +499,7 @@ async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], cont
     alerts
         .iter()
         .for_each(|it| *listed.entry(text(&it["priority"])).or_default() += 1);
-    assert_eq!(shown, listed, "{context}");
+    assert_eq!(in_histogram, listed, "{context}");
 
     // The count of a facet's top value is what a search lists if it also requires that value.
     let fields =
@@ -645,8 +647,9 @@ async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
     // For each of the three incidents, all routes agree on whether the user can find it.
     let mut visible = 0;
     for id in ids {
-        let (shown, _) = answer(day.request(Method::GET, &format!("/incidents/{id}"), &[])).await;
-        let (changed, _) = day
+        let (read_status, _) =
+            answer(day.request(Method::GET, &format!("/incidents/{id}"), &[])).await;
+        let (write_status, _) = day
             .post(
                 &format!("/incidents/{id}/status"),
                 json!({"status": "acknowledged"}),
@@ -659,11 +662,14 @@ async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
                     .await
                     .unwrap()
                     .status(),
-                shown
+                read_status
             );
         }
-        assert!(changed == shown && [StatusCode::OK, StatusCode::NOT_FOUND].contains(&shown));
-        visible += usize::from(shown == StatusCode::OK);
+        assert!(
+            write_status == read_status
+                && [StatusCode::OK, StatusCode::NOT_FOUND].contains(&read_status)
+        );
+        visible += usize::from(read_status == StatusCode::OK);
     }
 
     // Only one incident is in the scope. It is now acknowledged, so no open one is left in the
@@ -725,7 +731,7 @@ async fn no_proposed_exception_matches_an_attack() {
                 .map(|it| text(&it["fingerprint"])),
         );
 
-        // An activity is the findings outside of attacks that share rule, executable and login
+        // Group the findings outside of attacks into activities, by rule, executable and login
         // name.
         let mut activities: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
         for alert in alerts
@@ -750,18 +756,17 @@ async fn no_proposed_exception_matches_an_attack() {
         );
         assert_eq!(resolved.await.0, StatusCode::OK);
 
-        // The narrowest exception tests all common fields, and the widest leaves out those in
-        // `wide`.
+        // The narrowest exception tests all common fields. The widest omits `optional_fields`.
         let mut rejected = 0;
         for fingerprints in activities.values() {
-            let wide = [
+            let optional_fields = [
                 "k8s.ns.name",
                 "proc.cmdline",
                 "proc.pname",
                 "user.name",
                 "user.loginname",
             ];
-            for without in [&[][..], &wide] {
+            for without in [&[][..], &optional_fields] {
                 let (status, body) = day
                     .post(
                         "/exceptions",

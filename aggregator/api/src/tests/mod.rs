@@ -2123,7 +2123,7 @@ async fn every_route_requires_its_permission() {
         );
 
         // This is the lowest role with the permission. Tokens can never manage accounts or users.
-        let role = match permission {
+        let required_role = match permission {
             Permission::Public | Permission::Read | Permission::ManageOwnAccount => {
                 ClientRole::Viewer
             }
@@ -2139,21 +2139,26 @@ async fn every_route_requires_its_permission() {
             | Permission::Backup
             | Permission::FinalizeUpgrade => ClientRole::Admin,
         };
-        let is_for_people = matches!(
+        let excludes_tokens = matches!(
             permission,
             Permission::ManageOwnAccount | Permission::ManageUsers
         );
-        for client in ClientRole::ALL {
-            let is_forbidden = status(server.client(client)).await == StatusCode::FORBIDDEN;
-            assert_eq!(is_forbidden, client < role, "{method} {url} as {client}");
-            for (name, secret) in server.secrets(client) {
+        for role in ClientRole::ALL {
+            let is_forbidden = status(server.client(role)).await == StatusCode::FORBIDDEN;
+            assert_eq!(
+                is_forbidden,
+                role < required_role,
+                "{method} {url} as {role}"
+            );
+            for (credential, secret) in server.secrets(role) {
                 let request = stranger.request(method.clone(), &url).json(&json!({}));
                 let is_forbidden = request.bearer_auth(secret).send().await.unwrap().status()
                     == StatusCode::FORBIDDEN;
-                let is_expected = client < role || (name == "token" && is_for_people);
+                let must_be_forbidden =
+                    role < required_role || (credential == "token" && excludes_tokens);
                 assert_eq!(
-                    is_forbidden, is_expected,
-                    "{method} {url} as {client} with {name}"
+                    is_forbidden, must_be_forbidden,
+                    "{method} {url} as {role} with {credential}"
                 );
             }
         }
@@ -2228,7 +2233,7 @@ async fn missing_permission_is_named_with_the_role_that_has_it() {
     );
 }
 
-/// Sends every request of the API as a page in the browser of an admin can do.
+/// Sends every API request as a malicious page could, from the browser of an admin.
 #[tokio::test]
 async fn pages_of_other_origins_cannot_change_anything() {
     let server = TestServer::open(1, None);
@@ -2300,7 +2305,7 @@ async fn silent_connections_do_not_keep_out_operators() {
     let server = TestServer::open(0, None);
     let address = server.url.strip_prefix("https://").unwrap();
 
-    // More connections than the server lets wait never begin their TLS handshake.
+    // Open more connections than the server keeps pending, and never begin their TLS handshake.
     let mut silent = Vec::new();
     for _ in 0..PENDING_MAX + 100 {
         silent.push(TcpStream::connect(address).await.unwrap());

@@ -34,7 +34,8 @@ const SILENCED: Duration = Duration::from_secs(2 * 3_600);
 
 const PAGE: &str = include_str!("action.html");
 
-/// Permits the style of the page and its form, which is sent to the same URL.
+/// The content security policy of the page. It permits the page's style, and submitting the form to
+/// the same URL.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let style = PAGE
         .split("<style>")
@@ -130,7 +131,8 @@ async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), A
             status,
         },
         LinkAction::AcknowledgeIncident { id, root, .. } => {
-            // A candidate that never got a second finding is removed when it ends.
+            // An incident with only one finding is removed when it ends. Its first finding, `root`,
+            // is then acknowledged alone.
             let fingerprints = match incidents::get(api, id) {
                 Some(incident) => {
                     incidents::fingerprints(api, &incident, Filter::default()).await?

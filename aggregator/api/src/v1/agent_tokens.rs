@@ -138,8 +138,8 @@ pub(crate) async fn join(
 /// The author in the audit log when an agent joins with the shared token from the configuration.
 const SHARED_TOKEN: &str = "agent_ca.token_file";
 
-/// Fails if a host must not join under this name with this token. Otherwise returns when an earlier
-/// agent with this name was revoked, if one was.
+/// Fails if a host must not join under this name with this token. If an earlier agent with this
+/// name was revoked, returns the time of that revocation.
 fn check_name(
     api: &Api,
     name: &str,

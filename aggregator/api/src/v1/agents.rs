@@ -227,8 +227,8 @@ fn describe(
     }
 }
 
-/// Counts the checksums of rules and BPF programs among connected agents that should have the same
-/// checksums, to find the agents that differ.
+/// Finds agents whose rules or BPF programs differ from those of comparable agents, by counting the
+/// checksums of all connected agents.
 struct Majority<'a> {
     cluster: &'a tiercel_state::State,
     /// The checksums of the rules, grouped by the version of the assigned rule bundle.
@@ -285,7 +285,7 @@ fn build(agent: &Agent) -> [&Text; 3] {
     ]
 }
 
-/// Counts of values, by the group in which they should be equal.
+/// How often each value occurs in each group. The values within a group are expected to be equal.
 struct Votes<G, V>(BTreeMap<G, BTreeMap<V, usize>>);
 
 impl<G, V> Default for Votes<G, V> {

@@ -66,23 +66,23 @@ pub(crate) async fn apply(
     } = body;
 
     // The current text comes from the replicated state: this node may still use an earlier version.
-    let mut current = String::new();
+    let mut current_text = String::new();
     api.view.read(&mut |state| {
         let text = state
             .config()
             .current()
             .and_then(|version| version.text.as_ref());
-        current = text.map(ToString::to_string).unwrap_or_default();
+        current_text = text.map(ToString::to_string).unwrap_or_default();
     });
 
     // Both texts are parsed, so that the changed keys can be named. Only errors in the new text
     // count.
-    let read = spawn_blocking(move || {
-        let (current, ..) = read_shared("current version", &current);
+    let parsed = spawn_blocking(move || {
+        let (current, ..) = read_shared("current version", &current_text);
         (current, read_shared(&file, &text))
     })
     .await;
-    let (current, (config, errors, warnings)) = read.map_err(|_| STOPPING)?;
+    let (current, (config, errors, warnings)) = parsed.map_err(|_| STOPPING)?;
     let Some(config) = config.filter(|_| errors.lines().is_empty()) else {
         return Err(ApiError::InvalidParameter {
             message: errors.to_string(),
@@ -90,8 +90,8 @@ pub(crate) async fn apply(
         });
     };
 
-    let current = current.map(|config| config.source.keys).unwrap_or_default();
-    let changes = current.changed(&config.source.keys);
+    let current_keys = current.map(|config| config.source.keys).unwrap_or_default();
+    let changes = current_keys.changed(&config.source.keys);
     let text = config.source.text.clone();
 
     if !dry_run {

@@ -108,7 +108,8 @@ pub(crate) async fn preview(
     Ok(Json(preview))
 }
 
-/// Proposes an exception for findings that are resolved as expected, if it passes the test.
+/// Proposes an exception for findings that are resolved as expected. Fails if the exception would
+/// also hide a possible attack in the history.
 pub(crate) async fn propose(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -329,9 +330,10 @@ fn common_part(facet: &rest::Facet) -> Option<(&'static str, &str)> {
         return Some(("=", first));
     }
 
-    // Files (`fd.*` and `fs.*`) can have a date in their names, so their directory is compared.
-    // Commands get no such test, because a common beginning would permit any end.
-    if !facet.field.starts_with('f') {
+    // File names can contain a date, so only their directory is compared. Commands get no prefix
+    // test, because it would permit any further arguments.
+    let is_file_field = facet.field.starts_with('f'); // `fd.*` or `fs.*`
+    if !is_file_field {
         return None;
     }
     let directory = &first[..=first.rfind('/')?];
@@ -339,9 +341,9 @@ fn common_part(facet: &rest::Facet) -> Option<(&'static str, &str)> {
     is_common.then_some(("startswith", directory))
 }
 
-/// Searches the history for the alerts that the exception would remove, and rejects the exception
-/// if they could be part of an attack. The `own` findings count as expected unless they are already
-/// resolved.
+/// Searches the history for the alerts that the exception would hide, and rejects the exception if
+/// they could be part of an attack. `own` are the findings that the exception is for. Those of them
+/// that are not resolved yet are treated as expected activity.
 async fn test(
     api: &Api,
     exception: &Exception,
@@ -505,9 +507,9 @@ fn rule_file_text(id: &str, exception: &Exception) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Quotes a value for a condition. Attackers choose the value, and the loader of rule files expands
-/// the name of a list even within quotes if the name is between two delimiters. So the delimiters
-/// are escaped if the value has two or more.
+/// Quotes an attacker-chosen value for a condition. The rule loader expands a list name between two
+/// delimiters, even within quotes. To prevent that, the delimiters are escaped if the value has two
+/// or more.
 fn literal(value: &str) -> String {
     const DELIMITERS: [char; 5] = [' ', '(', ')', ',', '='];
     let escape = |text: String, delimiter: char| {

@@ -46,15 +46,16 @@ pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Route
     Ok(Json(counted.await?))
 }
 
-/// Routes the alerts of a query again, and counts them for each route, until the time limit.
+/// Counts for each route how many alerts of the query it selects with `config`. Stops after
+/// [`COUNT_TIME_MAX`].
 fn count(
     config: &Arc<SharedConfig>,
     history: &dyn Backend,
     mut query: Query,
 ) -> Result<rest::Routes, HistoryError> {
     let started = Instant::now();
-    let all = config.route.all();
-    let mut counts = vec![0; all.len()];
+    let routes = config.route.all();
+    let mut counts = vec![0; routes.len()];
     let mut result = rest::Routes::default();
 
     while !result.complete && started.elapsed() < COUNT_TIME_MAX {
@@ -65,7 +66,7 @@ fn count(
             };
             result.alerts += 1;
             config.route.select(&alert, &mut |selected| {
-                let index = all
+                let index = routes
                     .iter()
                     .position(|(_, route)| std::ptr::eq(*route, selected));
                 if let Some(index) = index {
@@ -82,7 +83,7 @@ fn count(
     query.cursor = None;
     result.complete &= history.missing(&query).is_none();
 
-    for ((path, route), alerts) in all.into_iter().zip(counts) {
+    for ((path, route), alerts) in routes.into_iter().zip(counts) {
         let group_by = route.group_by.as_ref();
         result.routes.push(rest::Route {
             path,

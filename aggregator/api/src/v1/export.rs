@@ -157,7 +157,8 @@ impl Export {
         let is_partial = self.is_partial;
         let page = search::run(&self.api, query.clone(), move |history, query| {
             let page = history.query(query)?;
-            // If alerts have gone missing meanwhile, it is too late to say so in the headers.
+            // The headers have already said that the export is complete. If a gap has appeared
+            // since then, abort the export.
             if let Some(reason) = page.missing.filter(|_| !is_partial) {
                 return Err(HistoryError::Unavailable { reason });
             }

@@ -49,18 +49,18 @@ pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     principal: Principal,
     UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
-    UrlQuery(own): UrlQuery<ListQuery>,
+    UrlQuery(parameters): UrlQuery<ListQuery>,
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Text<rest::Findings>, ApiError> {
     consistency.wait(&api).await?;
 
-    let status = own
+    let status = parameters
         .status
         .filter(|text| !text.is_empty())
         .map(|text| parse_status(&text))
         .transpose()?;
-    let order = parse_order(own.sort.as_deref().unwrap_or_default())?;
-    let skipped = query::parse_offset(own.cursor.as_deref())?;
+    let order = parse_order(parameters.sort.as_deref().unwrap_or_default())?;
+    let skipped = query::parse_offset(parameters.cursor.as_deref())?;
     let now = api.view.now();
     let query = query::parse_page(
         pairs,
@@ -167,8 +167,8 @@ pub(crate) async fn set_status(
     Ok(Json(rest::Empty {}))
 }
 
-/// Fails unless all findings exist and the user may see them. The replicated state would skip an
-/// unknown finding, change the other findings, and report success.
+/// Fails unless all findings exist and the user may see them. Without this check, the state machine
+/// would skip an unknown finding, change the others, and report success.
 async fn check_findings(
     api: &Api,
     principal: &Principal,

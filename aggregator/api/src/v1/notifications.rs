@@ -170,7 +170,8 @@ fn logged(
     notification: &LoggedNotification,
     is_pending: bool,
 ) -> AlertNotification {
-    // The latest attempt decides the state. Its result is the time at which it ended and its error.
+    // The latest attempt decides the state. Its result is `None` while it runs, and then `(end
+    // time, error)`.
     let state = match notification.attempts.back().map(|attempt| &attempt.result) {
         Some(None) => tiercel_rest::NotificationState::Sending,
         Some(Some((_, None))) => tiercel_rest::NotificationState::Delivered,

@@ -56,7 +56,8 @@ pub(crate) async fn tree(
     let mut complete = is_complete(&page);
 
     if let Some(id) = alert.incident {
-        // Deeply nested processes have no known ancestor in common, but the same incident and tree.
+        // An alert lists only its nearest ancestors, so deeply nested processes may share none. Add
+        // the alerts of the same incident that have the same tree ID.
         let query = Query {
             filter: incidents::with_id(principal.filter()?, id),
             ..query

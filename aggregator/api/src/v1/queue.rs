@@ -239,7 +239,8 @@ fn describe_section(
 }
 
 /// Converts a row of the queue for the response. A row is a list of similar items, newest first.
-/// `examples` and `undelivered` have an alert and the waiting receivers of each finding.
+/// For each finding, `examples` has one alert, and `undelivered` has the receivers that still lack
+/// a notification.
 fn describe_row(
     row: &Row<'_>,
     examples: &HashMap<Fingerprint, HistoryAlert>,

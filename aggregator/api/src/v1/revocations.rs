@@ -54,8 +54,9 @@ pub(crate) async fn revoke_client(
     revoke(&api, &principal, Role::Client, &name, body).await
 }
 
-/// Revokes the certificate of a former member. A current member is rejected: it would stay a voter
-/// that no other member talks to, and in the Helm chart all members have the same name.
+/// Revokes the certificate of a former member. Fails for a current member, which would remain a
+/// voter that nobody talks to. With the Helm chart, all members share one certificate name, so that
+/// would cut off all of them.
 pub(crate) async fn revoke_member(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -100,7 +101,7 @@ async fn revoke(
     let mut is_known = false;
     api.view.read(&mut |state| {
         let client = Author::new(AuthorKind::Certificate, name);
-        let is_active = match role {
+        let was_seen = match role {
             Role::Agent => state.agents().get(name).is_some(),
             Role::Client => state.audit_log().any(|entry| entry.author == client),
             // The audit log has an entry for the removal of a member, which ends with its name.
@@ -108,7 +109,7 @@ async fn revoke(
                 .audit_log()
                 .any(|entry| entry.change.object.ends_with(&format!(" ({name})"))),
         };
-        is_known = is_active || state.revocations().get(role, name).is_some();
+        is_known = was_seen || state.revocations().get(role, name).is_some();
     });
 
     // A misspelt name would revoke nothing, and a stolen certificate would stay valid.

@@ -139,7 +139,8 @@ impl Batch {
         ));
     }
 
-    /// Only the last event has an ID: after a failure in between, the whole batch is sent again.
+    /// Formats the batch as server-sent events. Only the last event gets an ID, so a client that is
+    /// disconnected in the middle receives the whole batch again.
     fn render(self, position: Position) -> String {
         let mut text = String::new();
         let last = self.0.len() - 1;
@@ -235,7 +236,8 @@ impl Reader {
             .await?;
 
             found.alerts.extend(page.alerts);
-            // Later pages have a newer head, but not the alerts before it.
+            // Keep the head of the first page. Later pages go back in time, so a newer head would
+            // skip the alerts that have arrived meanwhile.
             found.head = found.head.or(page.head);
             found.next_cursor = page.next_cursor;
             found.missing = found.missing.or(page.missing);

@@ -38,15 +38,16 @@ pub(crate) async fn list(
     Ok(Json(rest::Views { views }))
 }
 
-/// Saves a view, or replaces the one of the user with the same name.
+/// Saves a view. If the user already has a view with this name, it is replaced.
 pub(crate) async fn save(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(name): Path<String>,
     Json(rest::NewView { url, shared }): Json<rest::NewView>,
 ) -> Result<Json<rest::Empty>, ApiError> {
-    if shared && (principal.access.role < ClientRole::Analyst || !principal.access.scope.is_empty())
-    {
+    let may_share =
+        principal.access.role >= ClientRole::Analyst && principal.access.scope.is_empty();
+    if shared && !may_share {
         return Err(ApiError::Forbidden {
             message: "only analysts and admins without a scope can share views".to_owned(),
             hint: "save it without sharing, and send its link to others".to_owned(),

@@ -105,8 +105,9 @@ pub(super) fn histogram(
         ..query.clone()
     };
 
-    // For each priority, the alerts in each step. The first step can begin before the range of the
-    // query, but it counts only the alerts within the range: the sum is what a search lists.
+    // Count the alerts of each priority in each step. The first step can begin before the range of
+    // the query, but counts only alerts within that range, so that the total matches the list of
+    // alerts.
     let mut by_priority = [const { None::<Vec<u64>> }; PRIORITY_NUMBERS];
     let resolution = Some(Resolution { from, step_ms });
     let mut reason = backend.count(&query, &["priority"], resolution, &mut |part, rows| {
@@ -258,16 +259,16 @@ impl FacetCounter<'_> {
         for (field, counts) in self.wanted.fields.iter().zip(&mut self.by_field) {
             let column = part.values_of(field, findings);
 
-            // Rows are first counted by the numbers that stand for their values in the field and in
-            // `by`. So each distinct pair of values is converted to texts only once.
+            // Count by the indexes of the values first, so that each distinct pair (value, `by`
+            // value) is converted to text only once.
             let pairs = count_pairs(part, &column, by_column.as_ref(), &priorities, rows);
 
-            for ((number, by_number), (alerts, priority)) in pairs {
+            for ((value_index, by_index), (alerts, priority)) in pairs {
                 let by_texts = match (by_field, &by_column) {
-                    (Some(name), Some(column)) => texts(name, &column.values[by_number as usize]),
+                    (Some(name), Some(column)) => texts(name, &column.values[by_index as usize]),
                     _ => Vec::new(),
                 };
-                for text in texts(field, &column.values[number as usize]) {
+                for text in texts(field, &column.values[value_index as usize]) {
                     if !self.prefix.is_empty() && !text.to_lowercase().starts_with(&self.prefix) {
                         continue;
                     }
@@ -312,7 +313,8 @@ impl Count {
     }
 }
 
-/// Returns the count of a value. A new value uses up one of `left`, and gets `None` if that is 0.
+/// Returns the count of a value, and creates it if the value is new. `left` is how many more values
+/// may be added; if it is 0, a new value returns `None`.
 fn entry<'m, T: Default>(
     counts: &'m mut FxHashMap<String, T>,
     text: String,

@@ -93,11 +93,11 @@ pub trait Backend: Debug + Send + Sync {
         tallies::incidents(self, query)
     }
 
-    /// Counts the matching alerts in which things occur, such as certain files or addresses. Also
-    /// returns whether all alerts were read.
+    /// Counts the matching alerts that mention each of the caller's artifacts, such as files or
+    /// addresses. Also returns whether all alerts were read.
     ///
-    /// The caller numbers the things. `thing` is called with one of `fields` and a value of that
-    /// field, and returns the number of the thing that the value names, if any.
+    /// `thing` maps the name and the value of one of `fields` to the caller's index of the artifact
+    /// that the value names, if any.
     fn occurrences(
         &self,
         query: &Query,

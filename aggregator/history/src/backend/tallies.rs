@@ -13,8 +13,8 @@ use super::{Backend, Resolution};
 use crate::block::columns::{Column, FINGERPRINT, INCIDENT, Part, TACTIC};
 use crate::{Cursor, HistoryError, Query};
 
-/// Limit for the findings or incidents of one count, at some hundred bytes each: twice as many as
-/// the cluster tracks. Beyond it, the count is incomplete.
+/// Limit for the findings or incidents in one count, which is incomplete beyond it. The limit is
+/// twice as many as the cluster tracks, and each takes a few hundred bytes.
 const COUNTED_MAX: usize = 200_000;
 
 /// Limit for the hosts and for the workloads in [`Occurrences`].
@@ -194,9 +194,8 @@ pub(super) fn incidents(
     Ok((found.into_iter().collect(), is_complete))
 }
 
-/// Counts in which alerts, hosts and workloads certain things occur, such as files or addresses.
-/// Also returns whether all alerts were counted. `thing` gets one of `fields` and a value, and
-/// returns the caller's number for the thing that the value names, if any.
+/// Implements [`Backend::occurrences`]. A *thing* is the caller's index of a file, an address or a
+/// program, and a *place* is a combination of host, namespace and pod.
 pub(super) fn occurrences(
     backend: &(impl Backend + ?Sized),
     query: &Query,

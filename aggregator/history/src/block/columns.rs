@@ -22,8 +22,8 @@ use crate::record::{Cursor, Key};
 /// Column with the agent, and PID and start time of the process and its ancestors.
 pub(crate) const PROCESSES: &str = "\0processes";
 
-// Names of columns that are no output fields. They begin with a zero byte, because alerts of other
-// programs can have output fields with the same names, which matchers test.
+// Names of the columns that are not output fields. They begin with a zero byte, so that they do not
+// collide with an output field of the same name, which other programs can send.
 pub(crate) const OUTPUT: &str = "\0output";
 pub(crate) const TACTIC: &str = "\0tactic";
 pub(crate) const OUTCOME: &str = "\0outcome";
@@ -80,8 +80,8 @@ pub(super) enum Property {
 /// A reference in a message has twelve bits for the index of a column.
 const REFERENCED_COLUMNS_MAX: usize = 1 << 12;
 
-/// Limit for the fields of an alert and the places in its message that are compared with each
-/// other.
+/// Limit for the fields of an alert, and for the `=` signs in its message, that are checked for
+/// references. Each field is compared at each sign.
 const REFERENCES_MAX: usize = 128;
 
 /// Collects the columns of at most 65,535 alerts.
@@ -91,7 +91,8 @@ pub(crate) struct ColumnsBuilder {
     columns: Vec<ColumnBuilder>,
     /// Indexes of the columns of output fields.
     fields: FxHashMap<String, usize>,
-    /// The column of each field of the last alert, and where its text is in the values.
+    /// For each field of the current alert: the index of its column, and the range of its text in
+    /// that column's `values`.
     last_fields: Vec<(usize, Range<usize>)>,
 }
 
@@ -169,7 +170,7 @@ impl ColumnsBuilder {
     #[expect(clippy::cast_possible_truncation, reason = "the index has twelve bits")]
     pub(super) fn set_message(&mut self, message: &str) {
         let (properties, fields) = self.columns.split_at_mut(PROPERTIES.len());
-        let is_end = |byte: Option<&u8>| {
+        let is_word_end = |byte: Option<&u8>| {
             byte.is_none_or(|byte| WORD_SEPARATORS.contains(&char::from(*byte)))
         };
 
@@ -184,7 +185,7 @@ impl ColumnsBuilder {
 
                 // Find the longest value of a field that follows the `=`.
                 let candidates = self.last_fields.iter().filter(|(index, text)| {
-                    is_end(rest.get(text.len()))
+                    is_word_end(rest.get(text.len()))
                         && rest.starts_with(&fields[index - PROPERTIES.len()].values[text.clone()])
                 });
 
@@ -257,7 +258,9 @@ impl ColumnBuilder {
             .known
             .entry(FxBuildHasher.hash_one(new))
             .or_insert((0, start));
-        if old[*offset..].starts_with(new) {
+        // A new hash has the offset `start`, so its slice of `old` is empty and does not match.
+        let is_known = old[*offset..].starts_with(new);
+        if is_known {
             self.values.truncate(start);
         } else {
             self.count += 1;
@@ -454,8 +457,9 @@ impl Part {
             .map(|value| values::search_value(value))
             .collect();
 
-        // A value that a search takes as missing, such as an empty list, gets the number 0.
-        let present = Vec::from_iter(
+        // Map each stored number to itself, or to 0 if searches treat its value as missing (an
+        // empty list, for example).
+        let renumbered = Vec::from_iter(
             values
                 .iter()
                 .zip(0..)
@@ -465,7 +469,7 @@ impl Part {
         // The number of each row's value is stored as a low and a high byte, in two separate lists.
         let mut numbers = vec![0; rows.len()];
         for (number, (low, high)) in numbers.iter_mut().zip(cells.low.iter().zip(cells.high)) {
-            *number = present
+            *number = renumbered
                 .get(usize::from(u16::from_le_bytes([*low, *high])))
                 .copied()
                 .unwrap_or(0);
@@ -504,7 +508,7 @@ impl Part {
         field: &SearchField,
         findings: &'a FindingStates,
     ) -> Column<'a> {
-        // A search for a text is tested like a field that exists in the rows with this text.
+        // A full-text search is treated as a field that exists only in the rows with this text.
         if let Some(text) = field.text() {
             let is_found = self.find_text(text, field.words());
             return Column {
@@ -525,8 +529,8 @@ impl Part {
         }
     }
 
-    /// Returns for each row whether it contains the text. `words` are the words of the text, if it
-    /// has several.
+    /// Returns for each row whether it contains the text. `words` has the words of the text, and is
+    /// empty if the text is a single word.
     fn find_text(&self, text: &Regex, words: &[Regex]) -> Vec<bool> {
         // Only rows that have every word can contain the text.
         let mut candidates: Vec<usize> = (0..self.keys.len()).collect();
@@ -539,13 +543,17 @@ impl Part {
         }
 
         let mut is_found = self.find_in_values(text);
-        candidates.retain(|row| !words.is_empty() && !is_found[*row]);
+        if words.is_empty() {
+            return is_found;
+        }
+        candidates.retain(|row| !is_found[*row]);
         if candidates.is_empty() {
             return is_found;
         }
 
-        // A text of several words can reach across a reference in the message. So the message is
-        // put together for the remaining rows, which have each word but not the whole text.
+        // A stored message has placeholders for the values of its fields (see `set_message`), and a
+        // text of several words can span such a placeholder. So the full message is rebuilt and
+        // searched for the remaining candidates.
         let columns = self.cells();
         let mut message = Vec::new();
         for row in candidates {
@@ -581,8 +589,9 @@ impl Part {
     }
 }
 
-/// Returns by the number of each encoded value whether it contains the text, or `None` if no value
-/// does. The values are searched all at once, which is faster than searching each.
+/// Returns for each distinct value, indexed by its number, whether it contains the text. Returns
+/// `None` if no value does. All values are searched in one pass, which is faster than searching
+/// each.
 fn values_with_text(values: &[u8], text: &Regex) -> Option<Vec<bool>> {
     let mut match_end = Some(text.shortest_match(values)?);
 

@@ -373,17 +373,17 @@ impl Reader {
         };
 
         // The magic bytes are followed by length and checksum of the header.
-        let begin = source.read(0, MAGIC.len() + 8)?;
-        let [.., length, checksum] = *begin.as_chunks().0 else {
+        let prefix = source.read(0, MAGIC.len() + 8)?;
+        let [.., length, checksum] = *prefix.as_chunks().0 else {
             return Err(ErrorKind::UnexpectedEof.into());
         };
         let length = u32::from_le_bytes(length);
-        if !begin.starts_with(&MAGIC) || u64::from(length) > length_max {
+        if !prefix.starts_with(&MAGIC) || u64::from(length) > length_max {
             return Err(invalid("no block begins here"));
         }
 
         let header = checked(
-            source.read(begin.len(), length as usize)?,
+            source.read(prefix.len(), length as usize)?,
             u32::from_le_bytes(checksum),
         )?;
 
@@ -400,7 +400,7 @@ impl Reader {
             return Err(io::Error::other(text));
         }
 
-        let start = begin.len() + header.len();
+        let start = prefix.len() + header.len();
         let header = postcard::from_bytes(&header).map_err(invalid)?;
         Ok(Self {
             source,
@@ -549,20 +549,23 @@ impl Reader {
             let details: Details<'_>;
             (details, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
 
-            // The ancestors are those that the fields name, and the programs of the alert's
-            // processes except the first, which is the process itself.
-            let printed = columns
+            // Ancestors come from the output fields and from the process chain. The first process
+            // of the chain is skipped, because it is the alert's own process.
+            let from_fields = columns
                 .iter()
                 .filter_map(|column| Some(column.value(row)?.to_field_value().to_string()));
             let processes = v1::AlertProcesses::decode(details.processes)
                 .unwrap_or_default()
                 .processes;
-            let started_by = processes
+            let from_processes = processes
                 .iter()
                 .skip(1)
                 .filter_map(|process| process.command_line.split(' ').next().map(str::to_owned));
             builder.add_row();
-            builder.set_texts(ANCESTORS, &printed.chain(started_by).collect::<Vec<_>>());
+            builder.set_texts(
+                ANCESTORS,
+                &from_fields.chain(from_processes).collect::<Vec<_>>(),
+            );
         }
 
         part.columns
@@ -577,13 +580,13 @@ impl Reader {
         }
 
         // A message refers to the values of output fields, so it needs all later columns too.
-        let first_text = if names.contains(&OUTPUT) {
+        let read_all_from = if names.contains(&OUTPUT) {
             Property::Output as usize
         } else {
             usize::MAX
         };
         for (index, (name, bytes)) in part.columns.iter_mut().enumerate() {
-            if bytes.is_empty() && (index >= first_text || names.contains(&&**name)) {
+            if bytes.is_empty() && (index >= read_all_from || names.contains(&&**name)) {
                 let stored = self.header.columns.get(index);
                 let (_, section) = stored.ok_or_else(|| invalid("no column"))?;
                 *bytes = self.section(*section)?;
@@ -625,7 +628,7 @@ impl Reader {
         let all_details = self.section(self.header.lists[DETAILS])?;
         let entries = self.entries()?;
 
-        // Details differ in their length, so they are decoded for the rows in between too.
+        // The details have variable length, so those of unwanted rows must be decoded to skip them.
         let mut rest = &*all_details;
         let mut wanted_rows = rows.iter().peekable();
         let mut alerts = Vec::new();

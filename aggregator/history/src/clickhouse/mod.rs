@@ -119,22 +119,29 @@ impl ClickHouse {
         columns: &BTreeSet<&str>,
         rows: Rows,
     ) -> Result<Part, HistoryError> {
-        // `key` is the first three values of a `Row`.
+        // `head` selects the first three values of a `Row`: newest position, oldest position and
+        // number of alerts. `clauses` follows the `WHERE` clause.
         let position = format!("({AT}, log_index, log_offset)");
-        let (key, end) = match rows {
+        let (head, clauses) = match rows {
             Rows::Alerts(order, limit) => (
                 format!("{position}, {position}, 1"),
                 format!("{order} LIMIT {limit}"),
             ),
             Rows::Groups(resolution) => {
+                // Times are rounded down to the hour before `from`, and from then on to the step,
+                // but at most to the hour.
                 let step = resolution.map_or(String::new(), |Resolution { from, step_ms }| {
                     format!(
                         ", {AT} - {AT} % if({AT} < {from}, {HOUR_MS}, {})",
                         step_ms.min(HOUR_MS)
                     )
                 });
-                let end = format!("GROUP BY texts{step} ORDER BY count() DESC LIMIT {GROUPS_MAX}");
-                (format!("max({position}), min({position}), count()"), end)
+                let clauses =
+                    format!("GROUP BY texts{step} ORDER BY count() DESC LIMIT {GROUPS_MAX}");
+                (
+                    format!("max({position}), min({position}), count()"),
+                    clauses,
+                )
             }
         };
 
@@ -143,10 +150,10 @@ impl ClickHouse {
             .map(|name| sql.column(name).into_list())
             .collect();
         let values = format!(
-            "{key}, [{}]::Array(Array(String)) AS texts",
+            "{head}, [{}]::Array(Array(String)) AS texts",
             values.join(", ")
         );
-        let result = self.select(&values, &sql, &end)?;
+        let result = self.select(&values, &sql, &clauses)?;
 
         parse_part(&result, columns)
     }
@@ -170,21 +177,25 @@ impl ClickHouse {
         loop {
             let mut sql = Sql::new(&query);
             sql.add_ids(alert_ids);
-            let rest = sql.add_filter(&query.filter);
+            let local_filter = sql.add_filter(&query.filter);
 
             // If conditions remain to be tested here, more alerts are read than the page needs.
-            let left = query.limit - found.len();
-            let limit = if rest.is_empty() {
-                left
+            let still_needed = query.limit - found.len();
+            let limit = if local_filter.is_empty() {
+                still_needed
             } else {
                 SCANNED_ALERTS
             };
-            let part = self.read(sql, &rest.columns().collect(), Rows::Alerts(order, limit))?;
-            let matching = select_all(&rest, &part);
+            let part = self.read(
+                sql,
+                &local_filter.columns().collect(),
+                Rows::Alerts(order, limit),
+            )?;
+            let matching = select_all(&local_filter, &part);
             found.extend(
                 matching
                     .iter()
-                    .take(left)
+                    .take(still_needed)
                     .map(|row| part.keys[*row as usize]),
             );
 
@@ -263,7 +274,8 @@ impl Backend for ClickHouse {
     fn query(&self, query: &Query) -> Result<Page, HistoryError> {
         let head = self.first(NEWEST_FIRST)?;
 
-        // The page ends with `head`. A client gets newer alerts when it polls for those after it.
+        // The page includes no alert newer than `head`. A client gets those when it polls for the
+        // alerts after `head`.
         let end = head.map(|mut end| {
             end.position.offset = end.position.offset.saturating_add(1);
             end

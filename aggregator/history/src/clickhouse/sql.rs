@@ -314,8 +314,8 @@ impl Sql {
             return Some(self.contains(text.as_str()));
         }
 
-        // A test of a label can also match alerts that lack it. Status and owner are not in the
-        // table, because they change after an alert was stored.
+        // A matcher on a label can also match alerts that lack the label, so it is not translated.
+        // Status and owner are not in the table, because they change after an alert was stored.
         if field.is_label() || ["status", "owner"].contains(&field.name()) {
             return None;
         }
@@ -454,8 +454,8 @@ impl Sql {
     }
 }
 
-/// Translates a comparison with numbers. The database rounds large numbers and takes other texts as
-/// zero, so only the comparison of a priority is exact.
+/// Translates a comparison with numbers. The database rounds large numbers and reads non-numeric
+/// text as zero, so only the comparison of a priority is exact.
 fn numbers(
     field: &SearchField,
     column: &Column,
@@ -499,8 +499,8 @@ fn numbers(
     })
 }
 
-/// Translates a comparison with IPv4 addresses. An address has only one text, except in its IPv6
-/// form, so all values with a colon are admitted too.
+/// Translates a comparison with IPv4 addresses to a comparison of texts. An IPv4 address can also
+/// be written in IPv6 form, so every value with a colon passes too, and the result is inexact.
 fn addresses(column: &Column, operator: Operator, literals: &[String]) -> Option<Bound> {
     let addresses: Option<Vec<String>> = literals
         .iter()

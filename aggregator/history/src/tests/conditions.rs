@@ -103,7 +103,7 @@ fn fields() -> Vec<FieldRef> {
         field.argument != ArgumentRule::Required
             && !unusable.iter().any(|flag| field.flags.has(*flag))
     };
-    // A third of them is enough: there are several of each type.
+    // A third of the fields is enough, because there are several of each type.
     let plain = FieldId::all()
         .filter(is_usable)
         .step_by(3)
@@ -318,8 +318,8 @@ fn row(alert: &Value) -> Value {
     row
 }
 
-/// This crate does not depend on the receivers, so it reads the requests that their tests have
-/// recorded.
+/// Checks `row` against the requests that the tests of the receiver have recorded, because this
+/// crate cannot call the receiver.
 #[test]
 fn rows_are_those_of_the_receiver() {
     let (_, requests) = include_str!("../../../notify/tests/presets.txt")

@@ -134,7 +134,7 @@ fn flush(store: &Store) {
     store.write(true, UnixMillis(0)).unwrap();
 }
 
-/// Does what the writer does.
+/// Applies this retention at the time `now`, as the writer would.
 fn trim(store: &mut Store, retention: Retention, now: u64) -> Removed {
     store.segments.retention = retention;
     store.write(false, UnixMillis(now)).unwrap();
@@ -671,8 +671,8 @@ fn all_alerts(store: &Store) -> Vec<HistoryAlert> {
     }
 }
 
-/// Checks how many alerts are left of each sender: as many as it sent, or at least half a fair
-/// share.
+/// Floods a history of `bytes_max`, and checks that each sender keeps all its alerts, or at least
+/// half of an equal share. Each sender comes with its weight in the traffic.
 #[track_caller]
 fn check_shares(bytes_max: u64, senders: &[(u64, Sender)]) {
     let total: u64 = senders.iter().map(|(weight, _)| weight).sum();
@@ -707,9 +707,7 @@ fn one_sender_does_not_evict_the_alerts_of_others() {
         name: name.into(),
     };
 
-    // `check_shares` floods a history of 2 MiB. The numbers are the senders' parts of the traffic.
-    // It asserts that each sender keeps all its alerts, or at least half of an equal share. First,
-    // one agent sends nearly everything.
+    // The history has 2 MiB. One agent sends 97 % of the alerts.
     check_shares(
         2 << 20,
         &[
@@ -1060,7 +1058,7 @@ fn snapshot_without_later_alerts_is_a_gap_at_once() {
     }
 }
 
-/// Makes writes of this process behind this position of a file fail.
+/// Limits the size of the files that this process can write. Writes beyond the limit fail.
 fn limit_files(bytes: &str) {
     let limit = [
         "--pid".to_owned(),

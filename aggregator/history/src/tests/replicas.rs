@@ -11,7 +11,7 @@ use crate::{Check, Members, Repair, Replica};
 #[derive(Clone, Default)]
 struct Others {
     stores: BTreeMap<u64, Option<Arc<Store>>>,
-    /// Changes their responses on the way.
+    /// Whether one bit of each response is flipped, as by a faulty network.
     flips_a_bit: bool,
 }
 
@@ -35,7 +35,7 @@ impl Members for Others {
 
 type Member = (tempfile::TempDir, Arc<Store>);
 
-/// A member that has applied 3,000 alerts, and has stored these.
+/// Returns a member that has applied 3,000 alerts, but stores only those in `numbers`.
 fn member(numbers: impl IntoIterator<Item = u64>, per_block: usize) -> Member {
     let (directory, store) = store_with(&[], 1);
     for rows in numbers
@@ -189,7 +189,8 @@ fn gap_is_given_up_only_when_all_members_have_responded() {
             .ends_with("node 1 has not applied these alerts yet")
     );
 
-    // If all members respond and none has the alerts, the archive skips the gap, which is lost.
+    // If all members respond and none has the alerts, they count as lost and the archive skips
+    // them.
     let lost = replica(&own, &[Some(&other)]);
     assert_eq!(
         archive(&lost, page_size),

@@ -58,7 +58,7 @@ enum EnvelopeContent<'a> {
         resource: String,
         /// Duplicates within the deduplication window, until this attempt.
         duplicates: u64,
-        /// Alerts of this finding since its last notification that were suppressed.
+        /// The number of suppressed alerts of this finding since its last notification.
         suppressed_before: u64,
         sender: Value,
     },
@@ -212,7 +212,8 @@ fn summary_content(summary: &RateLimitSummary) -> ContentParts<'_> {
 
 /// Returns the parts of the document that are specific to a group of findings.
 fn group_content(group: &FindingGroup) -> ContentParts<'_> {
-    // Each finding is one alert. Duplicates are known only for the findings that are examples.
+    // Each finding counts as one alert, plus its duplicates. The group knows the duplicates only of
+    // the findings that it contains in full, as examples.
     let duplicates = group
         .spreads
         .iter()
@@ -352,8 +353,8 @@ const EXAMPLES_MAX: usize = 5;
 
 /// Returns the end of the text of a group, which quotes its first alerts.
 fn quote_examples(group: &FindingGroup) -> String {
-    // One example is enough for a spread, because the same happened on all of its resources. The
-    // first spread is the most severe.
+    // A spread is a set of findings that differ only in their resources, so one example of each is
+    // enough. The most severe spread comes first.
     let examples: Vec<_> = group
         .spreads
         .iter()
@@ -475,7 +476,7 @@ pub(super) fn top_hosts(summary: &RateLimitSummary) -> String {
     }
 }
 
-/// Returns the words before a number of hosts, if the summary could not track all hosts.
+/// Returns the prefix "at least" for the number of hosts, if the summary could not track all hosts.
 fn at_least(summary: &RateLimitSummary) -> &'static str {
     if summary.alerts_of_other_hosts == 0 {
         ""
@@ -713,7 +714,8 @@ mod tests {
             top_hosts(&summary)
         );
 
-        // Ten of the 54 hosts are named. With alerts of untracked hosts, the rest is a minimum.
+        // Ten of the 54 hosts are named. If there are untracked hosts too, 44 is only a lower
+        // bound.
         assert!(top_hosts(&summary).ends_with(" and 44 more"));
         summary.alerts_of_other_hosts = 7;
         assert!(top_hosts(&summary).ends_with(" and at least 44 more"));

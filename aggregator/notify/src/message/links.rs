@@ -17,8 +17,8 @@ use super::{percent_encode, shorten};
 /// How long signed links are valid: longer than any weekend.
 const VALID_MS: u64 = 7 * 24 * 3_600_000;
 
-/// Limit for URLs. Services reject messages with longer ones, and whoever triggers an alert chooses
-/// its host name.
+/// Longer links are left out, because services would reject the whole message. An attacker could
+/// make a link long through the host name in an alert.
 const URL_CHARS_MAX: usize = 600;
 
 /// The output field with the URL of a runbook. Prometheus alerts have an annotation of this name.
@@ -121,8 +121,8 @@ impl ActionLink {
 pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Alert) -> String {
     let external_url = external_url.trim_end_matches('/');
 
-    // People read the first message of a thread later, when further findings may have arrived, so
-    // it links to the incident as well. Without further findings, that page shows the first alert.
+    // The first message of a thread links to the incident too, because more findings may have
+    // arrived by the time someone reads it. Until then, the incident page shows the first alert.
     let is_first =
         |id| matches!(&notification.content, Content::Finding(finding) if finding.alert_id == id);
     if let Some(thread) = &notification.incident
@@ -132,13 +132,14 @@ pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Al
     }
 
     if let Content::Finding(finding) = &notification.content
-        // Notifications without quorum and watchdogs are not in the history.
+        // The history lacks alerts sent without a quorum, and watchdog alerts (sequence number 0).
         && !notification.without_quorum
         && finding.alert_id.sequence.0 > 0
     {
         return format!("{external_url}/alerts/{}", finding.alert_id);
     }
 
+    // All other notifications link to a search for their rule and host.
     let terms = [("rule", &*alert.rule), ("hostname", &*alert.hostname)];
     let terms = terms.into_iter().filter(|(_, value)| !value.is_empty());
     let condition: Vec<String> = terms
@@ -252,7 +253,8 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
         Content::Finding(_) | Content::Group(_) | Content::RateLimitSummary(_) => {}
     }
 
-    // A silence is for one rule. The alert of a group with several rules has a placeholder instead.
+    // A silence applies to one rule. If a group has several rules, `alert.rule` is a placeholder
+    // that equals none of them, and no silence is offered.
     let has_one_rule = match &notification.content {
         Content::Group(group) => group.spreads.iter().any(|spread| spread.rule == alert.rule),
         Content::Finding(_) | Content::RateLimitSummary(_) => true,

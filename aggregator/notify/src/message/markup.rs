@@ -50,17 +50,22 @@ pub fn escape_markdown(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     let mut line_start = 0;
     for (index, letter) in text.char_indices() {
-        let line = &text[line_start..index];
+        let line_so_far = &text[line_start..index];
         let is_markup = match letter {
             '\\' | '`' | '*' | '_' | '~' | '[' | ']' | '<' | '>' | '#' | '|' | '&' | '{' | '$' => {
                 true
             }
             // At the start of a line, these characters make lists, horizontal rules and headings.
-            '-' | '+' | '=' => line.is_empty(),
-            ':' => line.is_empty() || text[index..].starts_with("://"),
-            '.' | ')' if !line.is_empty() && line.bytes().all(|byte| byte.is_ascii_digit()) => true,
+            '-' | '+' | '=' => line_so_far.is_empty(),
+            ':' => line_so_far.is_empty() || text[index..].starts_with("://"),
+            '.' | ')'
+                if !line_so_far.is_empty()
+                    && line_so_far.bytes().all(|byte| byte.is_ascii_digit()) =>
+            {
+                true
+            }
             // Some services turn `www.` addresses into links.
-            '.' => line.ends_with("www"),
+            '.' => line_so_far.ends_with("www"),
             _ => false,
         };
         if is_markup {
@@ -68,7 +73,7 @@ pub fn escape_markdown(text: &str) -> String {
         }
 
         // An indented line would be shown as code, so its first space becomes a no-break space.
-        escaped.push(if line.is_empty() && matches!(letter, ' ' | '\t') {
+        escaped.push(if line_so_far.is_empty() && matches!(letter, ' ' | '\t') {
             '\u{a0}'
         } else {
             letter

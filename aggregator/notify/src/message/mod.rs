@@ -75,7 +75,7 @@ pub(crate) struct Message {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Field {
     name: String,
-    /// The name without escapes, for places without markup.
+    /// The unescaped name, for parts of a message that the service does not read as markup.
     key: String,
     value: String,
     /// Two short fields fit in one row.
@@ -89,8 +89,8 @@ impl Message {
         let document = parse(&document::render(notification));
         let subject = wording::title(notification, &alert);
 
-        // The summary of a reply lists all its findings. Text and fields are those of the finding
-        // that the title names.
+        // A reply in the thread of an incident can cover several findings. Its title names one of
+        // them, the headline, which also supplies the text and the fields.
         let headline = match (&notification.content, &notification.incident) {
             (Content::Group(group), Some(_)) => {
                 wording::headline(group).and_then(|spread| spread.example.as_ref())
@@ -247,14 +247,15 @@ fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
 
     // Most alerts are from the agent of their own node, which needs no mention. An internal alert
     // always shows its sender: it may be from the cluster, or only pretend to be.
-    let is_known = kind == "agent" && name == &*alert.hostname && &*alert.source != "internal";
-    let sender = if is_known {
+    let is_sender_obvious =
+        kind == "agent" && name == &*alert.hostname && &*alert.source != "internal";
+    let sender = if is_sender_obvious {
         String::new()
     } else {
         format!("{kind} {name}").trim().to_owned()
     };
 
-    let own = [
+    let alert_keys = [
         ("rule", alert.rule.to_string()),
         ("priority", alert.priority.name().to_owned()),
         ("source", alert.source.to_string()),
@@ -262,14 +263,15 @@ fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
         ("tags", alert.tags.join(", ")),
         ("sender", sender),
     ];
-    let output = alert
+    let output_fields = alert
         .fields
         .iter()
         .map(|(name, value)| (&**name, value.to_string()))
         .filter(|(name, _)| *name != "evt.time");
 
-    own.into_iter()
-        .chain(output)
+    alert_keys
+        .into_iter()
+        .chain(output_fields)
         .filter(|(_, value)| !value.is_empty() && value != "<NA>")
         .map(|(name, value)| Field {
             name: name.to_owned(),
@@ -302,7 +304,8 @@ pub(crate) fn event(event: &NotificationEvent) -> &'static str {
     }
 }
 
-/// Parses the values that were kept from a response of the service. Without any, it returns null.
+/// Parses the JSON that identifies an earlier message at the service, such as its ID. Returns null
+/// if there is none.
 fn response_values(reference: Option<&Text>) -> serde_json::Value {
     reference
         .and_then(|reference| serde_json::from_str(reference).ok())

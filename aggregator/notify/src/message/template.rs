@@ -34,7 +34,7 @@ const SUBJECT: &str = "subject";
 const MARKDOWN_TEXT: &str = "markdown";
 const HTML_TEXT: &str = "markup";
 
-/// The error message for a configured template whose variable the template `body` does not print.
+/// The error message for an option, such as `title`, whose value the template `body` never prints.
 pub(crate) const UNUSED: &str = "has no effect, because `body` does not use it";
 
 /// A compiled template.
@@ -135,11 +135,11 @@ impl Template {
         )
     }
 
-    /// Compiles a template for the value that a service reports as an error. Its variables are
-    /// `response`, as JSON, and `text`.
+    /// Compiles a template that extracts the error message from the response of a service. Its
+    /// variables are `response` (the parsed JSON) and `text` (the raw body).
     pub(crate) fn response(source: &str) -> Result<Self, String> {
         let mut template = Self::options(source, &Globals::default())?;
-        // A response that lacks the keys of an error reports none.
+        // Missing keys render as empty text, which means that the response reports no error.
         template
             .environment
             .set_undefined_behavior(UndefinedBehavior::Chainable);
@@ -191,6 +191,7 @@ impl Template {
         environment.add_global("options", Serde(&globals.options));
 
         let warning = Warning::default();
+        // Each mapping, such as `labels`, becomes a filter that renders its templates for an alert.
         for (name, templates) in globals.mappings.clone() {
             let warning = warning.clone();
             environment.add_filter(name, move |Serde(alert)| {
@@ -276,7 +277,7 @@ impl Template {
         self.warning.keep_error(name, self.render(variables))
     }
 
-    /// Returns, once, why the template or one of its labels was not used.
+    /// Returns and clears the last error of this template or of one of its labels.
     pub(crate) fn take_warning(&self) -> Option<String> {
         self.warning.take()
     }
@@ -341,7 +342,7 @@ impl AlertTemplate {
             .map(|text| text.trim().to_owned())
     }
 
-    /// Returns, once, why the template has failed.
+    /// Returns and clears the last error of the template.
     pub fn take_warning(&self) -> Option<String> {
         self.0.take_warning()
     }
@@ -423,7 +424,7 @@ impl MessageTemplates {
         })
     }
 
-    /// Compiles the template for the variable `key`, which must be among those that the body uses.
+    /// Compiles the template for the variable `key`. Fails if the body does not use that variable.
     fn compile_part(
         key: &'static str,
         source: Option<&str>,

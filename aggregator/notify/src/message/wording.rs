@@ -140,8 +140,8 @@ fn describe_finding(finding: &Finding, thread: Option<&IncidentThread>) -> Strin
     sentences.join(" ")
 }
 
-/// Returns `separator` and a sentence with the number of places of an incident, if it has several.
-/// The rest of a message does not show them, because it has only the latest alert of each finding.
+/// If an incident affects several places, returns `separator` and a sentence that counts them. The
+/// rest of a message cannot show this, because it has only the latest alert of each finding.
 fn describe_reach(thread: Option<&IncidentThread>, separator: char) -> String {
     let places = thread.map_or(0, |thread| thread.record.places.len());
     if places > 1 {

@@ -183,7 +183,7 @@ impl Preset {
         Self { name, file }
     }
 
-    /// The path in the URL of a service with one address.
+    /// Returns the path of the preset's URL, if the service has a fixed URL.
     #[cfg(test)]
     pub(crate) fn service_path(&self) -> Option<String> {
         let options = self
@@ -381,8 +381,9 @@ impl Preset {
             || Template::archive(body, &globals, self.is_text()).is_ok()
     }
 
-    /// Adds to the templates what the options enable: updates of earlier messages, and the key for
-    /// calls from the service.
+    /// Combines the templates with two optional features: updates of earlier messages
+    /// (`send_resolved`), and the HMAC key that verifies webhook calls from the service
+    /// (`webhook_secret`).
     fn notifications(
         &self,
         templates: MessageTemplates,
@@ -425,7 +426,8 @@ fn render_with_options(
         .map_err(|reason| OptionError { key, reason })
 }
 
-/// Compiles the templates of labels or annotations, and reports errors in those that are `given`.
+/// Compiles the templates for labels or annotations. The user's entries in `given` extend or
+/// replace the `defaults` of the preset, and their errors are reported to `document`.
 fn mapping(
     defaults: &BTreeMap<String, String>,
     given: Option<Section>,
@@ -443,7 +445,8 @@ fn mapping(
         let is_word = name
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-        if !is_word || !name.starts_with(|first: char| !first.is_ascii_digit()) {
+        let has_valid_start = name.starts_with(|first: char| !first.is_ascii_digit());
+        if !is_word || !has_valid_start {
             document.error(
                 &source,
                 format!("expected a name of letters, digits and `_`, found `{name}`"),
@@ -502,9 +505,12 @@ impl Kind for Preset {
             .map(|(name, _)| name)
             .filter(|name| given.contains_key(*name))
             .collect();
-        let mappings = self
-            .mappings()
-            .map(|(name, own)| (name, Arc::new(mapping(own, given.remove(name), document))));
+        let mappings = self.mappings().map(|(name, defaults)| {
+            (
+                name,
+                Arc::new(mapping(defaults, given.remove(name), document)),
+            )
+        });
         let mappings = mappings.collect();
 
         // All remaining keys have texts as their values.

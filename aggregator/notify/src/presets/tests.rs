@@ -311,7 +311,7 @@ fn answer(
         .get("authorization")
         .map_or("", |value| value.to_str().unwrap());
     let (path, query) = (request.uri.path(), request.uri.query().unwrap_or_default());
-    let known = stored.clone();
+    let stored_before = stored.clone();
     let check = |is_valid: bool| {
         if is_valid {
             Ok(())
@@ -329,14 +329,16 @@ fn answer(
                 "attachments",
                 "reply_broadcast",
             ];
-            let own = if path.ends_with("update") {
+            let extra_keys = if path.ends_with("update") {
                 &["ts"][..]
             } else {
                 &["thread_ts", "unfurl_links", "unfurl_media"]
             };
-            check(authorization == "Bearer slack-token" && has_only(&[&keys, own].concat()))?;
+            check(
+                authorization == "Bearer slack-token" && has_only(&[&keys, extra_keys].concat()),
+            )?;
             let thread = text("/thread_ts");
-            let attachment = format!(
+            let title_and_status = format!(
                 "{} [{}]",
                 text("/text").lines().next().unwrap(),
                 text("/blocks/2/text/text")
@@ -348,15 +350,16 @@ fn answer(
             };
 
             // Updates and replies must use the ID of the channel from the first response.
-            let is_known = path.ends_with("update") || !thread.is_empty();
-            if text("/channel") != if is_known { "C1" } else { "#security" } {
+            let is_follow_up = path.ends_with("update") || !thread.is_empty();
+            let channel = if is_follow_up { "C1" } else { "#security" };
+            if text("/channel") != channel {
                 return Ok(json!({"ok": false, "error": "channel_not_found"}));
-            } else if path.ends_with("update") && !known.contains_key(&id) {
+            } else if path.ends_with("update") && !stored_before.contains_key(&id) {
                 return Ok(json!({"ok": false, "error": "message_not_found"}));
-            } else if !thread.is_empty() && !known.contains_key(&thread) {
+            } else if !thread.is_empty() && !stored_before.contains_key(&thread) {
                 return Ok(json!({"ok": false, "error": "thread_not_found"}));
             }
-            stored.insert(id.clone(), attachment);
+            stored.insert(id.clone(), title_and_status);
             return Ok(json!({"ok": true, "channel": "C1", "ts": id, "message": {}}));
         }
 
@@ -370,7 +373,7 @@ fn answer(
             };
             check(
                 text("/chat_id") == "-1001234567890"
-                    && known.contains_key(&id.to_string()) == is_edit,
+                    && stored_before.contains_key(&id.to_string()) == is_edit,
             )?;
             let status = text("/text")
                 .lines()
@@ -393,7 +396,7 @@ fn answer(
                     && !text("/payload/source").is_empty()
             } else {
                 has_only(&["routing_key", "dedup_key", "event_action"])
-                    && known.contains_key(&text("/dedup_key"))
+                    && stored_before.contains_key(&text("/dedup_key"))
             })?;
             stored.insert(text("/dedup_key"), text("/event_action"));
         }
@@ -417,7 +420,8 @@ fn answer(
                 .strip_prefix("/v2/alerts/")
                 .and_then(|it| it.split_once('/'))
                 .unwrap_or_default();
-            let is_known = known.contains_key(alias) && ["acknowledge", "close"].contains(&action);
+            let is_known =
+                stored_before.contains_key(alias) && ["acknowledge", "close"].contains(&action);
             check(
                 is_known
                     && query == "identifierType=alias"
@@ -457,8 +461,8 @@ async fn finding_is_one_message_or_incident() {
         writeln!(text, "{name}").unwrap();
         for event in [NotificationEvent::Alert].into_iter().chain(events()) {
             // Acknowledgements and resolutions are also replies in the thread of the message.
-            let is_noticed = !matches!(event, NotificationEvent::Alert | NotificationEvent::Open);
-            let thread = reference.clone().filter(|_| is_noticed);
+            let is_reply = !matches!(event, NotificationEvent::Alert | NotificationEvent::Open);
+            let thread = reference.clone().filter(|_| is_reply);
             let notification = Notification {
                 event,
                 reference,
@@ -494,7 +498,8 @@ async fn finding_is_one_message_or_incident() {
         assert_eq!(next == reference, name != "telegram", "{name}");
         let messages = stored.lock().unwrap().len();
         writeln!(text, "  again: {messages} in total").unwrap();
-        // If the message was deleted, the finding gets a new one.
+        // If the message was deleted, both an update (`reference`) and a reply (`thread`) fall back
+        // to a new message.
         for (thread, reference) in [(None, reference.clone()), (reference, None)] {
             stored.lock().unwrap().clear();
             let notification = Notification {
@@ -670,8 +675,8 @@ async fn collector_accepts_logs_and_traces_with_server() {
 
 /// Tests `clickhouse` against the real server.
 ///
-/// The server of Debian does not know all types of the documented table, which the tests of the
-/// history use.
+/// The test creates a simpler table than the documented one, because Debian's ClickHouse lacks some
+/// of its column types. The tests of the history use the documented table.
 #[tokio::test]
 async fn clickhouse_replaces_repeated_alerts_with_server() {
     let directory = tempfile::tempdir().unwrap();
@@ -827,10 +832,9 @@ async fn influxdb_stores_each_alert_once_with_server() {
     );
 }
 
-/// Values that falcosidekick sends and that its users rely on, for example in filters and
-/// automations. Where it differs on purpose, a value is not listed: names and icons of
-/// falcosidekick, times, which are in RFC 3339 here, and the layout of messages that begin with a
-/// summary.
+/// For each receiver, the JSON pointers at which our body must equal that of falcosidekick, because
+/// its users rely on these values. Deliberate differences are not listed: names, icons, the format
+/// of times (RFC 3339 here), and the layout of messages that begin with a summary.
 const COMPATIBLE: [(&str, &str); 13] = [
     ("slack", "/attachments/0/color"),
     (
@@ -940,7 +944,8 @@ async fn payloads_agree_with_falcosidekick() {
     assert_eq!(differences, "");
 }
 
-/// Lists of fields can have another order, further fields, and times in another format.
+/// Whether our value matches that of falcosidekick. In a list of fields, we may use another order,
+/// add fields, and format times differently.
 fn agree(sent: &Value, expected: &Value) -> bool {
     match (sent, expected) {
         (Value::Array(sent), Value::Array(expected)) => {
@@ -958,7 +963,8 @@ fn preset(name: &str) -> &'static Preset {
     all().iter().find(|preset| preset.name == name).unwrap()
 }
 
-/// Sends an example to a server with this answer.
+/// Sends an example to a server that replies with `response`, and returns the result of the
+/// delivery.
 async fn answered(preset: &Preset, response: &'static str) -> Result<(), String> {
     let url = testing::serve(0, move |_, _| response.into_response());
     let (_secrets, receivers) = from_example(preset, &url, &[]);

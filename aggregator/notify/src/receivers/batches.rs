@@ -24,10 +24,11 @@ use crate::{Archive, Batching, DeliveryError, Notifier, Receiver, RejectedAlert}
 /// Time limit of a batch. Each request has a limit of its own.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A batch is small enough for this many requests, if each request has its maximum of items.
+/// The size of a batch is limited to the items that fill this many requests.
 const BATCH_REQUESTS_MAX: usize = 100;
 
-/// Alerts in one object: about 20 MiB in memory by default, and five times as much at most.
+/// The default number of alerts in one stored object. They take about 20 MiB of memory, and the
+/// largest permitted number takes five times as much.
 const OBJECT_ALERTS_DEFAULT: usize = 10_000;
 const OBJECT_ALERTS_MAX: usize = 50_000;
 
@@ -192,7 +193,7 @@ impl<S: Service> BatchReceiver<S> {
         });
         let mut rejected: Vec<_> = too_large.collect();
 
-        let mut failure = None;
+        let mut retry_reason = None;
         for request in requests::<S>(&items, self.service.items_max()) {
             let mut errors = self.service.send(request).await?;
             for (index, item) in request.iter().enumerate() {
@@ -205,7 +206,7 @@ impl<S: Service> BatchReceiver<S> {
                         reason,
                         retryable: true,
                         ..
-                    }) => failure = Some(reason),
+                    }) => retry_reason = Some(reason),
                     Some(ItemError { reason, .. }) => {
                         rejected.push(RejectedAlert {
                             alert_id: item.id.clone(),
@@ -216,7 +217,7 @@ impl<S: Service> BatchReceiver<S> {
             }
         }
 
-        match failure {
+        match retry_reason {
             Some(reason) => Err(DeliveryError::retryable(false, anyhow::Error::msg(reason))),
             None => Ok(rejected),
         }

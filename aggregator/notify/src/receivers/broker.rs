@@ -21,8 +21,8 @@ use tiercel_state::{ArchiveAlert, UnixMillis};
 /// Time limit of a batch, with a new connection.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time limit for connecting. It is shorter than that of a batch, so that this failure is known to
-/// have delivered nothing.
+/// Time limit for connecting. It expires before the limit of the batch, so that a hanging
+/// connection attempt is reported as "nothing was delivered".
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connections that were unused for longer are replaced, because brokers and firewalls close them
@@ -60,7 +60,8 @@ pub(super) struct Brokers {
 }
 
 impl BrokerOptions {
-    /// Checks the options and the addresses, which are the value of `key`.
+    /// Validates the options and the broker addresses. `key` names the option that has the
+    /// addresses, for error messages.
     pub(super) fn brokers(
         self,
         key: &'static str,
@@ -166,7 +167,7 @@ impl Message {
 
         let mut subject = subject.render(&parse(&document))?;
         let end = subject.floor_char_boundary(SUBJECT_BYTES_MAX);
-        // NATS rejects a subject that ends with a dot, which cutting it could leave.
+        // Truncation can leave a trailing dot, which NATS rejects.
         subject.truncate(subject[..end].trim_end_matches('.').len());
 
         let alert_id = alert.alert_id.to_string();

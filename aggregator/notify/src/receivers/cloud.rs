@@ -109,7 +109,7 @@ impl Environment {
             .provide_credential(&self.context().with_http_send(http.clone()))
             .await;
 
-        // The error of a failed request says more than the error that the provider makes of it.
+        // Prefer the original HTTP error, because the provider's own error has less detail.
         let failure = http
             .failure
             .lock()
@@ -159,8 +159,8 @@ impl FileRead for Files {
         let text =
             text.map_err(|error| Error::config_invalid(format!("failed to read {path}: {error}")))?;
 
-        // The AWS command line accepts indented keys. For `reqsign` they would continue the
-        // previous value.
+        // Indentation is removed. The AWS command line accepts indented keys, but `reqsign` would
+        // read them as a continuation of the previous value.
         let lines = text.split_inclusive('\n');
         let lines = lines.map(|line| {
             if line.trim_start().starts_with("aws_") {

@@ -15,8 +15,8 @@ use tokio_rustls::rustls::ClientConfig;
 
 use crate::DeliveryError;
 
-/// Time limit for connecting. It is shorter than that of an attempt, so that this failure is known
-/// to have delivered nothing.
+/// Time limit for connecting. It expires before the limit of the whole attempt, so that a hanging
+/// connection attempt is reported as "nothing was delivered".
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After this many bytes of datagrams, the sender pauses. The usual receive buffer of a server has
@@ -42,7 +42,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Parses `host:port`, which is the value of `key`.
+    /// Parses `host:port`. `key` names the option, for error messages.
     pub(super) fn parse(key: &'static str, text: &str) -> Result<Self, OptionError> {
         let invalid = || OptionError {
             key,
@@ -65,7 +65,7 @@ impl Endpoint {
         })
     }
 
-    /// Adds the options of TLS, or checks that there are none.
+    /// Enables TLS with `options` if `is_used`. Otherwise fails if any TLS option is set.
     pub(super) fn with_tls(
         mut self,
         options: &TlsOptions,

@@ -124,7 +124,7 @@ impl Receivers {
         self.unavailable.iter().map(String::as_str)
     }
 
-    /// Continues the statistics of receivers with the same name and kind.
+    /// Takes over the statistics from the receivers in `previous` that have the same name and kind.
     pub fn continue_stats(&mut self, previous: &Self) {
         for (name, notifier) in &mut self.notifiers {
             let is_same = self.kinds.get(name) == previous.kinds.get(name);

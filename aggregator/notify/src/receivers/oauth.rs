@@ -158,7 +158,7 @@ impl OAuthTokenSource {
 
         response.map_err(|error| match error {
             RequestTokenError::Request(error) => anyhow!(error),
-            // The error of the parser could quote a token.
+            // The details are left out, because they could quote a token.
             RequestTokenError::Parse(..)
             | RequestTokenError::ServerResponse(_)
             | RequestTokenError::Other(_) => {

@@ -28,7 +28,7 @@ enum Election {
     Early,
     /// After the election timeout.
     OnTimeout,
-    /// Not for now: a quorum has a leader, which a higher term would depose.
+    /// Not for now: a quorum still follows a leader, and an election would depose that leader.
     Postponed,
 }
 
@@ -104,10 +104,12 @@ impl Cluster {
         lease_end.await;
 
         // A message of the leader or a new vote may have arrived in the meantime.
-        let has_expired = self
+        let has_lease_expired = self
             .since_leader_contact()
             .is_some_and(|elapsed| elapsed >= lease);
-        if election == Election::Early && has_expired && raft.metrics().borrow().vote == before.vote
+        if election == Election::Early
+            && has_lease_expired
+            && raft.metrics().borrow().vote == before.vote
         {
             info!(
                 leader = before.current_leader,
@@ -149,7 +151,7 @@ impl Survey {
     /// Decides when this node starts an election. Another voter counts as a follower if its last
     /// contact with a leader was less than `contact_max` ago.
     fn election(&self, contact_max: Duration) -> Election {
-        let followers = self
+        let still_following = self
             .responses
             .values()
             .filter_map(|peer| peer.since_leader_contact)
@@ -157,7 +159,7 @@ impl Survey {
             .count();
         // A leader or a candidate is part of its own quorum.
         let is_quorum = |others: usize| others + 1 >= majority(self.voters);
-        let has_failed = self
+        let has_leader_failed = self
             .leader
             .is_some_and(|leader| !self.responses.contains_key(&leader));
 
@@ -169,9 +171,12 @@ impl Survey {
             .iter()
             .all(|(node, peer)| (peer.last_log_index, *node) < own);
 
-        if followers > 0 && is_quorum(followers) {
+        if still_following > 0 && is_quorum(still_following) {
             Election::Postponed
-        } else if has_failed && is_successor && is_quorum(self.responses.len() - followers) {
+        } else if has_leader_failed
+            && is_successor
+            && is_quorum(self.responses.len() - still_following)
+        {
             Election::Early
         } else {
             Election::OnTimeout
@@ -183,8 +188,9 @@ impl Survey {
 mod tests {
     use super::*;
 
-    /// Node 3 has 10 log entries and follows node 1. A response is node ID, log entries, and
-    /// seconds since the last contact.
+    /// Asserts the decision of node 3, which has 10 log entries and follows node 1. Each response
+    /// has the ID of a voter, its number of log entries, and the seconds since its last contact
+    /// with a leader.
     #[track_caller]
     fn check(voters: usize, responses: &[(NodeId, u64, Option<u64>)], expected: Election) {
         let responses = responses.iter().map(|&(node, entries, seconds)| {

@@ -257,6 +257,7 @@ impl Cluster {
 
             let membership = state.membership();
             let status = match (members.get_node(&request.node), request.cluster, cluster) {
+                // Our cluster was restored or recovered from the cluster of the requester.
                 (_, Some(theirs), _) if membership.continues(theirs) => {
                     MembershipStatus::Superseded
                 }
@@ -341,8 +342,9 @@ impl Cluster {
             Leadership::Here { .. } if self.inner.resigning.load(Ordering::Relaxed) => {
                 Err(ProposeError::NotLeader { leader: None })
             }
-            // Nothing may precede the first command, which sets the format of the log. A newer
-            // release would apply an earlier command differently.
+            // A cluster without an ID has not applied `InitCluster` yet. That command sets the
+            // format of the log, so it must come first: a newer release would apply earlier
+            // commands differently.
             Leadership::Here { .. } if self.read(|state| state.cluster_id().is_none()) => {
                 Err(ProposeError::NotLeader { leader: None })
             }

@@ -99,9 +99,9 @@ impl Cluster {
     /// Returns the index up to which a read must wait, given the committed entry that openraft
     /// reports.
     ///
-    /// A leader that restarts within its term may read a lower committed index from disk than it
-    /// has already sent to its peers. So all entries of that term that were in the log at the start
-    /// count as committed.
+    /// A leader that restarts within its term may load an outdated commit index from disk, lower
+    /// than the one that it has already announced. To be safe, a read also waits for all entries of
+    /// that term that the log had at startup.
     fn read_index_after_restart(&self, committed: LogId) -> u64 {
         let last = self
             .inner

@@ -272,6 +272,7 @@ fn clock_warnings(nodes: &BTreeMap<NodeId, PeerStatus>) -> Vec<String> {
     let upper_median = skew_at(skews.len() / 2);
     let reference = 0.clamp(lower_median, upper_median);
 
+    // A slow round trip makes the measurement less accurate, so it widens the tolerance.
     let slowest = responding
         .clone()
         .map(|(_, peer_status)| peer_status.round_trip)

@@ -25,15 +25,15 @@ const CLAIM_TIMEOUT: Duration = Duration::from_mins(5);
 const ISOLATION_MAX_MS: u64 = 30_000;
 
 impl Cluster {
-    /// Decides whether this member exports the counters of the cluster in this scrape of the
-    /// metrics. The member with the oldest claim exports them, unless it is cut off from the
-    /// cluster. `target` is the address that the client has requested. Members with the same target
-    /// are behind a load balancer, so all of them may export.
+    /// Decides whether this member includes the cluster-wide counters in the current scrape. The
+    /// member with the oldest claim does, unless it is cut off from the cluster. `target` is the
+    /// address that Prometheus has scraped. Members with the same target are behind one load
+    /// balancer, so all of them may export.
     pub async fn claim_export(&self, target: &str) -> bool {
         let node = self.node();
-        let known = self.exporter_claim();
+        let previous_claim = self.exporter_claim();
         let now = wall_clock();
-        let since = known.as_ref().map_or(now, |claim| claim.since);
+        let since = previous_claim.as_ref().map_or(now, |claim| claim.since);
         *self.claim() = Some(ExporterClaim {
             target: target.to_owned(),
             since,
@@ -43,8 +43,8 @@ impl Cluster {
         // The last probe can be seconds old. It is good enough to keep a claim, but the other
         // members are probed again before a claim begins or ends.
         let keeps_claim =
-            known.is_some() && !has_older_claim(&self.health().peers, node, target, since);
-        let is_free = keeps_claim || {
+            previous_claim.is_some() && !has_older_claim(&self.health().peers, node, target, since);
+        let has_oldest_claim = keeps_claim || {
             let members = others(&self.inner.raft, node).await;
             let peers = probe_peers(&self.inner.peers, members).await;
             !has_older_claim(&peers, node, target, since)
@@ -55,10 +55,10 @@ impl Cluster {
             && status
                 .last_quorum_contact_ms
                 .is_none_or(|ms| ms > ISOLATION_MAX_MS);
-        if !is_free || is_isolated {
+        if !has_oldest_claim || is_isolated {
             *self.claim() = None;
         }
-        is_free && !is_isolated
+        has_oldest_claim && !is_isolated
     }
 
     pub(crate) fn exporter_claim(&self) -> Option<ExporterClaim> {

@@ -116,7 +116,7 @@ mod tests {
         }
     }
 
-    /// What node 1 finds among three voters.
+    /// Returns the difference that node 1 detects among three voters.
     fn found(nodes: [PeerInfo; 3]) -> Option<Difference> {
         let [own, others @ ..] = nodes;
         let response = others.map(|peer_info| {
@@ -152,7 +152,7 @@ mod tests {
             "{reason}"
         );
 
-        // Node 3 is elsewhere in the log: one against one says nothing.
+        // Node 3 has no checksum for index 20. Nodes 1 and 2 differ, but neither has a majority.
         let behind = peer_info(3, &[(15, "c")]);
         let difference = found([peer_info(1, &[(20, "x")]), two.clone(), behind]);
         assert!(

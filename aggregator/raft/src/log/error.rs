@@ -26,7 +26,7 @@ pub enum LogError {
     #[error("log {} is missing or empty, but {} exists; {NEXT_STEP}", path.display(), evidence.display())]
     Lost {
         path: PathBuf,
-        /// The file that a node writes only after its log.
+        /// A file that proves that a log existed, because a node creates it only after its log.
         evidence: PathBuf,
     },
     #[error("log {} is damaged: {fault}; {NEXT_STEP}", path.display())]
@@ -47,7 +47,7 @@ pub enum LogError {
     #[error("failed to open log {}: {reason}", path.display())]
     UnknownFormat {
         path: PathBuf,
-        /// Release that is required.
+        /// Says which release can read the log.
         reason: UnknownFormat,
     },
     /// An entry is missing between two others.
@@ -57,7 +57,7 @@ pub enum LogError {
         /// Index of the first missing entry.
         missing: u64,
     },
-    /// The latest writes are missing, or the log of another node is in its place.
+    /// The log lacks its latest writes, or was replaced by the log of another node.
     #[error("log {} is an older copy or belongs to another node: its last entries are missing; {NEXT_STEP}", path.display())]
     Reverted { path: PathBuf },
     /// The write marker of the log could not be opened.

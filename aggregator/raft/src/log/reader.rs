@@ -48,10 +48,11 @@ impl LogReader {
     ) -> Result<Vec<Entry>, StorageError> {
         let mut entries = Vec::new();
         let mut next = start;
-        // The file and the memory may each contain a part of the range, and the boundary between
-        // them moves meanwhile.
+        // Older entries are in the file and newer ones in memory. Entries can be evicted from
+        // memory during this loop, so each part is located anew.
         while next < end {
             let part = self.locate(next, end);
+            // `None` means that the part was just evicted. The next round finds it in the file.
             let Some(read) = self.read_part(&part, bytes_max).await? else {
                 continue;
             };
@@ -131,9 +132,9 @@ impl RaftLogReader<TypeConfig> for LogReader {
 
     /// Returns consecutive entries that begin at `start`, or nothing if `start` is purged.
     ///
-    /// openraft 0.9 lets a former leader replicate for a moment longer, but no longer delays purges
-    /// for that. Neither side checks that the entries begin at `start`, so the follower would skip
-    /// the purged entries.
+    /// In openraft 0.9, a former leader can still replicate for a moment while its log is being
+    /// purged. Neither side checks that the entries begin at `start`. Without this check, the
+    /// follower would skip the purged entries.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,

@@ -63,7 +63,7 @@ pub(crate) fn renew_log(
     let fresh = path.with_extension("new");
     remove_if_exists(&fresh).map_err(failed)?;
     Tables::create_new(&fresh, node, disk, vote)?;
-    // The marker of the old log would reject the new one.
+    // The write marker of the old log is removed, because it would make the new log look reverted.
     remove_if_exists(&marker_path(path)).map_err(failed)?;
 
     let folder = path.parent().unwrap_or(Path::new("."));
@@ -174,8 +174,8 @@ impl LogStore {
         self.tail().appended_bytes()
     }
 
-    /// Returns the last index of each step of a purge after which at most `bytes_kept_max` bytes
-    /// remain, but never an index after `through_max`.
+    /// Plans a purge in small steps, and returns the last index of each step. The purge ends when
+    /// at most `bytes_kept_max` bytes remain, or at the index `through_max`.
     pub(crate) fn purge_points(&self, bytes_kept_max: u64, through_max: u64) -> Vec<u64> {
         self.tail().purge_points(bytes_kept_max, through_max)
     }
@@ -268,9 +268,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut encoded = Vec::new();
         let mut format = 0;
         for entry in entries {
-            let checked = entry_format(&entry)
+            let format_of_entry = entry_format(&entry)
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
-            format = format.max(checked);
+            format = format.max(format_of_entry);
 
             let bytes = encode_entry(&entry)
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;

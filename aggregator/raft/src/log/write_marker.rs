@@ -1,6 +1,6 @@
-//! A file beside the log that contains the number of durable writes to the log. It detects a disk
-//! that lost the latest writes and left an older, intact log, in which the last vote and entries
-//! that count towards a quorum would be missing.
+//! The write marker: a file beside the log that counts its durable writes. It detects a disk that
+//! has lost the latest writes and left an older, intact log. Such a log could lack the last vote,
+//! or entries that counted towards a quorum.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -37,19 +37,19 @@ impl WriteMarker {
         // The marker has the disk ID (16 bytes), the number of writes and a checksum. A new marker
         // is empty, so reading it fails.
         let is_read = file.read_exact_at(&mut found, 0).is_ok();
-        let number = u64::from_be_bytes(
+        let marked_writes = u64::from_be_bytes(
             *found[16..]
                 .first_chunk()
                 .expect("a mark is longer than a number"),
         );
-        let marked = Uuid::from_bytes(
+        let marked_disk = Uuid::from_bytes(
             *found
                 .first_chunk()
                 .expect("a marker is longer than a disk ID"),
         );
 
-        let is_valid = is_read && found == encode(marked, number);
-        let is_latest = !is_valid || (marked == disk && number <= writes);
+        let is_valid = is_read && found == encode(marked_disk, marked_writes);
+        let is_latest = !is_valid || (marked_disk == disk && marked_writes <= writes);
         Ok((Self { file, disk }, is_latest))
     }
 

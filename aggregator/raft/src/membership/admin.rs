@@ -28,8 +28,8 @@ pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause before an operation is retried while there is no leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
 
-/// A learner can be promoted if it lags by at most this many entries. It receives them faster than
-/// new entries are added.
+/// A learner can be promoted if it lags by at most this many entries. It catches up with such a lag
+/// faster than new entries arrive.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// The result of a membership change in openraft.
@@ -252,7 +252,8 @@ impl Cluster {
             ));
         }
 
-        // A leader does not remove itself. `step_aside` fails, so that the next leader retries.
+        // A leader cannot remove itself. `step_aside` transfers the leadership and always returns
+        // an error, so that the operation is retried at the new leader.
         if old == self.node() {
             self.step_aside(by, Some(old)).await?;
         }
@@ -302,7 +303,8 @@ impl Cluster {
             ));
         }
 
-        // A leader does not remove itself. `step_aside` fails, so that the next leader retries.
+        // A leader cannot remove itself. `step_aside` transfers the leadership and always returns
+        // an error, so that the operation is retried at the new leader.
         if node == self.node() {
             self.step_aside(by, Some(node)).await?;
         }
@@ -521,7 +523,8 @@ fn would_lose_alerts(
         Some(Some(missing)) => !missing.iter().any(|gap| gap.contains(&alert)),
     };
 
-    // Which members have an alert only changes where a gap begins or ends, so these alerts suffice.
+    // It suffices to test the alerts at the edges of gaps, because the set of members that have an
+    // alert changes only there.
     let all_gaps = gaps.values().flatten().flatten();
     all_gaps.flat_map(|gap| [gap.start, gap.end]).any(|alert| {
         let is_on_removed = before
@@ -563,7 +566,8 @@ pub(crate) fn written(result: Written) -> Result<(), OperationError> {
 mod tests {
     use super::*;
 
-    /// Node 3 is removed. A node is described by its only gap, or as `old` or `down`.
+    /// Whether removing node 3 would lose alerts. Each text describes one node: the range of alerts
+    /// that it lacks, `old` if it does not report its gaps, or `down`.
     fn loses(nodes: [&str; 3]) -> bool {
         let gap = |text: &str| {
             text.split_once("..")

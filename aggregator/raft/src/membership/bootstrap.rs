@@ -1,8 +1,8 @@
 //! Bootstraps a cluster of new nodes: after all of them have responded, the node with the lowest ID
 //! initializes the log.
 //!
-//! A node that lost its disk looks like a new node. So the bootstrap waits for all nodes, because
-//! any existing member would detect the lost disk.
+//! The bootstrap waits for all nodes, because a member that has lost its disk looks like a new
+//! node. Only the other members can tell that the cluster already exists.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -29,7 +29,8 @@ impl Cluster {
         versions.sort();
         let newest = versions.last().map_or(before, |(format, ..)| *format);
         let (format, node, version) = versions.swap_remove(0);
-        if format <= before && newest > before {
+        let is_held_back = format <= before && newest > before;
+        if is_held_back {
             return Err(rejected(format!(
                 "node {node} runs an older release: {version}"
             )));

@@ -144,14 +144,14 @@ impl Cluster {
             .ok_or_else(|| rejected("is not a member"))?
             .member;
 
-        // Proposals that were just accepted are on their way to the log.
+        // Give proposals that were just accepted time to reach the log.
         tokio::time::sleep(POLL_INTERVAL).await;
         self.wait(CATCH_UP_TIMEOUT, || self.has_caught_up(target))
             .await
             .ok_or_else(|| rejected("did not catch up with the log"))?;
 
-        // If the votes of this node and the target are no quorum, other followers must vote too.
-        // They only do so after a whole lease without a heartbeat.
+        // If a quorum needs more than two votes (this node and the target), other followers must
+        // vote too. They do so only after a whole lease without a heartbeat.
         self.inner.raft.runtime_config().heartbeat(false);
         let members = self.status().members;
         let voters = members.iter().filter(|known| known.is_voter).count();

@@ -19,7 +19,8 @@ pub(crate) struct PeerInfoRequest {
     pub(crate) node: NodeId,
     pub(crate) disk: Uuid,
     pub(crate) cluster: Option<Uuid>,
-    /// Asks for [`PeerInfo::missing_alerts`], for which the node has to wait for its history.
+    /// Asks for [`PeerInfo::missing_alerts`]. It is optional because the responding node has to
+    /// wait for its history to answer.
     #[serde(default)]
     pub(crate) with_history: bool,
 }

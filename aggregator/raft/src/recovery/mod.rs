@@ -215,8 +215,11 @@ pub async fn recover(
     }
 
     let (applied, membership) = machine.applied_state().await?;
+    // Without a log, the new cluster starts from the snapshot alone.
     if losses.log {
-        applied.ok_or_else(empty)?;
+        if applied.is_none() {
+            return Err(empty());
+        }
         let members = membership.membership();
         let local_node = find_in_snapshot(options, members, machine.shared());
         let options = RestoreOptions {
@@ -228,6 +231,7 @@ pub async fn recover(
         return begin(&options, &snapshots, machine.shared().contents(), "recover");
     }
 
+    // With a log, its entries are applied on top of the snapshot first.
     let mut log = LogStore::open(&options.data.join(LOG_FILE), options.node)?;
     data_directory::check_no_gap(&log, applied, &snapshots)?;
     let local_node = LocalNode {
@@ -250,7 +254,9 @@ pub async fn recover(
 
     let contents = machine.shared().contents();
     // A member that was started with an empty disk has files, but no entries.
-    contents.meta.last_log_id.ok_or_else(empty)?;
+    if contents.meta.last_log_id.is_none() {
+        return Err(empty());
+    }
     begin(options, &snapshots, contents, "recover")
 }
 
@@ -319,6 +325,7 @@ async fn check_others(
     let statuses = probe_peers(peers, others.clone()).await;
     let is_alive = |id: &NodeId| statuses.get(id).is_some_and(is_in_same_cluster);
     let alive = others.keys().filter(|id| is_alive(id)).count();
+    // If this node and the responding voters form a quorum, the old cluster still works.
     if alive > 0 && alive + 1 >= majority(voters.len()) {
         others.retain(|id, _| is_alive(id));
         return Err(RestoreError::Alive { others });

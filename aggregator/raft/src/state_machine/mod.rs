@@ -250,7 +250,8 @@ impl Applied {
     }
 }
 
-/// Returns a position after all alerts up to the entry `last`, and before all later ones.
+/// Returns the archive cursor that lies after all alerts up to the log entry `last`, and before all
+/// later alerts.
 pub(crate) fn latest(state: &State, last: Option<LogId>) -> ArchiveCursor {
     let Some(last) = last else {
         return ArchiveCursor::default();

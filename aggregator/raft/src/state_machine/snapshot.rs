@@ -65,7 +65,7 @@ pub enum SnapshotError {
     #[error("failed to read snapshot {}: {reason}", path.display())]
     UnknownFormat {
         path: PathBuf,
-        /// Release that is required.
+        /// Says which release can read the file.
         reason: UnknownFormat,
     },
     /// Entries are missing between the snapshot and the log, which was purged up to a later
@@ -137,8 +137,8 @@ impl SnapshotFolder {
     /// Writes a snapshot and removes older ones.
     pub(crate) fn store(&self, contents: &Contents) -> Result<SnapshotFile, SnapshotError> {
         let (head, state) = encode_parts(contents)?;
-        // The snapshot ID in a received file is set by the sender, so it must not determine the
-        // path.
+        // The file name is derived from the log ID. The snapshot ID is not used, because a peer
+        // could choose it to control the path.
         let name = name_of(contents.meta.last_log_id);
         let temporary = self.path.join(format!("{name}.{TEMPORARY_EXTENSION}"));
         let target = self.path.join(format!("{name}.{EXTENSION}"));
@@ -213,7 +213,7 @@ impl SnapshotFolder {
     }
 }
 
-/// Returns the path of any snapshot in the directory, which may not exist.
+/// Returns the path of any snapshot in `folder`, or `None` if it has none or does not exist.
 pub(crate) fn any_in(folder: &Path) -> Option<PathBuf> {
     let paths = fs::read_dir(folder)
         .ok()?
@@ -292,19 +292,19 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Contents, SnapshotErro
     }
 
     // The payload has the format, the release that wrote it, the metadata and the state.
-    let decoded = |error: postcard::Error| damaged(error.to_string());
+    let undecodable = |error: postcard::Error| damaged(error.to_string());
     let (format, rest) = payload
         .split_first_chunk()
         .ok_or_else(|| damaged("truncated header".to_owned()))?;
     let format = u32::from_be_bytes(*format);
-    let (release, rest): (&str, _) = postcard::take_from_bytes(rest).map_err(decoded)?;
+    let (release, rest): (&str, _) = postcard::take_from_bytes(rest).map_err(undecodable)?;
     UnknownFormat::check(format, format_args!("release {release}")).map_err(|reason| {
         SnapshotError::UnknownFormat {
             path: path.to_owned(),
             reason,
         }
     })?;
-    let (meta, state) = postcard::take_from_bytes(rest).map_err(decoded)?;
+    let (meta, state) = postcard::take_from_bytes(rest).map_err(undecodable)?;
     let state = State::from_format(format, state).map_err(|error| damaged(error.to_string()))?;
     Ok(Contents { meta, state })
 }

@@ -68,7 +68,7 @@ impl DivergenceMonitor {
         }
         error!(reason, "node quarantined: it neither votes nor serves");
         if let Err(error) = write_durably(&self.mark, reason) {
-            // After a restart, the node would vote until the difference is detected again.
+            // Without the file, a restarted node would vote until the difference is detected again.
             error!(%error, path = %self.mark.display(), "failed to write quarantine file: do not restart this node");
         }
     }
@@ -200,13 +200,13 @@ mod tests {
             policy,
             batches,
         }));
-        let (sound, bytes) = (
+        let (original_checksum, bytes) = (
             checksum(&state).unwrap(),
             postcard::to_stdvec(&state).unwrap(),
         );
 
         // Each bit of the encoded state is flipped in turn, and the checksum must change.
-        let mut found = 0;
+        let mut decodable_flips = 0;
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
@@ -215,18 +215,18 @@ mod tests {
             if let Ok(state) = postcard::from_bytes::<State>(&flipped) {
                 assert_ne!(
                     checksum(&state).ok(),
-                    Some(sound.clone()),
+                    Some(original_checksum.clone()),
                     "bit {bit} of {}",
                     bytes.len() * 8
                 );
-                found += 1;
+                decodable_flips += 1;
             }
         }
 
         // The test is only meaningful if enough flips could be decoded.
         assert!(
-            found > bytes.len(),
-            "only {found} bits of {} bytes were looked at",
+            decodable_flips > bytes.len(),
+            "only {decodable_flips} bits of {} bytes were looked at",
             bytes.len()
         );
     }

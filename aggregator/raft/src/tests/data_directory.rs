@@ -245,7 +245,8 @@ async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
         let data = tempfile::tempdir().unwrap();
         copy(node.data.path(), data.path(), "");
         damage(data.path(), node.early.path(), other.data.path());
-        // The second start must not accept what the first one has changed.
+        // Start twice: a failed start must not change the files so that the next start accepts
+        // them.
         for _ in 0..2 {
             match start(data.path()).await {
                 None => assert_eq!(expected, starts, "{what}"),

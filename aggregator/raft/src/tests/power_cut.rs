@@ -15,14 +15,14 @@ use crate::state_machine::snapshot::{self, SnapshotFolder};
 use tiercel_state::codec::{Encoded, FORMAT};
 use tiercel_state::{Admission, Batch, Command, Item, Origin, Policy, State, UnixMillis};
 
-/// Number of power cuts, each at a random operation of another history.
+/// Number of test runs. Each has its own random operations and one power cut.
 const CUTS: u64 = 100;
 
 /// Steps per history. Each step needs one to three transactions.
 const STEPS: usize = 16;
 
-/// Limit for the changes and syncs before the cut. If a history needs fewer, everything must have
-/// been written.
+/// Upper bound for the random number of disk operations before the power cut. A run that finishes
+/// earlier must have written everything.
 const OPERATIONS_MAX: u64 = 250;
 
 /// Contents of a log.
@@ -170,11 +170,11 @@ async fn check(seed: u64) -> bool {
         }
     }
     let was_cut = disk.is_dead();
-    let found = disk.cut_power(random);
+    let disk_after_cut = disk.cut_power(random);
     drop(log);
 
     // The log must be as it was after the last acknowledged operation, or after a later one.
-    let mut log = LogStore::open_on(found, 1).unwrap();
+    let mut log = LogStore::open_on(disk_after_cut, 1).unwrap();
     let found = contents(&mut log).await;
     let possible = &history.versions[acknowledged..];
     assert!(

@@ -65,7 +65,8 @@ async fn entries_after_the_end_of_a_truncated_log_are_absent() {
     }
 }
 
-/// Seed 3579 of the simulation: a former leader sent what was left, and the follower applied it.
+/// Regression test for seed 3579 of the simulation: a former leader sent the entries that remained
+/// after a purge, and the follower applied them despite the gap.
 #[tokio::test]
 async fn append_to_a_peer_never_skips_purged_entries() {
     let folder = tempfile::tempdir().unwrap();

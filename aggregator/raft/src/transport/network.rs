@@ -170,7 +170,8 @@ impl RaftNetwork<TypeConfig> for Connection {
         let result = self.call(Call::AppendEntries, &request, option).await;
         match &result {
             Ok(_) => self.append_limit.succeed(),
-            // The next `begin` counts this timeout, as it does when openraft cancels the append.
+            // Nothing is recorded here: the next `AppendLimit::begin` sees the unfinished append
+            // and counts a timeout.
             Err(RPCError::Timeout(_)) => {}
             Err(_) => self.append_limit.fail(),
         }

@@ -153,7 +153,7 @@ impl Peers {
 
         match call(deadline, body, |request| client.change_membership(request)).await {
             Ok(answer) => answer,
-            // The leader has rejected the request itself, so nothing was changed.
+            // The request was rejected before the operation began, so nothing was changed.
             Err(error)
                 if matches!(error.code, ErrorCode::InvalidRequest | ErrorCode::Forbidden) =>
             {

@@ -248,8 +248,8 @@ impl User {
     fn set_access(&mut self, access: Access) {
         self.sessions.clear();
 
-        // The permissions so far become part of each token. A scope that stays the same is left
-        // out, because it still applies through the user.
+        // Limit each token to the user's old permissions, so that it cannot gain any. An unchanged
+        // scope need not be copied, because the user's scope applies to the token anyway.
         let scope = if access.scope == self.access.scope {
             "".into()
         } else {
@@ -479,7 +479,9 @@ impl Accounts {
                 if known.oidc().is_some() {
                     return Err(UserActionError::UsesOidc);
                 }
-                if proved.is_some_and(|proved| proved != known.login || known.is_disabled) {
+                let is_proof_outdated =
+                    proved.is_some_and(|proved| proved != known.login || known.is_disabled);
+                if is_proof_outdated {
                     return Err(UserActionError::Outdated);
                 }
                 let before = std::mem::replace(&mut known.login, login);

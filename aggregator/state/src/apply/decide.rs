@@ -41,6 +41,7 @@ impl State {
             self.inhibition_sources.record(id, &alert, self.now);
 
         let suppressed = self.suppressed_by(&alert);
+        // `record` is the incident, or the candidate for one, that the alert is added to.
         let record = alert
             .incident
             .take()
@@ -191,8 +192,10 @@ impl State {
         (self.notify(&finding, record, policy, effects), seen)
     }
 
-    /// Replicas on several nodes are one finding. But any agent can report any pod, so the first
-    /// alert may be an invention that is to hide this one.
+    /// Whether a duplicate comes from another node than the `first` alert of its finding.
+    ///
+    /// The replicas of a workload share one finding, but any agent can claim any pod. So a
+    /// compromised agent could forge the first alert to hide a real one on another node.
     fn is_from_further_node(&self, id: AlertId, first: AlertId, alert: &StoredAlert) -> bool {
         id.spool != first.spool
             && alert.sender.kind == SenderKind::Agent
@@ -218,8 +221,8 @@ impl State {
         };
         for Target { receiver, .. } in alert.targets.iter() {
             let (grouping, resource) = match self.reply_group(receiver, alert, record) {
-                // The alert may replace the same finding from another place in a waiting reply, so
-                // its resource must not name one node.
+                // Do not add the node to the resource: in a waiting reply, this alert may replace
+                // an alert of the same finding from another node.
                 Some(replies) => (replies, alert.resource.clone()),
                 None if is_further_node => (
                     spreads::further_node(receiver, alert),
@@ -348,8 +351,8 @@ impl State {
         window_end: UnixMillis,
     ) -> Option<Arc<Grouping>> {
         let findings = &self.tracked_findings;
-        // If a finding returns after it was resolved as an attack, it joins a spread only while
-        // nobody has decided about the first finding of that spread.
+        // Keep the alert out of a spread if it is a returning attack and somebody has already
+        // decided about the first finding of that spread.
         let is_over = |first| {
             findings.get(first).is_some_and(|it| it.decision.is_some())
                 && findings
@@ -365,8 +368,8 @@ impl State {
             .or_else(|| {
                 let replies = self.reply_group(receiver, alert, record)?;
                 // A reply begins a spread too, so that the same finding on the next host does not
-                // start another thread. An overflowing reply does not: replies have no rate limit,
-                // and a flood would evict the spreads of other findings.
+                // start another thread. Skip this if the reply is overflowing: replies have no rate
+                // limit, so a flood would evict the spreads of other findings.
                 if !self
                     .groups
                     .get(replies.key)
@@ -467,8 +470,8 @@ impl State {
         }
     }
 
-    /// Enqueues a rate-limit summary, or merges it into a pending one: for the same rule, or beyond
-    /// the limit for `OTHER_RULES`.
+    /// Enqueues a rate-limit summary, or merges it into a pending summary of the same rule. If the
+    /// receiver has too many summaries, it is merged into the one for `OTHER_RULES`.
     pub(super) fn summarise(
         &mut self,
         receiver: &Text,
@@ -485,8 +488,8 @@ impl State {
         self.enqueue_or_merge(receiver, PendingContent::RateLimitSummary(summary), effects);
     }
 
-    /// Enqueues a notification that has a limit of its own, or merges it into a pending one about
-    /// the same subject.
+    /// Enqueues a notification, or merges it into a pending one about the same subject. The limits
+    /// of the outbox do not apply, so the caller must bound the number of such notifications.
     pub(super) fn enqueue_or_merge(
         &mut self,
         receiver: &Text,

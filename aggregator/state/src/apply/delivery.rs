@@ -153,8 +153,8 @@ impl State {
         let finding = root.or_else(|| Some(row.content.finding()?.alert.fingerprint));
         let earlier = finding.and_then(|fingerprint| self.last_message(fingerprint, &row.receiver));
 
-        // The notification edits that message, replies to it, or both if people must notice a new
-        // status.
+        // The notification either edits that message or replies to it. A new status does both, so
+        // that people notice it.
         let edited =
             earlier.filter(|message| root.is_none() && self.is_update(&row.content, message));
         let replied_to =
@@ -330,8 +330,9 @@ impl State {
         for (receiver, fingerprint) in &suppressed {
             self.findings.unmark_notified(*fingerprint, receiver);
         }
-        // The other cancelled findings were only counted by their group, without a fingerprint.
-        let mut were_counted = cancelled > suppressed.len() as u64;
+        // Large groups and summaries omit some findings: they keep only their number. If omitted
+        // findings are cancelled, they cannot be unmarked by fingerprint.
+        let mut cancelled_omitted = cancelled > suppressed.len() as u64;
 
         // Then the notifications in the outbox.
         let pending = self
@@ -339,18 +340,18 @@ impl State {
             .iter()
             .filter(|(_, row)| !row.is_claimed() && self.is_touched(row));
         for id in pending.map(|(id, _)| *id).collect::<Vec<_>>() {
-            were_counted |= self.apply_silences(id);
+            cancelled_omitted |= self.apply_silences(id);
         }
 
-        if were_counted {
+        if cancelled_omitted {
             self.unmark_counted();
         }
         self.close_threads(effects);
     }
 
-    /// Marks findings as not notified after a notification was cancelled that had only their
-    /// number. The state does not know which findings those were, so it marks all that an active
-    /// silence may cover.
+    /// Marks every finding that an active silence may cover as not notified. This is needed after
+    /// cancelling omitted findings: their notification kept only their number, so the state does
+    /// not know which findings they were.
     fn unmark_counted(&mut self) {
         let Self {
             silences,
@@ -390,7 +391,7 @@ impl State {
     /// Removes silenced findings from a notification, and cancels the notification if none is left.
     /// The next alert of such a finding after the silence triggers a notification.
     ///
-    /// Returns whether the cancelled notification had findings of which it knew only the number.
+    /// Returns whether omitted findings were cancelled: those that the notification only counted.
     fn apply_silences(&mut self, id: NotificationId) -> bool {
         if let Some(row) = self.outbox.get(id).cloned() {
             self.end_thread(&row);
@@ -406,7 +407,7 @@ impl State {
             now,
             ..
         } = self;
-        let mut were_counted = false;
+        let mut cancelled_omitted = false;
         outbox.update(id, |row| {
             match &mut row.content {
                 PendingContent::Finding(finding) => {
@@ -421,15 +422,15 @@ impl State {
                     if group.findings_len() > 0 {
                         return RowUpdate::Keep;
                     }
-                    were_counted = omitted > 0;
+                    cancelled_omitted = omitted > 0;
                 }
-                PendingContent::RateLimitSummary(_) => were_counted = true,
+                PendingContent::RateLimitSummary(_) => cancelled_omitted = true,
                 PendingContent::Update(_) | PendingContent::GroupUpdate(_) => {}
             }
             counters.cancelled += 1;
             RowUpdate::Remove
         });
-        were_counted
+        cancelled_omitted
     }
 
     /// Grants claims for notifications that are still pending. A silence may have started while an
@@ -441,14 +442,14 @@ impl State {
         ids: &[NotificationId],
     ) -> Vec<(NotificationId, u32)> {
         let mut granted = Vec::with_capacity(ids.len());
-        let mut were_counted = false;
+        let mut cancelled_omitted = false;
         for id in ids {
             let is_silenced = self
                 .outbox
                 .get(*id)
                 .is_some_and(|row| !row.is_claimed() && self.is_touched(row));
             if is_silenced {
-                were_counted |= self.apply_silences(*id);
+                cancelled_omitted |= self.apply_silences(*id);
                 if self.outbox.get(*id).is_none() {
                     continue;
                 }
@@ -477,7 +478,7 @@ impl State {
             });
         }
 
-        if were_counted {
+        if cancelled_omitted {
             self.unmark_counted();
         }
         self.counters.attempts += granted.len() as u64;
@@ -770,8 +771,8 @@ impl State {
                 resources: BTreeMap::new(),
                 example: None,
             });
-            // The alert with the highest priority may have been silenced, and the next alert shown
-            // instead.
+            // The example is not always the most severe finding of its spread: it may have replaced
+            // an alert that was silenced.
             spread.priority = spread.priority.min(*priority);
             *spread.resources.entry(resource.clone()).or_default() += 1;
             spread.example = Some(self.finding(finding)?);

@@ -22,7 +22,7 @@ const FINDINGS_MAX: usize = 50;
 /// Limit for the attempts of one notification; the oldest one is evicted.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Period of [`Deliveries`].
+/// The number of hours that [`Deliveries`] covers.
 const HOURS: usize = 24;
 const HOUR_MS: u64 = 3_600_000;
 
@@ -211,8 +211,8 @@ impl State {
         })
     }
 
-    /// Returns the first notification to each receiver that reports the finding with an alert
-    /// received at this time or later.
+    /// Returns, for each receiver, the first notification that reports the finding. Logged
+    /// notifications count only if they have an alert from `received_at` or later.
     pub fn notifications_about(
         &self,
         rule: &str,

@@ -52,8 +52,8 @@ impl State {
             .cloned();
         let inhibited_by = copy.inhibition_sources.source_of(alert, now);
         let window_end = copy.findings.window_end(alert.fingerprint).unwrap_or(now);
-        let groups = copy.groups.clone();
-        let summaries = copy.rate_limit_summaries.clone();
+        let groups_before = copy.groups.clone();
+        let summaries_before = copy.rate_limit_summaries.clone();
 
         copy.take_alert(
             direct_id(alert, Sequence(0)),
@@ -67,14 +67,18 @@ impl State {
         });
         let outcome = outcome.expect("an accepted alert has a record");
 
-        // A group or summary that the alert has changed says when its receiver is notified.
-        let summary_end =
-            |receiver: &Text| changed_summary_end(&summaries, &copy.rate_limit_summaries, receiver);
+        // If the alert was added to a group or a summary, the receiver is notified when that group
+        // or summary is due. Otherwise it is notified now.
+        let summary_end = |receiver: &Text| {
+            changed_summary_end(&summaries_before, &copy.rate_limit_summaries, receiver)
+        };
         let notified_at = match &outcome {
             AlertOutcome::Notified { receivers } => receivers
                 .iter()
                 .map(|receiver| {
-                    let group_due = copy.groups.due_for(receiver, alert.fingerprint, &groups);
+                    let group_due =
+                        copy.groups
+                            .due_for(receiver, alert.fingerprint, &groups_before);
                     let due = group_due.or_else(|| summary_end(receiver));
                     (receiver.clone(), due.unwrap_or(now))
                 })

@@ -1,9 +1,10 @@
 //! The life cycle of messages about several findings, for receivers with incidents or messages that
 //! can be changed.
 //!
-//! The key of a message follows from its findings and their highest priority. So any other
-//! notification opens a new incident, for which somebody is paged, and one that only repeats does
-//! not. It is acknowledged or resolved when all its findings are.
+//! The key of a message is derived from its findings and their highest priority. A notification
+//! with other findings or another priority therefore opens a new incident at the receiver and pages
+//! somebody, while a mere repetition does not. A message is acknowledged or resolved when all its
+//! findings are.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,25 +19,25 @@ use crate::{Decision, Effect, GroupKey, NotificationEvent, State, UnixMillis};
 /// Limit for messages; each change of a status searches them. Beyond a limit, the oldest one is not
 /// updated any more.
 const MESSAGES_MAX: usize = 1_000;
-/// Limit for their content, in bytes.
+/// Limit for the content of all messages, in bytes.
 const BYTES_MAX: usize = 16 << 20;
 
-/// By key and receiver.
+/// The delivered messages about groups, by message key and receiver.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct GroupMessages(BTreeMap<(GroupKey, Text), GroupMessage>);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct GroupMessage {
-    /// How the receiver identifies it. Empty if the key is sufficient.
+    /// The receiver's ID for the message. Empty if the receiver identifies messages by their key.
     reference: Text,
-    /// Has the key of the message instead of that of the group.
+    /// The findings in the message. `content.key` is the key of the message, not of the group.
     content: GroupContent,
     sent_at: UnixMillis,
-    /// What the receiver knows, or will get.
+    /// The status that was last sent to the receiver, or is enqueued for it.
     progress: GroupProgress,
 }
 
-/// That of the finding with the least.
+/// The status of a message about several findings: the least advanced of their statuses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum GroupProgress {
     Open,
@@ -45,7 +46,8 @@ pub(crate) enum GroupProgress {
 }
 
 impl GroupMessages {
-    /// Returns how many messages were evicted.
+    /// Evicts messages until the limits are met, and returns their number. Resolved messages go
+    /// first, then the oldest.
     fn make_room(&mut self) -> u64 {
         let mut evicted = 0;
         while self.0.len() > MESSAGES_MAX
@@ -173,7 +175,8 @@ impl State {
             })
     }
 
-    /// Also returns the finding with this progress. Findings that have expired do not count.
+    /// Returns the least advanced status of the findings and, unless that is `Open`, a finding that
+    /// has it. Findings that are no longer tracked are ignored.
     pub(super) fn progress_of(
         &self,
         findings: impl Iterator<Item = Fingerprint>,

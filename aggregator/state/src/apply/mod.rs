@@ -315,8 +315,9 @@ impl State {
 
     /// Returns the status of an incident with these findings: the least advanced of their statuses.
     ///
-    /// A notice has no status of its own. It makes the incident open only if it is new since the
-    /// last decision, or if it has occurred again after the incident was resolved as an attack.
+    /// A finding of priority notice or lower has no status of its own. It makes the incident open
+    /// only if it is new since the last decision, or if it has occurred again after the incident
+    /// was resolved as an attack.
     pub fn status_of_incident(
         &self,
         findings: &[IncidentFinding],

@@ -27,7 +27,8 @@ pub struct NewCluster {
 impl State {
     /// Continues this state as another cluster. Members of the old cluster detect this and stop.
     pub fn start_new_cluster(&mut self, new_cluster: &NewCluster) {
-        // The old cluster may have delivered any pending notification.
+        // The old cluster may have delivered any pending notification, so mark all of them as
+        // possible duplicates, including those of open groups and summaries.
         self.enqueue_gathered(&mut Vec::new());
         for id in self.outbox.iter().map(|(id, _)| *id).collect::<Vec<_>>() {
             self.outbox.update(id, |row| {

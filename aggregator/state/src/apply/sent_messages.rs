@@ -23,15 +23,15 @@ const REPEATED_MS: u64 = 24 * 3_600_000;
 /// A message about one finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SentMessage {
-    /// How the receiver identifies it. Empty if the key of the notification is sufficient.
+    /// The receiver's ID for the message. Empty if the key of the notification identifies it.
     pub(super) reference: Text,
-    /// The latest finding in it.
+    /// The finding, with the latest alert that the message shows.
     finding: PendingFinding,
     /// When it was first sent.
     sent_at: UnixMillis,
     /// Alerts of the finding before the first one in the message.
     earlier_alerts: u64,
-    /// The receiver knows what people decided until then.
+    /// The receiver knows all decisions about the finding up to this time.
     status_at: UnixMillis,
     /// The finding was resolved. It gets a new message when it recurs.
     is_closed: bool,
@@ -100,8 +100,8 @@ impl State {
         }
     }
 
-    /// Closes the messages that were kept open by findings which they do not contain, unless they
-    /// still are.
+    /// Resolves the first message of each thread whose findings are all resolved by now. Until
+    /// then, the findings in the replies keep that message open.
     pub(super) fn close_threads(&mut self, effects: &mut Vec<Effect>) {
         for (root, receiver) in self.all_threads() {
             self.close_thread(root, receiver, effects);
@@ -185,8 +185,9 @@ impl State {
         // A reply in the thread of an incident is stored with the thread's first message, the root.
         if let Some(thread) = self.thread_of(&row).filter(|thread| thread.is_reply) {
             self.add_replies(thread.root, &row);
-            // If the root is acknowledged or resolved, the reply has triggered the incident of a
-            // pager again or has outdated the status that the root shows.
+            // If the root is acknowledged or resolved, send its status again. The reply has
+            // reopened the incident at a pager, or has made the status in the root message
+            // outdated.
             if self.decision(thread.root).is_some() {
                 self.update_message(thread.root, row.receiver, effects);
             }
@@ -211,10 +212,11 @@ impl State {
 
         // If the notification was a reply to the known message about this finding, that message
         // needs an update to show the new status too.
-        let is_reply =
-            |known: &SentMessage| !reference.is_empty() && !self.is_update(&row.content, known);
-        let is_reply = known.as_ref().is_some_and(is_reply);
-        let outdated = is_reply.then(|| {
+        let is_reply = !reference.is_empty()
+            && known
+                .as_ref()
+                .is_some_and(|known| !self.is_update(&row.content, known));
+        let follow_up = is_reply.then(|| {
             (
                 row.receiver.clone(),
                 PendingContent::Update(finding.clone()),
@@ -266,7 +268,7 @@ impl State {
                 .is_some_and(|decision| decision.since() >= received_at)
         {
             self.status_changed(fingerprint, effects);
-        } else if let Some((receiver, update)) = outdated {
+        } else if let Some((receiver, update)) = follow_up {
             self.enqueue_or_merge(&receiver, update, effects);
         }
     }
@@ -332,9 +334,12 @@ impl State {
         event_of(self.decision(fingerprint))
     }
 
-    /// Returns the least advanced decision about the finding of a message and those of its replies.
-    /// Notices need none: a message that began with one is resolved with its incident. A message is
-    /// not resolved while a finding waits for the next reply.
+    /// Returns the decision that a message shows: the least advanced one among its own finding and
+    /// the findings in its replies.
+    ///
+    /// Findings below the priority warning need no decision. If the message began with such a
+    /// finding, it is resolved together with its incident. A message is not resolved while an
+    /// unresolved finding waits for the next reply.
     fn message_decision(&self, fingerprint: Fingerprint, receiver: &str) -> Option<&Decision> {
         let needs_decision = |reply: &Fingerprint| {
             self.tracked_findings

@@ -2,8 +2,8 @@
 //!
 //! A thread begins with an ordinary message about one finding, its *root*. Further findings are
 //! collected in a group, whose notifications are replies. A reply wakes nobody, so a more severe
-//! finding begins another thread, and after an acknowledgement an equally severe one or an attack
-//! that has returned.
+//! finding begins another thread. Once the root is acknowledged, an equally severe finding or a
+//! returning attack does so too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,10 +40,10 @@ const REPLIES_MAX: usize = 128;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Threads {
-    /// By the key of root and receiver.
+    /// All threads, by the hash of their root and receiver.
     by_root: Expiring<ThreadKey, Thread>,
-    /// The threads that get replies, by the key of record and receiver, which is also that of their
-    /// group.
+    /// The thread that currently gets the replies about an incident, for each receiver. The key is
+    /// that of the group that collects the replies.
     latest: Expiring<GroupKey, Latest>,
 }
 
@@ -94,9 +94,9 @@ impl State {
 
         let is_closed = match self.decision(latest.root) {
             Some(Decision::Resolved(_)) => true,
-            // A pager stays silent for an acknowledged thread, whose root may be mere noise on the
-            // host of an attack. So an undecided finding of the same priority and an attack that
-            // has returned must not become replies.
+            // A reply in an acknowledged thread pages nobody, and the root may be mere noise on a
+            // host that is under attack. So two kinds of findings need a new message: an undecided
+            // one that is as severe as the root, and an attack that has returned.
             Some(Decision::Acknowledged(_)) => {
                 (alert.priority == latest.priority && self.decision(alert.fingerprint).is_none())
                     || self
@@ -137,7 +137,8 @@ impl State {
     pub(super) fn begin_thread(&mut self, receiver: &Text, alert: &StoredAlert, incident: AlertId) {
         let (root, now) = (alert.fingerprint, self.now);
         let Threads { by_root, latest } = &mut self.threads;
-        // For a pager, the root is the key of the incident, so earlier replies still belong to it.
+        // Keep the replies of an earlier thread with the same root. A pager identifies its incident
+        // by the root, so it treats both threads as one.
         let replies = by_root
             .remove(root_key(root, receiver))
             .map(|thread| thread.replies)
@@ -162,8 +163,8 @@ impl State {
         let priority = earlier.map_or(alert.priority, |earlier| {
             earlier.priority.min(alert.priority)
         });
-        // The entry lasts for the longest possible incident, and as long again for a last reply
-        // that waits for its receiver.
+        // Keep the entry for twice the maximum length of an incident, because the last reply may
+        // wait for its receiver after the incident has ended.
         latest.insert(
             key,
             now.plus_ms(2 * LENGTH_MS_MAX),
@@ -197,8 +198,8 @@ impl State {
         }
     }
 
-    /// Takes resolved findings out of the groups of receivers with threads, where they would wake
-    /// somebody. Programs still get them.
+    /// Removes resolved findings from waiting groups, so that they wake nobody. This applies only
+    /// to receivers that have threads; other receivers, such as programs, still get the findings.
     pub(super) fn cancel_resolved(&mut self, fingerprints: &[Fingerprint]) {
         let receivers = BTreeSet::from_iter(
             self.threads
@@ -351,8 +352,8 @@ impl State {
             .flat_map(GroupContent::fingerprints)
     }
 
-    /// Returns the last decision about the incident of a thread, if that has resolved it after the
-    /// latest alert of the root.
+    /// Returns the last decision about the incident of a thread. Returns `None` unless the incident
+    /// is resolved and the root has had no alert since that decision.
     pub(super) fn resolution_of_incident(
         &self,
         root: Fingerprint,

@@ -77,10 +77,9 @@ impl ConfigVersions {
     /// Makes the configuration the current version, and returns the entry for the audit log.
     /// Returns `None` if the configuration is current already, or comes from an outdated file.
     ///
-    /// A member that was off while the configuration changed must not undo that change with its
-    /// file. So two kinds of files are outdated: the first file of a new member, and a file with an
-    /// earlier version, unless that file had the current version before and was changed back on
-    /// purpose.
+    /// An outdated file must not undo changes that were made while its member was down. A file is
+    /// outdated if it is the first file of a new member, or if it equals an earlier version. The
+    /// exception is a deliberate rollback: the member's previous file was the current version.
     pub(crate) fn apply(
         &mut self,
         new: NewConfig,
@@ -94,7 +93,9 @@ impl ConfigVersions {
                 .versions
                 .iter()
                 .any(|version| version.digest == new.digest);
-            let is_outdated = previous.is_none() || (is_earlier && previous != current);
+            let is_first_file = previous.is_none();
+            let was_up_to_date = previous == current;
+            let is_outdated = is_first_file || (is_earlier && !was_up_to_date);
             if current.is_some() && is_outdated {
                 return None;
             }

@@ -95,7 +95,7 @@ pub enum MembershipError {
         "the join token is unknown, expired or revoked; create one with `tiercelctl cluster add`"
     )]
     Unknown,
-    /// The token does not fit.
+    /// The token is not the one that was created for this node ID.
     #[error("the token is wrong")]
     WrongToken,
     #[error("the token was made for a node with another name in its certificate")]

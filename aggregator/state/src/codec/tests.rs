@@ -312,8 +312,8 @@ fn format_is_written_as_by_the_release_that_introduced_it() {
     }
 }
 
-/// Members have their snapshots at different positions, so one replays what another reads from a
-/// snapshot.
+/// Replaying commands must yield the same state as loading a snapshot, because members take their
+/// snapshots at different log positions.
 #[test]
 fn commands_of_each_format_lead_to_its_state() {
     for format in FIRST_FORMAT..=FORMAT {

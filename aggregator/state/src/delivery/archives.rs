@@ -84,9 +84,9 @@ impl Archives {
     /// has already sent it.
     pub(crate) fn advance(&mut self, batch: ArchivedBatch) {
         let before = self.0.get(&batch.receiver).copied();
-        if before.map(|progress| progress.cursor) != batch.after
-            || batch.after >= Some(batch.through)
-        {
+        let starts_at_cursor = before.map(|progress| progress.cursor) == batch.after;
+        let moves_forward = batch.after < Some(batch.through);
+        if !starts_at_cursor || !moves_forward {
             return;
         }
 

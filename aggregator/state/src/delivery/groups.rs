@@ -25,19 +25,20 @@ const GROUPS_MAX: usize = 4_096;
 /// Limit for findings whose alert is part of a notification.
 pub(crate) const FINDINGS_PER_MESSAGE_MAX: usize = 20;
 
-/// Limit for further findings, of which a notification contains rule and resource. Others are only
-/// counted. Half of it is for hosts and resources that are not listed yet, so that none of them
-/// hides the others.
+/// Limit for the findings that a notification lists without their alerts. Further findings are only
+/// counted. The second half of the list is reserved for hosts and resources that are not listed
+/// yet, so that a noisy one cannot hide the others.
 const OTHERS_PER_MESSAGE_MAX: usize = 1_000;
 
 /// Limit for the alerts in all open groups, in bytes. Beyond it findings are only counted.
 const GATHERED_BYTES_MAX: usize = 64 << 20;
 
-/// Limit for findings that a group keeps as notified. Beyond it the one that may be repeated first
-/// is evicted.
+/// Limit for the findings that a group remembers as notified. Beyond it, the finding whose repeat
+/// interval ends first is evicted.
 const NOTIFIED_PER_GROUP_MAX: usize = 256;
 
-/// Limit for distinct kinds of findings that are kept for those only counted.
+/// Limit for the kinds (rule, host and priority) that a notification stores of its omitted
+/// findings.
 const KINDS_PER_MESSAGE_MAX: usize = 20;
 
 /// Groups, and an index by due time.
@@ -77,17 +78,17 @@ pub(crate) struct GroupContent {
     pub(crate) priority: Priority,
     pub(crate) since: UnixMillis,
     pub(crate) until: UnixMillis,
-    /// Findings of different things, up to a limit.
+    /// The findings that are shown with their alert, at most one for each spread key.
     pub(crate) findings: Vec<PendingFinding>,
-    /// Further findings by fingerprint, such as the same on other resources.
+    /// The findings that are listed without their alert, such as repetitions on other resources.
     pub(crate) others: Others,
     /// Findings that are only counted.
     pub(crate) omitted: u64,
     omitted_kinds: Kinds,
 }
 
-/// Findings by fingerprint, and their size: each alert of a group needs it. Serialised without the
-/// size.
+/// Findings by fingerprint. Their total size is cached, because it is needed for every alert that
+/// joins a group. The size is not serialised.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     from = "BTreeMap<Fingerprint, OtherFinding>",
@@ -237,8 +238,8 @@ impl Groups {
             .collect()
     }
 
-    /// Lets `remove` take findings out of what each group has gathered. Returns their number, and
-    /// the affected pairs of receiver and finding.
+    /// Calls `remove` on the waiting content of each group, to take findings out. Returns the
+    /// number of removed findings, and their receivers and fingerprints.
     pub(crate) fn cancel(
         &mut self,
         remove: impl Fn(&Text, &mut GroupContent) -> Vec<Fingerprint>,

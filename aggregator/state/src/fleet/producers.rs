@@ -76,10 +76,10 @@ impl Producers {
     /// Returns the last stored sequence of the lane if a batch of `node` that starts at `first` can
     /// be accepted.
     ///
-    /// A renamed agent continues with exactly the next sequence once its old name has been inactive
-    /// for long enough. Any other start means that the agent sends from a copy of the spool: its
-    /// alerts reuse sequences, and treating them as retransmitted would lose them. An agent that
-    /// does not own the spool gets no information about it.
+    /// A spool belongs to one agent name. Another name may take it over, as after a rename, if the
+    /// owner has been inactive for long enough and the batch starts at exactly the next sequence.
+    /// Any other start indicates a copied spool, whose new alerts would be dropped as
+    /// retransmissions. An agent that does not own the spool gets no information about it.
     pub(crate) fn check_batch(
         &self,
         node: &Text,
@@ -100,12 +100,14 @@ impl Producers {
 
         let foreign = known.filter(|spool| spool.owner != *node);
         if foreign.is_some_and(|spool| {
-            first != expected || now.since_ms(spool.last_accepted_at) < TAKEOVER_SILENCE_MS
+            let is_owner_active = now.since_ms(spool.last_accepted_at) < TAKEOVER_SILENCE_MS;
+            is_owner_active || first != expected
         }) {
             return Err(BatchError::Conflict);
         }
 
-        if (known.is_none() || foreign.is_some()) && self.is_crowded(node) {
+        let gains_spool = known.is_none() || foreign.is_some();
+        if gains_spool && self.is_crowded(node) {
             return Err(BatchError::Full);
         }
         if first > expected {

@@ -101,10 +101,11 @@ impl Revocations {
             return Err(UserActionError::TooMany);
         }
 
-        // Certificates have whole seconds. A certificate that was issued just after the previous
-        // revocation can begin up to a second later, and this revocation must include it.
+        // Certificate times are in whole seconds, so a certificate issued just after the previous
+        // revocation can be dated up to a second ahead. Postdate this revocation to cover it.
         if let Some(previous) = self.all.get(&key) {
-            new.at = new.at.max(previous.at.min(new.at).plus_ms(1_000));
+            let second_after_previous = previous.at.min(new.at).plus_ms(1_000);
+            new.at = new.at.max(second_after_previous);
         }
 
         self.all.insert(key, new);

@@ -176,7 +176,7 @@ impl Route {
         results: &mut Vec<(Vec<String>, Text, RouteResult)>,
     ) -> bool {
         let path = [parents, &[self.conditions()]].concat();
-        let index = results.len();
+        let own_index = results.len();
         let mismatch = self
             .mismatch(alert)
             .map(|condition| RouteResult::NotMatched(condition.to_string()));
@@ -190,21 +190,21 @@ impl Route {
             return false;
         }
 
-        let mut is_taken = false;
-        let mut is_done = false;
+        let mut has_matching_child = false;
+        let mut skips_later_children = false;
         for child in &self.children {
-            if is_done {
+            if skips_later_children {
                 let path = [&*path, &[child.conditions()]].concat();
                 results.push((path, child.receiver.clone(), RouteResult::NotReached));
             } else if child.explain_below(alert, now, &path, results) {
-                is_taken = true;
-                is_done = !child.continue_matching;
+                has_matching_child = true;
+                skips_later_children = !child.continue_matching;
             }
         }
 
         // Without a matching child, the route itself selects the receiver.
-        if !is_taken {
-            let (_, _, result) = &mut results[index];
+        if !has_matching_child {
+            let (_, _, result) = &mut results[own_index];
             *result = match self.muted_by(now) {
                 Some(interval) => RouteResult::Muted(interval.clone()),
                 None => RouteResult::Selected(self.target(alert)),

@@ -157,7 +157,8 @@ impl RateLimits {
         let pay_all =
             |charges: [Charge; 4]| charges.into_iter().map(pay).collect::<Option<Vec<_>>>();
         let Some(paid) = pay_all(charges.limit).or_else(|| pay_all(charges.reserve)) else {
-            let summary_rule = if pay(charges.all_rules).is_some() {
+            let is_within_sender_limit = pay(charges.all_rules).is_some();
+            let summary_rule = if is_within_sender_limit {
                 alert.rule.clone()
             } else {
                 OTHER_RULES.into()
@@ -168,7 +169,8 @@ impl RateLimits {
             });
         };
 
-        // Every notification also empties the bucket that shows a recent notification.
+        // Also empty the resource's `Recent` bucket. Until it has refilled, the resource counts as
+        // recently notified and gets nothing from the reserve.
         let emptied = (
             charges.recent.bucket,
             microseconds(now).saturating_add(size_us),
@@ -187,8 +189,8 @@ impl RateLimits {
         let now_us = microseconds(now);
         let latest = now_us.saturating_add(size_us);
 
-        // A bucket that needs longer than an empty one is from an earlier, lower limit. It counts
-        // as full.
+        // If the bucket needs longer to fill than an empty one would, it was drained under an
+        // earlier configuration. Treat it as full.
         let full_at = match self.full_at.get(charge.bucket, now) {
             Some(full_at) if *full_at <= latest => now_us.max(*full_at),
             Some(_) | None => now_us,

@@ -145,8 +145,8 @@ impl Silence {
         })
     }
 
-    /// Whether the silence may cover this finding in a notification that has only the number of its
-    /// findings, and at most their rules, host names and priorities.
+    /// Whether the silence may cover a finding that a notification only counts. Of such findings,
+    /// the notification knows at most the rules, host names and priorities.
     fn may_cover_counted(&self, finding: &TrackedFinding) -> bool {
         self.matchers.iter().all(|matcher| match matcher.parts().0 {
             "rule" => matcher.accepts(&finding.rule),

@@ -30,7 +30,7 @@ const INTERVAL_MS: u64 = 300_000;
 /// workload often do the same.
 const FURTHER_NODE_REPEAT_MS: u64 = 3_600_000;
 
-/// What receivers were notified about, by the key of the group for further resources.
+/// The active spreads, by the key of the group that collects their further resources.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Spreads {
     by_group: Expiring<GroupKey, Spread>,
@@ -99,7 +99,7 @@ impl Spreads {
     }
 }
 
-/// Returns the group for an alert that repeats that of another node.
+/// Returns the group that collects duplicates of a finding from further nodes.
 pub(crate) fn further_node(receiver: &Text, alert: &StoredAlert) -> Arc<Grouping> {
     Arc::new(Grouping {
         key: GroupKey(!group_key(receiver, alert).0),

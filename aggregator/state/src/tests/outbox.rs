@@ -392,24 +392,13 @@ fn pending_notifications_of_previous_cluster_are_possible_duplicates() {
             "{}",
             state.render()
         );
-        assert_eq!(
-            rows.iter().filter(|row| row.is_held()).count(),
-            if policy == Some(PendingPolicy::Hold) {
-                6
-            } else {
-                0
-            }
-        );
-        assert_eq!(
-            (rows.len(), decided.unwrap_or(6)),
-            (
-                if policy == Some(PendingPolicy::Discard) {
-                    0
-                } else {
-                    6
-                },
-                6
-            )
-        );
+        let (expected_left, expected_held) = match policy {
+            None | Some(PendingPolicy::Send) => (6, 0),
+            Some(PendingPolicy::Hold) => (6, 6),
+            Some(PendingPolicy::Discard) => (0, 0),
+        };
+        let held = rows.iter().filter(|row| row.is_held()).count();
+        assert_eq!((rows.len(), held), (expected_left, expected_held));
+        assert_eq!(decided.unwrap_or(6), 6);
     }
 }

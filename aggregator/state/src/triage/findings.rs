@@ -18,7 +18,7 @@ use crate::{AlertOutcome, StoredAlert, UnixMillis};
 /// first, then those with the lowest priority, the oldest first.
 const FINDINGS_MAX: usize = 100_000;
 
-/// How many are evicted at once, so that their order is rarely computed.
+/// How many findings are evicted at once. Evicting many saves computing their order each time.
 const EVICTED_AT_ONCE: usize = FINDINGS_MAX / 16;
 
 /// A finding without alerts is removed after this time, the default retention of the history.
@@ -60,7 +60,7 @@ pub struct TrackedFinding {
     pub decision: Option<Decision>,
     /// The last silence that matched. The finding is silenced while that silence is active.
     pub silence: Option<Uuid>,
-    /// The same for the same activity on other resources.
+    /// A key that this finding shares with the same activity on other resources.
     pub spread_key: SpreadKey,
     /// Alerts per hour, beginning with the hour of `last_at` and going back.
     trend: [u32; TREND_HOURS],
@@ -91,7 +91,8 @@ impl AlertCounts {
         }
     }
 
-    /// Adds alerts from `first_at` to `at`. Within the last day, they must be of one hour.
+    /// Adds `alerts` alerts that were received between `first_at` and `at`. The trend counts them
+    /// all in the hour of `at`, so alerts of the last day must be added hour by hour.
     pub fn add(
         &mut self,
         alerts: u64,
@@ -413,7 +414,7 @@ impl TrackedFinding {
     }
 }
 
-/// Moves the hours so that the first one is that of `now`.
+/// Shifts the hourly counts, which begin at the hour of `last_at`, to begin at the hour of `now`.
 fn shift(trend: &mut [u32; TREND_HOURS], last_at: UnixMillis, now: UnixMillis) {
     let hours = usize::try_from((now.0 / HOUR_MS).saturating_sub(last_at.0 / HOUR_MS))
         .unwrap_or(TREND_HOURS);
@@ -442,8 +443,8 @@ impl TrackedFindings {
             .is_none_or(|finding| finding.hostnames.len() > 1)
     }
 
-    /// The same for the findings that a notification only counts: those of the rule with alerts
-    /// since this time. The notification does not list the hosts of their duplicates.
+    /// Whether any finding of the rule with an alert since `since` may be on several hosts. This is
+    /// for findings that a notification only counts, whose hosts it does not fully know.
     pub(crate) fn are_on_several_hosts(&self, rule: &str, since: UnixMillis) -> bool {
         self.iter().any(|(_, it)| {
             it.hostnames.len() > 1 && it.last_at >= since && summarises(rule, &it.rule)
@@ -475,8 +476,9 @@ impl TrackedFindings {
         (oldest <= change.saturating_add(1)).then(|| later.map(|(_, fingerprint)| *fingerprint))
     }
 
-    /// Returns the outcome if the finding of the alert is acknowledged, which counts the alert, or
-    /// resolved as expected. Alerts with a higher priority than all before are not suppressed.
+    /// Suppresses the alert if its finding is acknowledged or resolved as harmless, and returns the
+    /// outcome. An acknowledgement counts the alert. An alert that is more severe than all earlier
+    /// ones is never suppressed.
     pub(crate) fn suppress(
         &mut self,
         alert: &StoredAlert,
@@ -504,8 +506,7 @@ impl TrackedFindings {
     }
 
     /// Counts an alert, and returns how many other findings were evicted for it. `is_partial` says
-    /// that a silence for some hosts has matched it, which must not hide the finding if it has
-    /// others.
+    /// that the alert was suppressed by a silence that covers only some hosts.
     pub(crate) fn count(
         &mut self,
         id: AlertId,
@@ -584,8 +585,8 @@ impl TrackedFindings {
         }
     }
 
-    /// Removes findings that have been inactive for long, and acknowledgements that have expired.
-    /// Returns the findings of the latter.
+    /// Removes long inactive findings and expired acknowledgements. Returns the findings whose
+    /// acknowledgement has expired.
     pub(crate) fn expire(&mut self, now: UnixMillis) -> Vec<Fingerprint> {
         let idle = self
             .iter()

@@ -14,25 +14,26 @@ use crate::{Decision, IncidentLabels, Sender, StoredAlert, UnixMillis};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// A record ends this long after its last alert that counts.
+/// A record (an incident or a candidate for one) ends this long after its last alert that counts,
+/// which is one that matters enough to open a record.
 const IDLE_MS: u64 = HOUR_MS;
-/// It also ends this long after its first one, so that a noisy scope does not have one incident for
-/// ever.
+/// A record ends at the latest this long after its first alert, so that a noisy scope does not have
+/// one incident for ever.
 pub(crate) const LENGTH_MS_MAX: u64 = 24 * HOUR_MS;
 /// How long an incident is kept: as long as its findings.
 const KEPT_MS: u64 = 30 * 24 * HOUR_MS;
 
-/// Limit for running records, at 300 bytes to 3 KiB each. Beyond it, the senders with the most lose
-/// their oldest.
+/// Limit for running records, at 300 bytes to 3 KiB each. Beyond it, the oldest records of the
+/// senders with the most records are ended.
 const RUNNING_MAX: usize = 65_536;
-/// How many are ended at once, so that their order is rarely computed.
+/// How many records are ended at once. Ending many saves sorting them each time.
 const EVICTED_AT_ONCE: usize = RUNNING_MAX / 16;
 /// Limit for incidents that have ended. Beyond it, resolved ones are evicted first, then those with
 /// the lowest priority.
 const ENDED_MAX: usize = 10_000;
 /// Limit for the findings of a record. The most severe ones are kept.
 const FINDINGS_MAX: usize = 64;
-/// Limit for its hosts and pods.
+/// Limit for the pairs of host and pod that a record lists.
 const PLACES_MAX: usize = 16;
 
 /// The findings of one scope. It is only a candidate until it [becomes an
@@ -138,7 +139,8 @@ impl Incident {
         }
         self.findings.push(finding);
         if self.findings.len() > FINDINGS_MAX {
-            // Among equals, the new one stays: it has to open an acknowledged incident again.
+            // Drop the least severe finding. On a tie, keep the new finding, because it must reopen
+            // an acknowledged incident.
             let least = (0..FINDINGS_MAX)
                 .max_by_key(|index| self.findings[*index].priority)
                 .unwrap_or_default();
@@ -154,7 +156,8 @@ impl Incident {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Incidents {
     by_id: PersistentMap<AlertId, Arc<Incident>>,
-    /// By the key of their scope. A record stays here for up to an hour after its end.
+    /// The ID of the running record of each scope. An entry stays for up to an hour after its
+    /// record has ended.
     running: PersistentMap<ScopeKey, AlertId>,
 }
 
@@ -289,7 +292,8 @@ impl Incidents {
     }
 }
 
-/// Returns the scopes of `count` records: each is the oldest one of the sender that has the most.
+/// Selects `count` records to evict, and returns their scopes. Each step takes the oldest record of
+/// the sender that has the most records left.
 fn unfair(mut records: Vec<(ScopeKey, &Arc<Incident>)>, count: usize) -> Vec<ScopeKey> {
     records
         .sort_unstable_by_key(|(scope, record)| (&record.sender, Reverse(record.last_at), *scope));

@@ -18,7 +18,7 @@ export class RequestError extends Error {
 /** When the aggregator stopped responding, or `null`. */
 export const unavailableSince = signal<number | null>(null);
 
-/** Set by a response to a request without a valid session. */
+/** Becomes true when the aggregator rejects a request because the session is not valid. */
 export const isSessionExpired = signal(false);
 
 /** Sends a request and returns the parsed response. Throws a `RequestError` if it fails. */
@@ -71,7 +71,7 @@ export function reasonOf(error: unknown): string {
   return error instanceof RequestError ? `${error.message} ${error.hint}` : String(error);
 }
 
-/** The time of the last response that the leader had not confirmed, or `null`. */
+/** When possibly stale data was last loaded because no leader responded, or `null`. */
 export const staleAt = signal<number | null>(null);
 
 /**

@@ -5,7 +5,7 @@ import { get, RequestError, revision } from "./client";
 export interface Data<T> {
   value: T | null;
   error: RequestError | null;
-  /** Whether the value belongs to an earlier path and the new one takes longer than 0.3 s. */
+  /** Whether `value` is still that of the previous path, after 0.3 s of loading the new path. */
   isStale: boolean;
   /** The path to which the value belongs. */
   loadedPath: string | null;
@@ -15,7 +15,10 @@ export interface Data<T> {
 /** Loading is shown only after this time, because flicker disturbs more than it helps. */
 const SHOW_LOADING_MS = 300;
 
-/** Loads `path`, or nothing if it is `null`, and again every `interval` milliseconds while the tab is visible. */
+/**
+ * Loads `path`, and reloads it every `interval` milliseconds while the tab is visible. A `null`
+ * path loads nothing.
+ */
 export function useData<T>(path: string | null, interval?: number): Data<T> {
   const [state, setState] = useState<{
     path: string | null;

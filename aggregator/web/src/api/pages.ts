@@ -1,4 +1,4 @@
-/** Lists that are loaded page by page, and whose new rows are held back so that rows never move under the pointer. */
+/** Lists that load page by page. New rows are held back, so nothing moves under the pointer. */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { get } from "./client";
 import { type Data, useData } from "./data";
@@ -68,17 +68,20 @@ export function usePages<T, P extends Page>(
   const known = new Set(list.rows.map(keyOf));
   const fresh = latest.filter((row) => !known.has(keyOf(row)));
   const showNew = () => {
-    if (fresh.length < RECENT_ROWS && list.rows.length < ROWS_MAX)
+    const mayHaveGap = fresh.length >= RECENT_ROWS;
+    const isFull = list.rows.length >= ROWS_MAX;
+    if (!mayHaveGap && !isFull)
       return setList((old) => ({ ...old, rows: [...fresh, ...old.rows] }));
-    // There may be a gap between the fresh rows and the old rows, or the list is full: start again.
+    // Start a new list with only the fresh rows.
     setList({ path, rows: fresh, cursor: recent.value?.next_cursor ?? null });
   };
 
   // Fresh rows are shown without being asked for if the list is followed or empty.
-  const isDue = recentPath !== null && (isFollowed || list.rows.length === 0) && fresh.length > 0;
+  const showsNewAtOnce =
+    recentPath !== null && (isFollowed || list.rows.length === 0) && fresh.length > 0;
   useEffect(() => {
-    if (isDue) showNew();
-  }, [isDue]);
+    if (showsNewAtOnce) showNew();
+  }, [showsNewAtOnce]);
 
   // Appends the next page. The page is discarded if the cursor has changed during the request.
   const more = async () => {

@@ -45,8 +45,8 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
   // The index of the highlighted suggestion, or -1 if none is highlighted.
   const [selected, select] = useState(-1);
   // The names of the fields are loaded only after the input has had the focus.
-  const [isUsed, setUsed] = useState(false);
-  const fields = useData<Fields>(isUsed ? "/v1/fields" : null).value?.fields ?? [];
+  const [hasHadFocus, setHadFocus] = useState(false);
+  const fields = useData<Fields>(hasHadFocus ? "/v1/fields" : null).value?.fields ?? [];
   const suggestions = useSuggestions(text, caret, fields);
   const isOpen = suggestions.length > 0;
 
@@ -67,14 +67,16 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
     if (found.length > 0) return;
 
     if (isFinal) remember(text.trim());
-    if (text.trim() !== applied) setParams({ q: text.trim() || null }, !isFinal);
+    const replacesHistory = !isFinal;
+    if (text.trim() !== applied) setParams({ q: text.trim() || null }, replacesHistory);
   };
 
   // Replaces the word before the caret by a suggestion.
   const accept = (suggestion: Suggestion) => {
     const { from } = completionAt(text, caret ?? text.length);
     const before = text.slice(0, from) + suggestion.insert;
-    setText(before + text.slice(caret ?? text.length).replace(/^ /, ""));
+    const after = text.slice(caret ?? text.length).replace(/^ /, "");
+    setText(before + after);
     select(-1);
     requestAnimationFrame(() => {
       input.current?.setSelectionRange(before.length, before.length);
@@ -139,7 +141,7 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
         onPaste={pasteAsOneLine}
         onKeyDown={onKeyDown}
         onScroll={(event) => highlighted.current?.scrollTo(event.currentTarget.scrollLeft, 0)}
-        onFocus={() => setUsed(true)}
+        onFocus={() => setHadFocus(true)}
         onBlur={() => setCaret(null)}
       />
       <span class="hint">{hint ?? (text ? "" : <kbd>/</kbd>)}</span>

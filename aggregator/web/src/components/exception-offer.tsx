@@ -23,7 +23,7 @@ interface Props {
 
 /**
  * Shows the fields of a proposed exception, and what the exception would match in the history.
- * Keeps the proposal in `proposals`, from where the surrounding dialog submits it.
+ * Stores the proposal in `proposals`; the surrounding dialog submits it.
  */
 export function ExceptionOffer({ rule, findings, proposals }: Props) {
   // The fields that the user has removed from the exception, which makes it wider.

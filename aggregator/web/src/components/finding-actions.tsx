@@ -37,9 +37,10 @@ const dialog = signal<{ kind: "resolve" | "note"; subject: Subject } | null>(nul
 let isSending = false;
 
 /**
- * Returns the fingerprints of all findings of a subject. For a large incident, it loads the findings
- * that the incident had when it was shown. Resolved findings are included only if the incident is
- * resolved. `isComplete` is false if a part of the history was not searched.
+ * Returns the fingerprints of all findings of a subject. The page lists only some findings of a
+ * large incident, so the rest are loaded, up to the last alert that the page knows. Resolved
+ * findings are included only if the incident is resolved. `isComplete` is false if a part of the
+ * history was not searched.
  */
 async function fingerprintsOf({ findings, largeIncidents = [] }: Subject) {
   let isComplete = true;
@@ -88,7 +89,7 @@ export async function setStatus(
     const body = {
       fingerprints: all.slice(start, start + CHANGED_MAX),
       status,
-      // With this timeout, an acknowledgement lasts as long as its finding.
+      // An acknowledgement ends only after its finding has had no alerts for 30 days.
       idle_timeout: "30days",
       ...more,
     };
@@ -254,7 +255,7 @@ const RESOLUTIONS = [
 
 /**
  * Resolves the findings of a subject. For expected activity, the user can also propose an exception
- * from each rule.
+ * to each rule involved.
  */
 function ResolveDialog({ subject }: { subject: Subject }) {
   const [resolution, choose] = useState("");

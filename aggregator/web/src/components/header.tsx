@@ -49,7 +49,7 @@ export function Header() {
   const badges: Record<string, preact.ComponentChild> = {
     Silences: active > 0 && <span class="n">{active}</span>,
     Agents: offline > 0 && <span class="n bad">{offline} offline</span>,
-    // The components that belong to no node are receivers.
+    // A health component without a node is a receiver.
     Receivers: healthBadge(components.filter(({ node }) => node === null)),
     Cluster: healthBadge(components.filter(({ node }) => node !== null)),
   };

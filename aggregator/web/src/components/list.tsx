@@ -70,13 +70,14 @@ export function List<T>(props: Props<T>) {
 
   // After each render, tells the page if new rows can be added without disturbing the user.
   useEffect(() => {
-    // The parent is tested because it includes the button for new rows, which can cover a row.
+    // Test the parent, so that hovering over the "new rows" button also counts as use.
     const isUsed = box.current?.parentElement?.matches(":hover, :focus-within");
     const isIdle = box.current?.scrollTop === 0 && !isUsed && selected.size === 0;
     if (isIdle && !opened) props.onIdleAtTop?.();
   });
 
-  // Moves the cursor to a row and scrolls it into view. If a row is opened, this row replaces it.
+  // Moves the cursor to a row and scrolls it into view. If details are open, they follow the
+  // cursor.
   const moveTo = (index: number) => {
     const target = Math.max(0, Math.min(rows.length - 1, index));
     const row = rows[target];
@@ -84,13 +85,13 @@ export function List<T>(props: Props<T>) {
     setCursor(keyOf(row));
 
     const item = items.findIndex((candidate) => "row" in candidate && candidate.index === target);
-    // At the scroll position `top` the row is the first visible row. At `bottom` it is the last
-    // visible row but one.
+    // The row is visible while `scrollTop` is between these limits. The lower limit also leaves
+    // room for one more row below it.
     const headerHeight = 26;
-    const top = item * rowHeight;
-    const bottom = top + 2 * rowHeight - box.current.clientHeight + headerHeight;
-    if (box.current.scrollTop > top) box.current.scrollTop = top;
-    else if (box.current.scrollTop < bottom) box.current.scrollTop = bottom;
+    const maxScrollTop = item * rowHeight;
+    const minScrollTop = maxScrollTop + 2 * rowHeight - box.current.clientHeight + headerHeight;
+    if (box.current.scrollTop > maxScrollTop) box.current.scrollTop = maxScrollTop;
+    else if (box.current.scrollTop < minScrollTop) box.current.scrollTop = minScrollTop;
 
     requestAnimationFrame(() =>
       box.current?.querySelector<HTMLElement>(`[data-index="${target}"]`)?.focus(),
@@ -114,8 +115,8 @@ export function List<T>(props: Props<T>) {
   const step = (by: number) => (event: KeyboardEvent) => {
     if (event.shiftKey) toggle(current);
     // If the focus is outside the list, the first key press only focuses the current row.
-    const isFirst = !opened && !box.current?.contains(document.activeElement);
-    moveTo(isFirst ? current : current + by);
+    const isEntering = !opened && !box.current?.contains(document.activeElement);
+    moveTo(isEntering ? current : current + by);
   };
   useKeys({
     j: step(1),
@@ -145,7 +146,7 @@ export function List<T>(props: Props<T>) {
         class={priority}
         data-index={index}
         tabIndex={index === current ? 0 : -1}
-        aria-rowindex={index + 2}
+        aria-rowindex={index + 2} // ARIA counts from 1, and row 1 is the header.
         aria-selected={key === opened || selected.has(key)}
         onClick={() => {
           if (getSelection()?.toString()) return; // the click ended a selection of text

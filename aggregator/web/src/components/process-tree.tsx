@@ -68,7 +68,7 @@ export function ProcessTree({ tree, marked, onOpen }: Props) {
   return (
     <ol class="tree" tabIndex={0} aria-label="Processes">
       {tree.processes.map((process, index) => {
-        // Of consecutive hidden processes only the first gets a row: a button that stands for all.
+        // A run of hidden processes is drawn as one button, in the row of its first process.
         const isHidden = !kept[index];
         const isFirstHidden = isHidden && kept[index - 1];
         if (isHidden && !isFirstHidden) return null;

@@ -53,9 +53,9 @@ export function selectRange(from: number, to: number): void {
 
 export function TimeRange() {
   // Moves the range by a fraction of its length, but not into the future.
-  const shift = (parts: number) => {
+  const shift = (fraction: number) => {
     const [from, to] = bounds();
-    const step = (to - from) * parts;
+    const step = (to - from) * fraction;
     selectRange(from + step, Math.min(Date.now(), to + step));
   };
   const zoomOut = () => {

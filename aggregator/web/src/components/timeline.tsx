@@ -53,8 +53,8 @@ interface Props {
 }
 
 /**
- * A stacked bar chart of alerts over time, in which the user can select a time range. A "step" is
- * one bar.
+ * A stacked bar chart of alerts over time, in which the user can select a time range. Each bar is
+ * one step of the histogram.
  */
 export function Timeline({ histogram, height, onSelect }: Props) {
   const box = useRef<HTMLDivElement>(null);
@@ -64,17 +64,17 @@ export function Timeline({ histogram, height, onSelect }: Props) {
   const [hovered, setHovered] = useState<number | null>(null);
 
   const layers = layersOf(histogram);
-  const steps = layers[0]?.values.length ?? 0;
-  const sums = Array.from({ length: steps }, (_, step) =>
+  const barCount = layers[0]?.values.length ?? 0;
+  const sums = Array.from({ length: barCount }, (_, step) =>
     layers.reduce((sum, layer) => sum + (layer.values[step] ?? 0), 0),
   );
   const highest = Math.max(1, ...sums, ...(histogram.baseline ?? []));
-  const scale = { x: width / Math.max(1, steps), y: (height - 2) / highest, height };
+  const scale = { x: width / Math.max(1, barCount), y: (height - 2) / highest, height };
   const from = Date.parse(histogram.from);
 
-  const stepAt = (event: PointerEvent) => {
+  const barAt = (event: PointerEvent) => {
     const left = box.current?.getBoundingClientRect().left ?? 0;
-    return Math.max(0, Math.min(steps - 1, Math.floor((event.clientX - left) / scale.x)));
+    return Math.max(0, Math.min(barCount - 1, Math.floor((event.clientX - left) / scale.x)));
   };
 
   const apply = (selected: [number, number]) => {
@@ -86,8 +86,8 @@ export function Timeline({ histogram, height, onSelect }: Props) {
   const onKeyDown = (event: KeyboardEvent) => {
     const direction = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
     if (direction) {
-      const [start, end] = range ?? [steps - 1, steps - 1];
-      const next = Math.max(0, Math.min(steps - 1, end + direction));
+      const [start, end] = range ?? [barCount - 1, barCount - 1];
+      const next = Math.max(0, Math.min(barCount - 1, end + direction));
       setRange([event.shiftKey ? start : next, next]);
       setHovered(next);
     } else if (event.key === "Enter" && range) {
@@ -111,18 +111,18 @@ export function Timeline({ histogram, height, onSelect }: Props) {
         tabIndex={0}
         aria-label={label}
         aria-valuemin={0}
-        aria-valuemax={Math.max(0, steps - 1)}
-        aria-valuenow={range?.[1] ?? Math.max(0, steps - 1)}
-        aria-valuetext={describe(histogram, sums, range?.[1] ?? steps - 1)}
+        aria-valuemax={Math.max(0, barCount - 1)}
+        aria-valuenow={range?.[1] ?? Math.max(0, barCount - 1)}
+        aria-valuetext={describe(histogram, sums, range?.[1] ?? barCount - 1)}
         onKeyDown={onKeyDown}
         onPointerDown={(event) => {
           if (!onSelect || event.button !== 0) return;
           event.currentTarget.setPointerCapture(event.pointerId);
-          setRange([stepAt(event), stepAt(event)]);
+          setRange([barAt(event), barAt(event)]);
         }}
         onPointerMove={(event) => {
-          setHovered(stepAt(event));
-          if (range && event.buttons) setRange([range[0], stepAt(event)]);
+          setHovered(barAt(event));
+          if (range && event.buttons) setRange([range[0], barAt(event)]);
         }}
         onPointerLeave={() => setHovered(null)}
         // A click without a drag selects nothing.
@@ -145,14 +145,17 @@ export function Timeline({ histogram, height, onSelect }: Props) {
         </svg>
       </div>
       <div class="ticks" aria-hidden="true">
-        {(steps ? ticks(from, histogram.step_ms * steps) : []).map(({ at, text }) => (
+        {(barCount ? ticks(from, histogram.step_ms * barCount) : []).map(({ at, text }) => (
           <span key={at} style={{ left: `${at * 100}%` }}>
             {text}
           </span>
         ))}
       </div>
-      {hovered !== null && hovered < steps && (
-        <output class="bar-details" style={{ left: `${Math.min(82, (hovered / steps) * 100)}%` }}>
+      {hovered !== null && hovered < barCount && (
+        <output
+          class="bar-details"
+          style={{ left: `${Math.min(82, (hovered / barCount) * 100)}%` }}
+        >
           {describe(histogram, sums, hovered)}
         </output>
       )}

@@ -1,4 +1,7 @@
-/** An analyst after `tiercel-loadtest day`: 50 hosts, 20,000 alerts, three attacks. */
+/**
+ * Tests the UI as an analyst uses it, with the data of `tiercel-loadtest day`: 50 hosts, 20,000
+ * alerts, three attacks.
+ */
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import type { Browser, Locator, Page } from "playwright-core";
@@ -58,7 +61,7 @@ async function open(name: string): Promise<void> {
   await page.getByText("Programs").waitFor();
 }
 
-/** Follows a link with a number, which must be that of the alerts on the next page. */
+/** Follows a link that shows a count, and checks that the next page has that many alerts. */
 async function checkNumber(link: Locator, text?: string): Promise<void> {
   const number = /[\d,]+(?=\D*$)/.exec(text ?? (await link.innerText()))?.[0];
   await link.click();
@@ -265,13 +268,16 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
   });
 });
 
-/** The parts of the pages, each with an element that it has only when its data has arrived. */
+/** For each part of a page, the selector of an element that appears once its data has loaded. */
 const PARTS = {
   Overview: { queue: ".queue tr", chart: ".over-time figcaption" },
   Incident: { timeline: ".entries li", artifacts: ".artifacts dd" },
 };
 
-/** Runs in the page, because waiting from outside would take its CPU. Measures from the navigation or click until a part is drawn. */
+/**
+ * Measures the time from a navigation or click until each part is drawn. It runs inside the page,
+ * because polling from the test would slow the page down.
+ */
 function measureParts(selectors: string[]) {
   let start = 0;
   let shown: string[] = [];
@@ -289,7 +295,10 @@ function measureParts(selectors: string[]) {
   }).observe(document, { childList: true, subtree: true });
 }
 
-/** Runs in the page. Repeats the requests that it has sent at its start, and returns the time until the last response. */
+/**
+ * Repeats the requests that the page sent while loading, and returns the time until the last
+ * response. It runs inside the page.
+ */
 async function repeatRequests(): Promise<number> {
   // Overview asks for new programs only after it is drawn.
   const isLater = (url: string) => location.pathname === "/" && url.includes("/artifacts");

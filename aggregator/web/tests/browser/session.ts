@@ -44,13 +44,16 @@ export async function takePicture(page: Page, name: string): Promise<void> {
   await page.screenshot({ path: join(environment("TIERCEL_PICTURES"), `${name}.png`) });
 }
 
-/** Longest time for a step, for machines that do other things, too. */
+/** The timeout of one browser action. It is long, because the machine may be busy. */
 const STEP_MS = 20_000;
 
 /** Problems of all pages: errors in scripts, blocked content, and requests to other servers. */
 export const problems: string[] = [];
 
-/** Opens a window of a new user on a member. Cookies are sent to all members, because they differ only in the port. */
+/**
+ * Opens a browser window without cookies on the cluster member at `position`. A later login works
+ * on all members, because they differ only in the port and so share cookies.
+ */
 export async function openPage(
   browser: Browser,
   position = 0,
@@ -146,7 +149,7 @@ export async function violations(page: Page): Promise<string[]> {
   });
 }
 
-/** The same in the dark and the light theme, with a picture of each. */
+/** Returns the WCAG violations in the dark and the light theme, and takes a picture of each. */
 export async function violationsInBothThemes(page: Page, name: string): Promise<string[]> {
   const found: string[] = [];
   for (const colorScheme of ["dark", "light"] as const) {

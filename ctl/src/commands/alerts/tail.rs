@@ -69,8 +69,8 @@ pub(super) async fn tail(
     }
 }
 
-/// Fetches all alerts newer than `head`, newest first. The result has the head of the first page,
-/// because further alerts may arrive while later pages are read.
+/// Fetches all alerts newer than `head`, newest first. The result keeps the `head` of the first
+/// page, so that the next poll finds alerts that arrived while the other pages were read.
 async fn fetch_newer(
     client: &Client,
     filters: &Filters,

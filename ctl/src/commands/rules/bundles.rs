@@ -278,7 +278,7 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
             shown = progress;
         }
 
-        // The rollout has ended when the first agents have reported on the active bundle.
+        // The rollout has ended once the bundle is active and an agent has loaded it or failed to.
         if *state == RolloutState::Active && (*agents > 0 || !bundle.failures.is_empty()) {
             ensure!(
                 bundle.failures.is_empty(),

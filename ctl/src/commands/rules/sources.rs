@@ -58,7 +58,7 @@ async fn read_source(source: &str, registry: &RegistryArguments) -> anyhow::Resu
     let is_official = is_official(source);
     let is_remote = (is_official || source.starts_with("oci://")) && !path.exists();
     if is_remote && let Some(reference) = Reference::parse(source, None) {
-        // The password and the CA in the arguments are not meant for the registry of Falco.
+        // Never use the user's registry password or CA with Falco's official registry.
         let registry = (!is_official).then_some(registry);
         return pull(&reference, registry)
             .await

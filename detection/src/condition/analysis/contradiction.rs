@@ -77,7 +77,7 @@ pub(crate) fn contradiction(
         Some((one, other))
     })?;
 
-    // The position is that of a requirement in the condition itself, not in a macro.
+    // Report the offset of a requirement that is written in the condition itself, not in a macro.
     let offset = [other.requirement, one.requirement]
         .into_iter()
         .find(|requirement| !requirement.in_macro)
@@ -102,7 +102,10 @@ impl<'a> Prepared<'a> {
         let Source::Field(field) = &predicate.source else {
             return None;
         };
-        let field = Some(field.clone()).filter(has_one_text)?;
+        if !has_one_text(field) {
+            return None;
+        }
+        let field = field.clone();
         let Test::Compare {
             operator,
             modifier: None,
@@ -148,8 +151,8 @@ impl std::fmt::Display for Prepared<'_> {
     }
 }
 
-/// Returns whether the field has exactly one text. For `proc.aname` without an index, each ancestor
-/// can match another test.
+/// Returns whether the field has exactly one text. `proc.aname` without an index has several, so
+/// two different tests can both match, each for a different ancestor.
 fn has_one_text(field: &FieldRef) -> bool {
     let several = matches!(
         (field.id, &field.argument),

@@ -7,14 +7,14 @@ use crate::condition::ast::{
 };
 use crate::event::{EventKind, KindSet};
 
-/// Returns the kinds of events that can match. The result may be too large: it depends only on
-/// `evt.type`, `syscall.type` and comparisons of `evt.num` with the same result for all events.
+/// Returns the kinds of events that can match. The result is a superset: only tests of `evt.type`
+/// and `syscall.type`, and tests of `evt.num` that are always true or always false, are considered.
 pub fn required_kinds(expression: &Expression) -> Result<KindSet, CompileError> {
     kinds(expression, false)
 }
 
-/// Returns the kinds that can match an expression, or its negation. The negation is passed down to
-/// the tests, because the complement of a set that is too large would be too small.
+/// Returns the kinds that can match an expression, or its negation. Negation is pushed down to the
+/// tests. Complementing the result instead would lose kinds, because the result is a superset.
 fn kinds(expression: &Expression, negated: bool) -> Result<KindSet, CompileError> {
     match (expression, negated) {
         (Expression::And(parts), false) | (Expression::Or(parts), true) => {

@@ -48,7 +48,7 @@ pub(crate) fn kernel_prefilter(program: &Program, kind: EventKind, link: Link) -
             })
         }
         Operation::Test(test) => of_predicate(kind, program.plan.test(test), negated),
-        // Only programs for evaluation contain this operation.
+        // `Any` does not occur here: only programs that evaluate events batch their tests.
         Operation::Any(..) => Terms::all(),
     }
 }
@@ -125,15 +125,15 @@ fn of_comparison(
         FieldId::FdNum => of_numbers(Quantity::Descriptor, comparison, negated),
         FieldId::FdType => number(
             Quantity::DescriptorKind,
-            places(&DESCRIPTOR_KINDS, |fd| holds(&Value::text(fd.name()))),
+            matching_indexes(&DESCRIPTOR_KINDS, |fd| holds(&Value::text(fd.name()))),
         ),
         FieldId::FdTypechar => number(
             Quantity::DescriptorKind,
-            places(&DESCRIPTOR_KINDS, |fd| holds(&Value::text(fd.character()))),
+            matching_indexes(&DESCRIPTOR_KINDS, |fd| holds(&Value::text(fd.character()))),
         ),
         FieldId::FdL4proto => number(
             Quantity::Protocol,
-            places(&PROTOCOLS, |protocol| holds(&Value::text(protocol.name()))),
+            matching_indexes(&PROTOCOLS, |protocol| holds(&Value::text(protocol.name()))),
         ),
         FieldId::FdPort
         | FieldId::FdSport
@@ -185,8 +185,8 @@ fn number(quantity: Quantity, ranges: Ranges) -> Terms {
     }
 }
 
-/// Returns the results of a system call for which the test is true. The result 0 stands for all
-/// successful ones, and unknown error numbers are always included.
+/// Returns the system call results for which `holds` is true. Success is tested once, with the
+/// result 0. Unknown error numbers are always included.
 fn results(holds: impl Fn(i64) -> bool) -> Ranges {
     let successes = holds(0).then_some((0, i64::MAX));
     let failures = (ERRNO_MIN..0)
@@ -196,7 +196,7 @@ fn results(holds: impl Fn(i64) -> bool) -> Ranges {
 }
 
 /// Returns the indexes of the items for which the test is true.
-fn places<T>(items: &[T], holds: impl Fn(&T) -> bool) -> Ranges {
+fn matching_indexes<T>(items: &[T], holds: impl Fn(&T) -> bool) -> Ranges {
     let found = (0..).zip(items).filter(|(_, item)| holds(item));
     Ranges::new(found.map(|(place, _)| (place, place)))
 }
@@ -339,8 +339,9 @@ fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {
         TextTest::EndsWith(end) => text(end).map(|end| PathPatterns::suffixes([end])),
         TextTest::Contains(finder) => text(finder.needle()).map(PathPatterns::part),
         TextTest::Glob(glob) => {
-            // Choose the last constant that is long enough, because the end of a path is more
-            // selective than its start. `max_by_key` returns the last of equal items.
+            // Require one literal part of the glob. All parts of at least `LITERAL_BYTES_MIN` bytes
+            // tie, and `max_by_key` then takes the last: the end of a path is more selective than
+            // its start.
             let literal = glob
                 .literals()
                 .into_iter()
@@ -350,8 +351,8 @@ fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {
                 .filter(|literal| literal.len() > 1)
                 .map(PathPatterns::part)
         }
-        // `pmatch` ignores empty components, which a path as the program passed it may contain.
-        TextTest::PathMatch(set) if subject == PathSubject::Descriptor => beginnings(set),
+        // `pmatch` treats `/a//b` like `/a/b`, so a prefix test works only on the normalised path.
+        TextTest::PathMatch(set) if subject == PathSubject::Descriptor => path_prefixes(set),
         _ => None,
     };
 
@@ -359,7 +360,7 @@ fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {
 }
 
 /// Returns the beginnings of all matching paths; `None` if they are not restricted.
-fn beginnings(set: &PrefixSet) -> Option<PathPatterns> {
+fn path_prefixes(set: &PrefixSet) -> Option<PathPatterns> {
     let beginnings = set.literal_beginnings();
     let starts = texts(beginnings.iter().map(Vec::as_slice))?;
     starts
@@ -387,7 +388,7 @@ fn of_directory(comparison: &Comparison) -> Terms {
         TextTest::StartsWith(start) => text(start)
             .filter(|start| start.len() > 1)
             .map(|start| PathPatterns::prefixes([start])),
-        TextTest::PathMatch(set) => beginnings(set),
+        TextTest::PathMatch(set) => path_prefixes(set),
         _ => None,
     };
 
@@ -545,8 +546,9 @@ fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Te
     })
 }
 
-/// Returns the bits whose names contain the text; `None` if the text can also match without them:
-/// across two names, in a number, or in a name without bits.
+/// Returns the mask of the flags whose names contain `needle`. Returns `None` if `needle` could
+/// match with none of these flags set: across two names, in a number, or in the name of a flag
+/// whose value is 0.
 fn mask(table: &FlagTable, needle: &[u8]) -> Option<u64> {
     let needle = std::str::from_utf8(needle).ok()?;
     let can_match_without_name = needle.is_empty()

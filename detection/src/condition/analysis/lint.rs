@@ -83,7 +83,7 @@ fn compares_with_missing<'a>(
     operator: Operator,
     right: &Right,
 ) -> Option<&'a str> {
-    let equality = matches!(
+    let is_equality = matches!(
         operator,
         Operator::Equal
             | Operator::NotEqual
@@ -92,17 +92,20 @@ fn compares_with_missing<'a>(
             | Operator::PathMatch
     );
     let is_missing = |literal: &Literal| literal.text() == "<NA>";
-    let compares = match right {
+    let has_missing_literal = match right {
         Right::Literal(literal) => is_missing(literal),
         Right::List(items) => items.iter().any(is_missing),
         Right::Field(_) | Right::Transformer(_) => false,
     };
 
-    let name = match left {
+    if !is_equality || !has_missing_literal {
+        return None;
+    }
+
+    match left {
         Operand::Field(field) => Some(&*field.name).filter(|name| is_audit_field(name)),
         Operand::Transformer(transformer) => audit_field(&transformer.arguments),
-    };
-    name.filter(|_| equality && compares)
+    }
 }
 
 fn audit_field(arguments: &[Argument]) -> Option<&str> {
@@ -208,7 +211,7 @@ fn is_transformed_field(text: &str) -> bool {
         })
 }
 
-/// Returns the operator that is equivalent to a regular expression without inner patterns.
+/// Returns a faster operator for a regular expression that only matches a literal text.
 fn simpler_than_regex(pattern: &str) -> Option<&'static str> {
     const LEADING: [&str; 4] = [".*", ".+", ".?", "^"];
     const TRAILING: [&str; 4] = [".*", ".+", ".?", "$"];

@@ -34,8 +34,8 @@ impl NecessaryTestsCache {
             .filter(|necessary| necessary.probability <= PROBABILITY_MAX)
     }
 
-    /// Returns tests of which at least one is true whenever the condition `link` is true, or `None`
-    /// if the index can look up no such tests.
+    /// Returns a set of tests such that the condition `link` can only match if one of them does.
+    /// Returns `None` if there is no such set that the rule index supports.
     fn find(&mut self, compiler: &Compiler, link: Link) -> Option<Rc<NecessaryTests>> {
         if let Some(known) = self.0.get(&link) {
             return known.clone();

@@ -94,8 +94,8 @@ impl Glob {
         }
     }
 
-    /// Returns a constant that every matching text has: the beginning if it is more than a slash,
-    /// or else the longest one.
+    /// Returns a literal that every matching text contains. It is the prefix of the glob if that is
+    /// more than a slash, and otherwise the longest literal part.
     pub(crate) fn pattern(&self) -> Option<Pattern<'_>> {
         match &self.shape {
             Shape::Exact(text) => Some(Pattern::Exact(text)),
@@ -134,13 +134,13 @@ impl Glob {
                 };
                 inner.is_some_and(|inner| in_order(middle, inner))
             }
-            Shape::General(tokens) => general(tokens, text, self.fold_case),
+            Shape::General(tokens) => matches_with_backtracking(tokens, text, self.fold_case),
         }
     }
 }
 
-/// Returns whether the texts occur in this order. The first occurrence of each leaves the most text
-/// for the others.
+/// Returns whether the texts occur in this order. Taking the first occurrence of each is enough,
+/// because it leaves the most room for the following texts.
 fn in_order(texts: &[memchr::memmem::Finder<'static>], mut rest: &[u8]) -> bool {
     texts.iter().all(|text| {
         let found = text.find(rest);
@@ -259,7 +259,7 @@ fn class(units: &[Unit]) -> Option<(Token, usize)> {
     let mut at = first;
     // A closing bracket at the first position is a member.
     while at == first || !is(at, ']') {
-        if let Some((member, length)) = named(&units[at..]) {
+        if let Some((member, length)) = named_class(&units[at..]) {
             members.push(member);
             at += length;
             continue;
@@ -288,7 +288,7 @@ fn unescaped(units: &[Unit], at: usize) -> Option<(Unit, usize)> {
 }
 
 /// Parses a class like `[:alpha:]` inside a bracket expression and returns its length.
-fn named(units: &[Unit]) -> Option<(Member, usize)> {
+fn named_class(units: &[Unit]) -> Option<(Member, usize)> {
     /// Length of the longest class, including brackets and colons.
     const LENGTH_MAX: usize = 10;
     let text: String = units
@@ -316,9 +316,9 @@ fn named(units: &[Unit]) -> Option<(Member, usize)> {
     Some((Member::Named(test), name.len() + "[::]".len()))
 }
 
-/// Returns whether the text matches any kind of pattern. After a mismatch, only the last star takes
-/// one more character: an earlier star cannot match anything that the last one cannot.
-fn general(tokens: &[Token], text: &[u8], fold_case: bool) -> bool {
+/// Returns whether the text matches the tokens. After a mismatch, the most recent star consumes one
+/// more character and matching resumes. Earlier stars never need to be retried.
+fn matches_with_backtracking(tokens: &[Token], text: &[u8], fold_case: bool) -> bool {
     let next = |at: usize| unit(&text[at..]);
     let fold = |unit: Unit| match char::from_u32(unit) {
         Some(character) if fold_case => character.to_ascii_lowercase().into(),

@@ -163,8 +163,8 @@ impl Right {
 pub struct Literal {
     /// Byte offset of the constant.
     pub offset: Offset,
-    /// The value without quotes and escapes. It is stored inline if it is as short as an IPv4
-    /// address, of which a threat feed has very many.
+    /// The value without quotes and escapes. Up to 16 bytes are stored inline, so that the many
+    /// IPv4 addresses of a threat feed need no allocations.
     pub bytes: SmallVec<[u8; 16]>,
 }
 

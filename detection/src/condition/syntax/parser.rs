@@ -183,7 +183,8 @@ impl<'a> Parser<'a> {
             let mut part = match self.opening()? {
                 Opening::Part(part) => part,
                 Opening::Group { negated } => {
-                    let inner = self.open(negated, false)?;
+                    let is_alternative = false;
+                    let inner = self.open(negated, is_alternative)?;
                     outer.push(std::mem::replace(&mut group, inner));
                     continue;
                 }
@@ -200,7 +201,9 @@ impl<'a> Parser<'a> {
                 }
                 if let Some(connective) = connective {
                     if self.parenthesis_follows()? {
-                        let inner = self.open(false, connective == Connective::Or)?;
+                        let negated = false;
+                        let follows_or = connective == Connective::Or;
+                        let inner = self.open(negated, follows_or)?;
                         outer.push(std::mem::replace(&mut group, inner));
                     }
                     continue 'part;
@@ -297,7 +300,7 @@ impl<'a> Parser<'a> {
             return Ok(Expression::Check(Box::new(Check {
                 offset,
                 left,
-                test: self.condition()?,
+                test: self.operator_and_right_side()?,
             })));
         }
 
@@ -327,10 +330,10 @@ impl<'a> Parser<'a> {
         if let Some(left) = left {
             let may_be_text = matches!(&left, Operand::Field(name) if !is_known(&name.name));
             self.scanner.blank();
-            let operator = self.scanner.offset();
-            match self.condition() {
+            let operator_offset = self.scanner.offset();
+            match self.operator_and_right_side() {
                 // No operator follows, so the word is read again below as text.
-                Err(error) if may_be_text && error.offset == operator => {
+                Err(error) if may_be_text && error.offset == operator_offset => {
                     self.scanner.rewind(offset)
                 }
                 test => {
@@ -361,7 +364,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses what follows the left side of a test: `exists`, or an operator and its right side.
-    fn condition(&mut self) -> Result<Test, ParseError> {
+    fn operator_and_right_side(&mut self) -> Result<Test, ParseError> {
         self.scanner.blank();
         if self.scanner.token("exists") {
             return Ok(Test::Exists);

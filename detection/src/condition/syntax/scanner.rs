@@ -163,23 +163,24 @@ fn number_length(text: &str) -> Option<usize> {
         return (length > 0).then_some(length + 2);
     }
 
-    let sign = usize::from(text.starts_with(['+', '-']));
-    let digits = |from: usize| text[from..].bytes().take_while(u8::is_ascii_digit).count();
-    let whole = digits(sign);
-    if whole == 0 {
+    let sign_length = usize::from(text.starts_with(['+', '-']));
+    let digits_at = |from: usize| text[from..].bytes().take_while(u8::is_ascii_digit).count();
+    let integer_length = digits_at(sign_length);
+    if integer_length == 0 {
         return None;
     }
 
-    let mut length = sign + whole;
+    let mut length = sign_length + integer_length;
     if text[length..].starts_with('.') {
         length += 1;
-        length += digits(length);
+        length += digits_at(length);
     }
 
-    let exponent =
+    // An exponent starts with two characters: the `e` and a mandatory sign.
+    let has_exponent =
         text[length..].starts_with(['e', 'E']) && text[length + 1..].starts_with(['+', '-']);
-    if exponent && digits(length + 2) > 0 {
-        length += 2 + digits(length + 2);
+    if has_exponent && digits_at(length + 2) > 0 {
+        length += 2 + digits_at(length + 2);
     }
     Some(length)
 }

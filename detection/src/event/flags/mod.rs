@@ -129,8 +129,8 @@ const FCNTL: Conversion = &[
     (1032, 29),
 ];
 
-/// Converts open flags to Falco's encoding and adds the flags of the kernel: the call created the
-/// file, and the file is in the upper or a lower layer of an overlay.
+/// Converts open flags to Falco's encoding. Also sets Falco's flags for what the kernel has
+/// observed: whether the call created the file, and which overlay layer the file is in.
 pub fn ppm_open_flags(
     linux_flags: u32,
     created: bool,

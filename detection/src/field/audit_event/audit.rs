@@ -13,8 +13,9 @@ enum FieldSource {
     One(&'static [&'static str]),
     /// The items of the list at a path.
     Items(&'static [&'static str]),
-    /// The values at the second path in each item of the list at the first path, or in the item
-    /// that the argument selects. Lists at the second path are flattened.
+    /// `Each(list, member)` collects the value at the path `member` from each item of the list at
+    /// the path `list`. If the field has an index, only that item is used. Nested lists are
+    /// flattened.
     Each(&'static [&'static str], &'static [&'static str]),
     /// Calculated from several values.
     Computed,
@@ -297,8 +298,8 @@ fn name_in_namespace(object: &Json) -> Option<Cow<'_, str>> {
     Some(format!("{}:{}", object.get("namespace").map(text)?, name(object)?).into())
 }
 
-/// Returns the images of the containers. As in Falco, a container without an image hides the
-/// others.
+/// Returns the images of the containers. As in Falco, the result is `None` if any container lacks
+/// an image.
 fn images(containers: std::slice::Iter<'_, Json>) -> Option<Vec<Cow<'_, str>>> {
     containers
         .map(|container| container.get("image").map(text))
@@ -341,7 +342,8 @@ fn host_ports(containers: std::slice::Iter<'_, Json>) -> impl Iterator<Item = Co
     })
 }
 
-/// Returns the effective IDs of the containers: set for the container, for the pod, or 0.
+/// Returns the effective user or group ID of each container: the container's own setting, or else
+/// the pod's setting, or else 0.
 fn effective<'a>(
     event: &'a Json,
     containers: std::slice::Iter<'a, Json>,

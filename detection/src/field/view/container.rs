@@ -136,8 +136,8 @@ fn image(container: &Container) -> Option<Value<'_>> {
     )
 }
 
-/// Returns a mount, selected by index or by a pattern for its source (for `.source` by a pattern
-/// for its destination).
+/// Returns a mount, which the argument selects by index or by a pattern. The pattern is matched
+/// against the source of each mount, except that `container.mount.source` matches the destination.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the function is called only for mount fields"
@@ -208,8 +208,8 @@ fn is_described(container: &Container) -> bool {
     container.image_repository.is_some()
 }
 
-/// Returns the value of a text that the runtime has not reported: missing until the metadata
-/// arrives, and empty after that.
+/// Returns the default for a text field without a value: `None` until the metadata of the container
+/// has arrived, and an empty text after that.
 fn empty_if_described<'a>(container: &Container) -> Option<Value<'a>> {
     is_described(container).then(|| Value::text(""))
 }

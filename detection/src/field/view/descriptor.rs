@@ -170,8 +170,8 @@ fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     }
 }
 
-/// Returns the name of the descriptor. It is empty but not missing if the event type has a
-/// descriptor.
+/// Returns the name of the descriptor. If the event type normally has a descriptor but this event
+/// has none, the name is empty instead of `None`.
 #[inline]
 pub(super) fn name(view: EventView<'_>) -> Option<&str> {
     match (&view.event.fd, view.alias) {

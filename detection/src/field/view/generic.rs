@@ -52,8 +52,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
             Value::Unsigned(unit(since_first_ns(view), field.id))
         }
         FieldId::EvtDeltatime | FieldId::EvtDeltatimeNs | FieldId::EvtDeltatimeS => {
-            // This is the value for outputs. Falco prints 0 for a capture, because the event
-            // already counts as the previous one by then. Conditions use `since_previous`.
+            // This arm serves only outputs; conditions call `since_previous`. For a capture file,
+            // Falco always prints 0, because it has already made this event the previous one.
             let printed_ns = if view.details().is_some() {
                 0
             } else {
@@ -210,7 +210,8 @@ pub(super) fn distance_ms<'a>(view: EventView<'_>, argument: &Argument) -> Optio
     ))
 }
 
-/// Returns whole seconds, the nanoseconds beyond them, or all nanoseconds.
+/// Converts a duration to the unit of the field: whole seconds for `*.s`, the remaining nanoseconds
+/// for `*.ns`, and otherwise the total in nanoseconds.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields are in nanoseconds"
@@ -243,8 +244,8 @@ pub(super) fn named<'a>(view: EventView<'a>, name: &str) -> Option<&'a Parameter
         .find(|parameter| parameter.name == name)
 }
 
-/// Returns the text of a parameter. If the view has another name of the file, the parameter with
-/// the path has that name.
+/// Returns the text of a parameter. In a view for an alias of the file, the parameter with the
+/// file's path returns that alias.
 fn argument_text<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     let value = &parameter(view, argument)?.value;
     match view.alias {
@@ -296,16 +297,15 @@ fn absolute_path<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'
     }
 
     // `evt.abspath.dst` is the second path of the call. The other forms are the first path.
-    let is_source = matches!(argument, Argument::Key(key) if &**key != "dst");
+    let wants_first_path = matches!(argument, Argument::Key(key) if &**key != "dst");
     let mut paths = view.event.parameters.iter().filter_map(|parameter| {
         let ParameterValue::Path { given, resolved } = &parameter.value else {
             return None;
         };
         Some(resolved.as_ref().unwrap_or(given))
     });
-    paths
-        .nth(usize::from(!is_source))
-        .map(|path| Value::text(path))
+    let path_index = usize::from(!wants_first_path);
+    paths.nth(path_index).map(|path| Value::text(path))
 }
 
 /// Returns the number of transferred bytes if the descriptor is known.

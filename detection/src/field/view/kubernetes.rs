@@ -19,31 +19,34 @@ const KINDS: [(&str, &str); 9] = [
 
 /// Returns the value of a field `k8smeta.OBJECT.ATTRIBUTE`, such as `k8smeta.pod.name`.
 pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
-    let (short, attribute) = field
+    let (short_kind, attribute) = field
         .field()
         .name
         .strip_prefix("k8smeta.")?
         .split_once('.')?;
 
-    // `short` is the kind of object as the field spells it, such as `ns`.
-    let found = container.pod_objects.iter().find(|object| match short {
-        "workload" => object.is_workload,
-        _ => KINDS.contains(&(short, &object.kind)),
-    });
-    let labels = || match found {
+    // `short_kind` is the kind of object as the field spells it, such as `ns`.
+    let pod_object = container
+        .pod_objects
+        .iter()
+        .find(|object| match short_kind {
+            "workload" => object.is_workload,
+            _ => KINDS.contains(&(short_kind, &object.kind)),
+        });
+    let labels = || match pod_object {
         Some(object) => Some(&*object.labels),
-        None => pod_labels(container).filter(|_| short == "pod"),
+        None => pod_labels(container).filter(|_| short_kind == "pod"),
     };
 
     // The container runtime reports the first four fields, so they need no Kubernetes API.
-    Some(Value::text(match (short, attribute) {
+    Some(Value::text(match (short_kind, attribute) {
         ("ns", "name") => container.pod_namespace.as_deref()?,
         ("pod", "name") => container.pod_name.as_deref()?,
         ("pod", "uid") => container.pod_uid.as_deref()?,
         ("pod", "ip") => container.pod_ip.as_deref().filter(|ip| !ip.is_empty())?,
-        (_, "kind") => &found?.kind,
-        (_, "name") => &found?.name,
-        (_, "uid") => &found?.uid,
+        (_, "kind") => &pod_object?.kind,
+        (_, "name") => &pod_object?.name,
+        (_, "uid") => &pod_object?.uid,
         (_, "label") => return label(labels()?, &field.argument),
         // The remaining attribute is `labels`.
         _ => {

@@ -41,8 +41,8 @@ impl<'a> EventView<'a> {
                 .is_some_and(|details| details.without_process)
     }
 
-    /// Returns the value of one of the fields that conditions use most, without the dispatch by
-    /// class. `None` means that the caller must take the general way.
+    /// A fast path for the fields that conditions use most. If it returns `None`, the caller must
+    /// fall back to the normal lookup by the class of the field.
     #[inline(always)]
     fn frequent_value(&self, id: FieldId) -> Option<Value<'a>> {
         if self
@@ -81,8 +81,9 @@ impl<'a> EventView<'a> {
         })
     }
 
-    /// Implements [`Fields::any_value`] in general. The arms are the fields whose values in
-    /// conditions differ from their value in outputs, or can be tested without an allocation.
+    /// The slow path of [`Fields::any_value`]. A field has its own arm if conditions see another
+    /// value than outputs do, or if the arm avoids an allocation. The last arm handles all other
+    /// fields.
     fn any_other_value(&self, field: &FieldRef, test: &mut dyn FnMut(&Value<'_>) -> bool) -> bool {
         match (field.id, &field.argument) {
             // For a Falco capture, outputs print 0 here, but conditions see the real time.

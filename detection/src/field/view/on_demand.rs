@@ -96,8 +96,8 @@ fn descriptor_kind(event: &Event, number: u32) -> Option<FdKind> {
         .map(|(_, kind)| *kind)
 }
 
-/// Returns the descriptors with which a program started, if the host cannot provide the current
-/// ones any more.
+/// Returns the descriptors that the program inherited at its exec. They are a fallback for when the
+/// host can no longer provide the current descriptors.
 fn inherited_if_exited(event: &Event) -> &[(u16, FdKind)] {
     let inherited = event
         .process

@@ -87,7 +87,8 @@ fn changed(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     }
 }
 
-/// Returns the name of the parameter that has the path which a call writes, removes or links to.
+/// Returns the name of the parameter that holds the written, removed or linked path, depending on
+/// the field `id`.
 fn changed_parameter(kind: EventKind, id: FieldId) -> Option<&'static str> {
     use FieldId::{FsPathLinked, FsPathRemoved, FsPathWritten};
     Some(match (id, kind) {

@@ -94,8 +94,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcIsVpgidLeader => Value::Bool(process.virtual_group_id == process.virtual_pid),
         FieldId::ProcIsPgidLeader => Value::Bool(process.group_id == process.pid),
         FieldId::ProcDuration => since(view, process)?,
-        // If the start time of the parent is unknown, Falco returns the number of open descriptors
-        // here. The same is done for its captures.
+        // If the parent's start time is unknown, Falco returns the number of open descriptors
+        // instead. This quirk is reproduced only for Falco captures.
         FieldId::ProcPpidDuration => match (since(view, parent()?), view.details()) {
             (Some(since), _) => since,
             (None, Some(details)) => Value::Unsigned(details.fd_count),
@@ -107,9 +107,11 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcIsExeWritable => Value::Bool(process.exe_writable),
         FieldId::ProcIsExeUpperLayer => Value::Bool(process.exe_upper_layer),
         FieldId::ProcIsExeLowerLayer => Value::Bool(process.exe_lower_layer),
-        // The 2 stands for the zero bytes after the program and after the last argument.
+        // One zero byte terminates the program, and another one the last argument.
         FieldId::ProcIsArgsTruncated => {
-            Value::Bool(process.exe.len() + process.arguments_text.len() + 2 >= ARGUMENT_BYTES)
+            let terminators = 2;
+            let bytes = process.exe.len() + process.arguments_text.len() + terminators;
+            Value::Bool(bytes >= ARGUMENT_BYTES)
         }
         FieldId::ProcIsExeDeleted => Value::Bool(process.exe_deleted),
         FieldId::ProcIsExeFromMemfd => Value::Bool(process.exe_from_memfd),
@@ -166,8 +168,8 @@ fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     };
     let [size, resident, swapped] = details.memory_kib;
     let is_main_thread = view.event.thread_id == view.event.process.pid;
-    let main = |kib: u64| if is_main_thread { kib } else { 0 };
-    let standard = |fd: usize| details.standard[fd].as_ref();
+    let if_main_thread = |kib: u64| if is_main_thread { kib } else { 0 };
+    let stream = |fd: usize| details.standard[fd].as_ref();
 
     Some(match id {
         FieldId::ProcNthreads => Value::Unsigned(details.threads),
@@ -180,16 +182,16 @@ fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         FieldId::ProcVmsize => Value::Unsigned(size),
         FieldId::ProcVmrss => Value::Unsigned(resident),
         FieldId::ProcVmswap => Value::Unsigned(swapped),
-        FieldId::ThreadVmsize => Value::Unsigned(main(size)),
-        FieldId::ThreadVmrss => Value::Unsigned(main(resident)),
+        FieldId::ThreadVmsize => Value::Unsigned(if_main_thread(size)),
+        FieldId::ThreadVmrss => Value::Unsigned(if_main_thread(resident)),
         FieldId::ThreadPfmajor => Value::Unsigned(details.page_faults[0]),
         FieldId::ThreadPfminor => Value::Unsigned(details.page_faults[1]),
-        FieldId::ProcStdinName => Value::text(&standard(0)?.1),
-        FieldId::ProcStdoutName => Value::text(&standard(1)?.1),
-        FieldId::ProcStderrName => Value::text(&standard(2)?.1),
-        FieldId::ProcStdinType => Value::text(standard(0)?.0.name()),
-        FieldId::ProcStdoutType => Value::text(standard(1)?.0.name()),
-        FieldId::ProcStderrType => Value::text(standard(2)?.0.name()),
+        FieldId::ProcStdinName => Value::text(&stream(0)?.1),
+        FieldId::ProcStdoutName => Value::text(&stream(1)?.1),
+        FieldId::ProcStderrName => Value::text(&stream(2)?.1),
+        FieldId::ProcStdinType => Value::text(stream(0)?.0.name()),
+        FieldId::ProcStdoutType => Value::text(stream(1)?.0.name()),
+        FieldId::ProcStderrType => Value::text(stream(2)?.0.name()),
         _ => return None,
     })
 }
@@ -234,8 +236,8 @@ pub(super) fn of_ancestor(process: &Process, id: FieldId) -> Option<Value<'_>> {
     })
 }
 
-/// Returns the value for one ancestor, or without an index the joined values of all ancestors, for
-/// outputs.
+/// Returns a `proc.a*` field for outputs. With an index, this is the value of that ancestor.
+/// Without an index, the values of all ancestors are joined.
 fn ancestor<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     if field.argument != Argument::None {
         return of_ancestor(indexed(view, &field.argument)?, field.id);
@@ -432,8 +434,9 @@ fn leader_text<'a>(
     Value::text(leader(view, group).map(text).unwrap_or_default())
 }
 
-/// Returns the leader of a group: the process whose host PID is the group ID. In a PID namespace,
-/// or if the leader has exited, it is the oldest ancestor in the same group without a gap.
+/// Returns the leader of a group: the process whose host PID is the group ID. That lookup fails in
+/// a PID namespace, or if the leader has exited. The fallback walks up the ancestors while they are
+/// in the same group, and returns the last one.
 fn leader(view: EventView<'_>, group: Group) -> Option<&Process> {
     if let Some(details) = view.details() {
         return details.leaders[group as usize].as_deref();

@@ -59,7 +59,8 @@ impl CorrelationItem {
         Ok(correlation)
     }
 
-    /// Replaces the keys that the item has, and checks that the result is a valid correlation.
+    /// Overwrites `within`, `ordered`, `by` and `steps` with the values that the YAML item sets,
+    /// and checks that the result is a valid correlation.
     pub(super) fn replace(&mut self, subject: &Subject<'_>, source: &str) -> Result<(), ItemError> {
         let item = subject.node;
         let source = EventSource::from_name(source);
@@ -67,8 +68,8 @@ impl CorrelationItem {
             self.within = within(node)?;
         }
 
-        // A new `within` cannot make the steps invalid. They must not be checked then, because a
-        // Sigma correlation gets its steps only after all files have been read.
+        // If only `within` changes, skip the check of the steps. The check would wrongly fail for a
+        // Sigma correlation, which has no steps until all files have been read.
         let changes_only_within = KEYS
             .iter()
             .all(|key| *key == "within" || item.get(key).is_none());
@@ -98,7 +99,8 @@ impl CorrelationItem {
         else {
             return Ok(());
         };
-        // Without a step to blame, the error points at the first surplus step, or at the item.
+        // The error points at the invalid step. If there are too many steps, it points at the first
+        // surplus one. If there is no such node, it points at the whole item.
         let node = step_nodes.and_then(|nodes| nodes.get(step.unwrap_or(STEPS_MAX)));
         Err(ItemError::invalid(node.unwrap_or(item), message, hint))
     }

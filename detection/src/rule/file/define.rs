@@ -70,20 +70,20 @@ impl MergedItems {
         let item = subject.node;
         let order = self.next_order();
 
-        let mut keys = RULE_KEYS.to_vec();
+        let mut valid_keys = RULE_KEYS.to_vec();
         let mut replaceable = RULE_REPLACEABLE.to_vec();
         if key == "correlation" {
-            keys.retain(|key| !ONLY_OF_RULES.contains(key));
-            keys.extend([key].into_iter().chain(correlation::KEYS));
+            valid_keys.retain(|key| !ONLY_OF_RULES.contains(key));
+            valid_keys.extend([key].into_iter().chain(correlation::KEYS));
             replaceable.extend(correlation::KEYS);
-            reject_unknown_keys(item, &keys)?;
+            reject_unknown_keys(item, &valid_keys)?;
         }
-        let append = self.check_keys_and_append(subject, &keys)?;
+        let append = self.check_keys_and_append(subject, &valid_keys)?;
         let name = text_of(required(item, key)?)?.to_owned();
-        let known = self.names.rules.get(&name).copied();
+        let existing_index = self.names.rules.get(&name).copied();
 
         // The item can change an existing rule in three ways: `override`, `append` or `enabled`.
-        if let Some(index) = known
+        if let Some(index) = existing_index
             && (append || item.get("override").is_some())
         {
             reject_keys_of_other_kind(&self.rules[index], item, key, &name)?;
@@ -91,25 +91,26 @@ impl MergedItems {
         if let Some(overrides) = optional(item, "override") {
             let overrides =
                 Overrides::decode(overrides, item, key, &RULE_APPENDABLE, &replaceable)?;
-            let index = known.ok_or_else(|| no_rule_to_change(item, overrides.appends()))?;
+            let index =
+                existing_index.ok_or_else(|| no_rule_to_change(item, overrides.appends()))?;
             return self.override_rule(subject, index, order, &overrides);
         }
         if append {
-            let index = known.ok_or_else(|| no_rule_to_change(item, true))?;
+            let index = existing_index.ok_or_else(|| no_rule_to_change(item, true))?;
             return self.append_rule(subject, index, order);
         }
-        let defines = ["condition", "output", "desc", "priority"]
+        let has_defining_key = ["condition", "output", "desc", "priority"]
             .iter()
             .any(|key| item.get(key).is_some());
-        if !defines && let Some(enabled) = optional(item, "enabled") {
-            return self.toggle_rule(subject, known, truth_of(enabled)?);
+        if !has_defining_key && let Some(enabled) = optional(item, "enabled") {
+            return self.toggle_rule(subject, existing_index, truth_of(enabled)?);
         }
 
         // Otherwise the item is a whole definition. A redefinition keeps the place of the old one.
         let rule = self
             .define_rule(subject, key, order)
-            .map_err(|error| with_override_hint(error, item, known.is_some()))?;
-        match known {
+            .map_err(|error| with_override_hint(error, item, existing_index.is_some()))?;
+        match existing_index {
             None => {
                 self.names.rules.insert(name, self.rules.len());
                 self.rules.push(rule);
@@ -416,15 +417,16 @@ impl MergedItems {
     }
 }
 
-/// Fails if an item changes a rule with the keys of a correlation, or a correlation with the
-/// `condition` of a rule. `key` is the key under which the item has its name.
+/// Fails if an item that changes `existing` uses keys of the wrong kind. A plain rule has no keys
+/// such as `steps`, and a correlation has no `condition`. `key` is `rule` or `correlation`, as
+/// written in the item.
 fn reject_keys_of_other_kind(
     existing: &RuleItem,
     item: &Node,
     key: &str,
     name: &str,
 ) -> Result<(), ItemError> {
-    let (misfits, hint) = match existing.correlation {
+    let (forbidden_keys, hint) = match existing.correlation {
         Some(_) => (
             &["condition"][..],
             "it is a correlation: add 'exceptions', or replace its 'steps'",
@@ -433,7 +435,7 @@ fn reject_keys_of_other_kind(
         None => return Ok(()),
     };
 
-    for misfit in misfits {
+    for misfit in forbidden_keys {
         if let Some(node) = item.get(misfit) {
             return Err(ItemError::invalid(
                 node,
@@ -456,7 +458,7 @@ fn no_rule_to_change(item: &Node, appends: bool) -> ItemError {
 }
 
 /// Adds a hint if an incomplete rule is probably meant to change an existing one.
-fn with_override_hint(error: ItemError, item: &Node, is_known: bool) -> ItemError {
+fn with_override_hint(error: ItemError, item: &Node, rule_exists: bool) -> ItemError {
     let has = |key: &&str| item.get(key).is_some();
     let main_key = if has(&"correlation") {
         "steps"
@@ -465,7 +467,7 @@ fn with_override_hint(error: ItemError, item: &Node, is_known: bool) -> ItemErro
     };
     let required = ["desc", main_key, "output", "priority"];
     let is_complete = required.iter().all(has);
-    let looks_like_new_rule = !is_known && required.iter().any(has);
+    let looks_like_new_rule = !rule_exists && required.iter().any(has);
     if is_complete || looks_like_new_rule {
         return error;
     }
@@ -484,12 +486,13 @@ fn with_override_hint(error: ItemError, item: &Node, is_known: bool) -> ItemErro
         .collect::<Vec<_>>()
         .join(", ");
 
-    let order = if is_known {
+    let load_order_hint = if rule_exists {
         ""
     } else {
         ", and load the file that defines it first"
     };
-    let hint = format!("to change an existing rule, add 'override: {{{entries}}}'{order}");
+    let hint =
+        format!("to change an existing rule, add 'override: {{{entries}}}'{load_order_hint}");
     ItemError {
         hint: error.hint.or((!entries.is_empty()).then_some(hint)),
         ..error
@@ -582,10 +585,10 @@ fn example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, Ite
     };
 
     // In an example of a correlation, `repeat` and `after` are not fields of the event.
-    let mut take =
+    let mut take_option =
         |key| optional(node, key).filter(|_| is_correlation && fields.remove(key).is_some());
-    let repeat = take("repeat").map(number_of).transpose()?;
-    let after = take("after").map_or(Ok(AFTER), duration_of)?;
+    let repeat = take_option("repeat").map(number_of).transpose()?;
+    let after = take_option("after").map_or(Ok(AFTER), duration_of)?;
     if repeat.is_some_and(|repeat| !(1..=REPEAT_MAX).contains(&repeat)) {
         return Err(error(format!("'repeat' must be 1 to {REPEAT_MAX}")));
     }

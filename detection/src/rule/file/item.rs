@@ -85,8 +85,9 @@ impl RuleItem {
         }
     }
 
-    /// Returns the condition of a rule, or the conditions of a correlation's steps. The flag says
-    /// whether the exceptions apply: they do for each condition that can complete a match.
+    /// Returns the condition of a rule, or the conditions of a correlation's steps. Each is paired
+    /// with whether the exceptions of the rule apply to it. They apply only to the conditions that
+    /// can complete a match.
     pub(crate) fn conditions(&self) -> Vec<(&SourceText, bool)> {
         let Some(CorrelationItem {
             steps, is_ordered, ..
@@ -186,8 +187,8 @@ impl Overrides {
         // Each key of the item that can be overridden needs an entry in `override`.
         for (key, _) in item.entries() {
             let name = scalar_of(key)?;
-            let known = appendable.contains(&name) || replaceable.contains(&name);
-            if name != item_key && known && overrides.of(name).is_none() {
+            let is_overridable = appendable.contains(&name) || replaceable.contains(&name);
+            if name != item_key && is_overridable && overrides.of(name).is_none() {
                 return wrong(
                     key,
                     format!(

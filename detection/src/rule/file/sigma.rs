@@ -106,7 +106,8 @@ impl MergedItems {
 
         // A correlation gets its steps later, because its rules can be in later files.
         if document.get("correlation").is_some() {
-            let mut item = self.sigma_item(subject, String::new(), "")?;
+            let (condition, output) = (String::new(), "");
+            let mut item = self.sigma_item(subject, condition, output)?;
             item.correlation = Some(CorrelationItem::default());
             let index = self.insert_sigma(item);
             self.sigma.correlations.push(PendingCorrelation {
@@ -155,7 +156,8 @@ impl MergedItems {
             description.push_str(" False positives: ");
             description.push_str(&false_positives.join("; "));
         }
-        // An output format cannot contain a literal percent sign, so a wide one replaces it.
+        // An output format cannot contain a literal `%`, so the title gets the full-width Unicode
+        // percent sign instead.
         let output = format!("{} | {output}", title.replace('%', "％"));
 
         Ok(RuleItem {
@@ -322,7 +324,8 @@ impl MergedItems {
             .flat_map(|sigma| sigma.authors.iter().cloned())
             .collect();
 
-        // A later file may have replaced the whole item, or its steps.
+        // The reserved item is a Sigma correlation without steps. If it no longer is, a later file
+        // has replaced the whole item or its steps, and the item is left as it is.
         let item = &mut self.rules[index];
         if let Some(sigma) = &mut item.sigma
             && let Some(placeholder) = &mut item.correlation
@@ -332,11 +335,13 @@ impl MergedItems {
             sigma.authors.extend(authors);
 
             // Unless it was overridden, the output so far is only `<title> | `.
-            if item.output.text().ends_with("| ") {
+            let has_default_output = item.output.text().ends_with("| ");
+            if has_default_output {
                 let output = format!("count=%correlation.count {}", last.category.output());
                 item.output.push(&output, &item.name);
             }
 
+            // The placeholder starts with a `within` of zero, which no override can set.
             let is_within_overridden = !placeholder.within.is_zero();
             if is_within_overridden {
                 correlation.within = placeholder.within;
@@ -494,7 +499,7 @@ fn key_fields(
 
     let mut fields = Vec::new();
     for name in names {
-        // An alias names a different field for each rule.
+        // A name can be an alias. The correlation's `aliases` then map it to a field for each rule.
         let alias =
             optional(correlation, "aliases").and_then(|aliases| aliases.get(name.scalar()?));
         let name = match alias {

@@ -142,8 +142,9 @@ struct Piece {
     scalar: Scalar,
     /// The offset in the scalar's value that corresponds to `start`.
     value_offset: usize,
-    /// Whether all of the piece has the same position, because it is not written in the file. An
-    /// example is the items that replace the name of a list.
+    /// Whether every character of the piece maps to the same position, because the piece is not
+    /// written there in the file. For example, the items of a list map to the name that they
+    /// replace.
     fixed: bool,
     /// Whether the piece is translated from Sigma. Its words are then never names of lists.
     is_generated: bool,

@@ -4,7 +4,7 @@ use tiercel_alert::Priority;
 use tiercel_detection::rule::{Addition, Selector, Switch};
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-/// Loads rules A, B and C, of which the last is disabled.
+/// A rule file with the rules A, B and C. Rule C is disabled.
 const RULES: &str = "
 - {rule: rule_A, desc: d, condition: evt.type = open, output: out A, priority: INFO, tags: [common, 'a tag']}
 - {rule: rule_B, desc: d, condition: evt.type = open, output: out B, priority: DEBUG, tags: [common]}

@@ -38,8 +38,8 @@ pub struct Document {
     root: Node,
     /// Each key whose value comes from an environment variable, with the name of that variable.
     variables: Vec<(String, String)>,
-    /// The keys that already have an error. They read as empty values, and no further error is
-    /// reported for them or for keys below them.
+    /// The keys that already have an error. The reader treats their values as empty, and reports no
+    /// further error for them or for keys below them.
     reported: BTreeSet<String>,
     errors: Vec<ConfigError>,
     warnings: Vec<ConfigError>,
@@ -150,8 +150,9 @@ impl Document {
             error.key = Some(key.clone());
             self.add(error);
 
-            // The same key fails twice if it is missing in a type with `flatten`. Serde does not
-            // name the keys of such a type, so the reader cannot supply an empty value.
+            // Give up if the same key fails twice. That happens when a key of a type with `flatten`
+            // is missing: serde does not list the keys of such a type, so the reader cannot supply
+            // an empty value.
             if !self.reported.insert(key) {
                 return None;
             }
@@ -172,9 +173,8 @@ impl Document {
 
     /// Finds the key that has caused an error of the mapping at `key`.
     ///
-    /// Serde reads the keys of a type with `flatten` from a copy, so it reports a value of the
-    /// wrong type at the whole mapping. The cause is the key in the mapping without which the error
-    /// is gone.
+    /// For a type with `flatten`, serde blames the whole mapping when one value has the wrong type.
+    /// So this hides one key of the mapping at a time, until the error disappears.
     fn flattened_cause<T: DeserializeOwned>(
         &mut self,
         section: &Section,
@@ -192,13 +192,15 @@ impl Document {
             .map(|child| child.key)
             .collect();
         candidates.into_iter().find(|candidate| {
-            // The section is read once with the candidate hidden, unless it is hidden already.
+            // Hide the candidate by marking it as reported, and read the section again. A key that
+            // is hidden already cannot be the cause.
             if !self.reported.insert(candidate.clone()) {
                 return false;
             }
             let next_error = self.read_once::<T>(section).err();
             self.reported.remove(candidate);
 
+            // The candidate is the cause if there is no error now, or only one at an unrelated key.
             let next_key = next_error.and_then(|error| error.key);
             next_key.is_none_or(|next_key| next_key != key && next_key != *candidate)
         })
@@ -307,7 +309,8 @@ impl Document {
     ) {
         let mut place = self.place(&text.key, false);
 
-        // If the text is in the file, the place is narrowed to the one character at the offset.
+        // Narrow the place to the one character at the offset. That is not possible for an
+        // environment variable, or for the range `0..0`, which stands for the whole file.
         if let Place::File { start, end } = place
             && end > 0
         {
@@ -431,13 +434,18 @@ impl Document {
         let values = json_lines(&root);
         let written = self.lines(is_part);
 
-        // The written lines are used only if they have the same values when they are read alone.
-        // They do not if there are variables, or an alias for an anchor in another part.
-        let is_complete = yaml::parse(&written)
+        // Prefer the lines as written, but only if parsing them alone gives the same values. The
+        // values differ if an environment variable overrides one, or if a YAML alias refers to an
+        // anchor outside of these lines.
+        let is_self_contained = yaml::parse(&written)
             .is_ok_and(|read| read.iter().map(json_lines).eq([values.clone()]));
 
         Part {
-            text: if is_complete { written } else { values.clone() },
+            text: if is_self_contained {
+                written
+            } else {
+                values.clone()
+            },
             values,
             keys: KeyHashes::of(&root),
         }
@@ -579,7 +587,7 @@ impl Document {
         }
     }
 
-    /// Returns the entry of a key. If the key is missing, it returns the nearest entry around it.
+    /// Returns the entry of a key or, if the key is missing, of its nearest existing ancestor.
     fn find(&self, key: &str) -> Child<'_> {
         let mut found = Child {
             key: String::new(),

@@ -41,8 +41,8 @@ impl Converter {
                 return false;
             };
 
-            // Enter events have even codes. Of the types without conversions, only old enter events
-            // are dropped.
+            // Enter events have even codes. A type that needs no conversion is returned unchanged,
+            // unless it is an obsolete enter event.
             let is_enter = event.code.is_multiple_of(2);
             if !row.is_managed() {
                 return !(is_enter && row.is_old());
@@ -113,11 +113,13 @@ impl Converter {
             |index: u8| entry.map(|entry| entry.get(index.into()).unwrap_or_default());
 
         let values = &mut event.values;
-        let own = values.len();
-        for (number, step) in (first..).zip(steps) {
-            let zero = || zero_value(row, number);
+        let original_count = values.len();
+        for (position, step) in (first..).zip(steps) {
+            let zero = || zero_value(row, position);
             match *step {
-                Step::Own(index) if usize::from(index) < own => values.repeat(index.into()),
+                Step::Own(index) if usize::from(index) < original_count => {
+                    values.repeat(index.into())
+                }
                 Step::Own(_) | Step::Empty => values.push(&[]),
                 Step::Entry(index) => values.push(entry_value(index).unwrap_or_else(zero)),
                 Step::EntryOrEmpty(index) => values.push(entry_value(index).unwrap_or_default()),

@@ -117,6 +117,7 @@ fn descriptor(entry: &mut Cursor<'_>, sized: bool) -> Result<DescriptorEntry, Sc
                 0
             },
         },
+        // All other known types store only a name.
         1 | 2 | 7 | 9..=15 | 17..=21 => DescriptorTarget::Named {
             name: entry.counted()?.to_vec(),
         },

@@ -6,9 +6,9 @@ use super::block::Block;
 use super::cursor::Cursor;
 use super::{Metadata, ScapError, Values, tables};
 
-/// The codes of the events whose stored length is too large by [`EXCESS`] bytes, due to a bug of
-/// the programs that wrote them.
-const MISCOUNTED: [u16; 3] = [280, 284, 286];
+/// The event types whose stored length is [`EXCESS`] bytes too large, because of a bug in the
+/// capture tools that wrote them.
+const CODES_WITH_WRONG_LENGTH: [u16; 3] = [280, 284, 286];
 const EXCESS: usize = 3;
 
 /// Flag of an event that only updates state.
@@ -42,11 +42,11 @@ pub struct CapturedEvent {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Layout {
     /// The header contains the number of parameters.
-    pub(super) counted: bool,
+    pub(super) has_parameter_count: bool,
     /// The CPU number is followed by flags.
-    pub(super) flagged: bool,
+    pub(super) has_flags: bool,
     /// Events with large payloads have 32-bit lengths.
-    pub(super) large: bool,
+    pub(super) allows_large_payload: bool,
 }
 
 /// Reads an event block into `event`. Returns false if the event type is unknown.
@@ -57,7 +57,7 @@ pub(super) fn read(
 ) -> Result<bool, ScapError> {
     let mut cursor = Cursor::new(block.body, block.offset);
     event.cpu = cursor.u16()?;
-    event.state_only = layout.flagged && cursor.u32()? & STATE_ONLY != 0;
+    event.state_only = layout.has_flags && cursor.u32()? & STATE_ONLY != 0;
 
     let available = cursor.left();
     event.time_ns = cursor.u64()?;
@@ -65,21 +65,21 @@ pub(super) fn read(
     let length = cursor.u32()? as usize;
     event.code = cursor.u16()?;
 
-    // A bug of old programs stored too large a length for a few types of events.
-    let is_miscounted = MISCOUNTED.contains(&event.code);
-    let length = if is_miscounted {
+    // For a few event types, the length in the file is too large. Correct it.
+    let has_wrong_length = CODES_WITH_WRONG_LENGTH.contains(&event.code);
+    let length = if has_wrong_length {
         length.saturating_sub(EXCESS)
     } else {
         length
     };
 
-    let counted = if layout.counted {
+    let parameter_count = if layout.has_parameter_count {
         Some(cursor.u32()? as usize)
     } else {
         None
     };
-    let header = HEADER_BYTES[usize::from(layout.counted)];
-    if length < header || length > available {
+    let header_bytes = HEADER_BYTES[usize::from(layout.has_parameter_count)];
+    if length < header_bytes || length > available {
         return Err(cursor.malformed("invalid event length"));
     }
 
@@ -88,7 +88,7 @@ pub(super) fn read(
     };
 
     // `width` is the number of bytes in which the length of a parameter is stored.
-    let width = if layout.large && row.has_large_payload() {
+    let width = if layout.allows_large_payload && row.has_large_payload() {
         4
     } else {
         2
@@ -96,16 +96,16 @@ pub(super) fn read(
 
     // The content has the length of each parameter, followed by the values of all parameters.
     let rest = &block.body[block.body.len() - cursor.left()..];
-    let content = &rest[..length - header];
+    let content = &rest[..length - header_bytes];
     let mismatch = || cursor.malformed("the parameter lengths do not match the event length");
-    let lengths = match counted {
+    let lengths = match parameter_count {
         Some(count) => Lengths::new(content, count, width)
             .ok_or_else(|| cursor.malformed("an event has too many parameters"))?,
         None => Lengths::guess(content, row.parameters.len(), width).ok_or_else(mismatch)?,
     };
 
     let end = lengths.end();
-    if end != content.len() && !is_miscounted {
+    if end != content.len() && !has_wrong_length {
         return Err(mismatch());
     }
     let values = rest

@@ -90,7 +90,8 @@ pub(super) fn processes(
     Ok(found)
 }
 
-/// Reads the fields that all format versions up to 8 have introduced, in their order in the file.
+/// Reads the fields of format versions 1 to 8, in their order in the file. Fields that `version`
+/// does not have get a default.
 fn process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, ScapError> {
     let bytes = |entry: &mut Cursor<'_>| entry.counted().map(<[u8]>::to_vec);
     let since = |first: u8| version >= first;

@@ -61,7 +61,8 @@ enum Content {
 pub struct Reader {
     blocks: Blocks,
     converter: Converter,
-    /// State of the host if another capture has started in the same file, until its first event.
+    /// The host's state at the start of a further capture in the same file. It is kept here until
+    /// it is attached to that capture's first event.
     new_capture: Option<Arc<Metadata>>,
 }
 
@@ -198,11 +199,11 @@ fn section(block: &Block<'_>) -> Result<(), ScapError> {
 
 /// Returns the content for a block type. Types above 0x80000000 are from early versions.
 fn content(kind: u32) -> Content {
-    let layout = |counted, flagged, large| {
+    let layout = |has_parameter_count, has_flags, allows_large_payload| {
         Content::Events(Layout {
-            counted,
-            flagged,
-            large,
+            has_parameter_count,
+            has_flags,
+            allows_large_payload,
         })
     };
     match kind {

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-/// The largest capacity that is kept for reuse, because the next event may be stored for a long
-/// time. Only a few events are larger.
+/// The largest buffer that is reused. Few events need more, and a larger buffer would waste memory
+/// if the next event in it is stored for a long time.
 const CAPACITY_MAX: usize = 4096;
 
 /// The encoded values of the parameters of an event, in memory that can be reused for another

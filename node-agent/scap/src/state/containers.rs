@@ -124,9 +124,9 @@ fn by_cgroup(path: &str) -> Option<Arc<Container>> {
     }))
 }
 
-/// Returns the short ID of a containerd container as determined by Falco: the text after the first
-/// directory whose name is a valid namespace. Systemd units are excluded, unless a line feed
-/// follows their name, as in some older files.
+/// Extracts the short ID of a containerd container from a cgroup path, as Falco does. The ID
+/// follows the first directory whose name is a valid containerd namespace. Systemd units are
+/// excluded, unless a line feed follows their name, as in some older files.
 fn name_in_path(path: &str) -> Option<Text> {
     const SHORT_ID_BYTES: usize = 12;
     if [".service", ".slice", ".scope"]
@@ -157,8 +157,8 @@ fn is_namespace(text: &str) -> bool {
     text.split(['.', '_', '-']).all(plain)
 }
 
-/// Parses the description of a container. Missing fields are empty, not unknown, because Falco has
-/// queried the runtime.
+/// Parses the JSON description of a container. A missing field counts as empty and not as unknown,
+/// because Falco wrote the description after it had asked the container runtime.
 fn parse(value: &Value) -> Option<Container> {
     let text = |key: &str| Text::from(value[key].as_str().unwrap_or_default());
     let id = text("id");

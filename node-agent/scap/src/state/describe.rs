@@ -188,7 +188,7 @@ fn descriptor(
     }
 }
 
-/// Returns the file that the call has requested, if it has not created a file descriptor.
+/// Describes the file that a call asked for, when no file descriptor exists for it.
 fn requested(state: &CaptureState, call: Call<'_>, kind: EventKind, number: i64) -> FileDescriptor {
     let (name, raw_name) = match kind {
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT | kinds::OPEN_BY_HANDLE_AT => {
@@ -209,8 +209,8 @@ fn requested(state: &CaptureState, call: Call<'_>, kind: EventKind, number: i64)
 
 /// Describes a file descriptor that is a socket.
 ///
-/// As in Falco, the client is the local endpoint if its address belongs to the host; otherwise the
-/// server is.
+/// As in Falco, the local endpoint is the client if the client's address belongs to the host, and
+/// otherwise the server.
 fn socket(state: &CaptureState, tid: i64, descriptor: &Descriptor) -> Option<Socket> {
     if !descriptor.is_ip() && descriptor.kind != FdKind::Unix {
         return None;

@@ -111,8 +111,8 @@ impl Descriptor {
 
     /// Converts a file descriptor in the list at the start of a capture.
     pub(super) fn captured(entry: &DescriptorEntry, interfaces: &Interfaces) -> Self {
-        let mut found = Self::of(kind_of(entry.kind));
-        found.inode = entry.inode;
+        let mut descriptor = Self::of(kind_of(entry.kind));
+        descriptor.inode = entry.inode;
 
         match &entry.target {
             DescriptorTarget::Connection {
@@ -120,7 +120,7 @@ impl Descriptor {
                 destination,
                 l4,
             } => {
-                found.set_connection(
+                descriptor.set_connection(
                     endpoint(*source),
                     endpoint(*destination),
                     protocol(*l4),
@@ -128,19 +128,19 @@ impl Descriptor {
                 );
             }
             DescriptorTarget::Server { address, l4 } => {
-                found.l4 = protocol(*l4);
+                descriptor.l4 = protocol(*l4);
                 // Clients bind UDP sockets too. The first message shows the role.
-                found.role = if found.l4 == L4Protocol::Tcp {
+                descriptor.role = if descriptor.l4 == L4Protocol::Tcp {
                     Role::Server
                 } else {
                     Role::Unknown
                 };
-                found.ends = Ends::Bound(endpoint(*address));
-                found.name = endpoint(*address).to_string().into();
+                descriptor.ends = Ends::Bound(endpoint(*address));
+                descriptor.name = endpoint(*address).to_string().into();
             }
             DescriptorTarget::Unix { path, .. } => {
-                found.name = text(path).into();
-                found.role = if found.name.is_empty() {
+                descriptor.name = text(path).into();
+                descriptor.role = if descriptor.name.is_empty() {
                     Role::Client
                 } else {
                     Role::Server
@@ -151,13 +151,13 @@ impl Descriptor {
                 name,
                 device,
             } => {
-                found.open_flags = *flags;
-                found.name = text(name).into();
-                found.device = u64::from(*device);
+                descriptor.open_flags = *flags;
+                descriptor.name = text(name).into();
+                descriptor.device = u64::from(*device);
             }
-            DescriptorTarget::Named { name } => found.name = text(name).into(),
+            DescriptorTarget::Named { name } => descriptor.name = text(name).into(),
         }
-        found
+        descriptor
     }
 
     /// Sets the endpoints of a socket that was connected before the capture.

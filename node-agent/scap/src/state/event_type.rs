@@ -44,8 +44,9 @@ impl EventType {
             name,
             "cpu_hotplug" | "drop" | "infra" | "notification" | "procinfo" | "scapevent"
         );
-        // A new thread is added by its own event. For a context switch, the thread is not needed.
-        let adds_itself = matches!(name, "clone" | "clone3" | "fork" | "vfork" | "switch");
+        // These events must not add an unknown thread in advance. The handlers of clone and fork
+        // add threads themselves, and a context switch needs no thread.
+        let is_clone_or_switch = matches!(name, "clone" | "clone3" | "fork" | "vfork" | "switch");
         let fd_names = ["fd", "out_fd", "fd_in", "fdout", "fd1"];
 
         Self {
@@ -54,7 +55,7 @@ impl EventType {
             is_meta_event: is_inventory || is_notice,
             needs_thread: !(row.is_stateless()
                 || is_inventory
-                || adds_itself
+                || is_clone_or_switch
                 || name == "asyncevent"),
             has_result: has_result(row),
             fd_positions: fd_names
@@ -65,8 +66,8 @@ impl EventType {
     }
 }
 
-/// Returns whether the first parameter of an event type is the return value. That parameter has one
-/// of the usual names, or is the only one and an ID, as for `getuid`.
+/// Returns whether the first parameter of an event type is the return value. That is so if it has a
+/// usual name for a result, or if it is an ID and the only parameter, as for `getuid`.
 fn has_result(row: &EventRow) -> bool {
     match row.parameters {
         [only] if matches!(only.kind, ParameterKind::Uid | ParameterKind::Gid) => true,

@@ -63,8 +63,9 @@ impl CaptureState {
     /// Returns the thread ID of the leader of a session or process group. `id` reads the ID of the
     /// session or group, and `on_host` says whether that ID is always one of the host.
     ///
-    /// On the host, the leader is the process with that ID. In a PID namespace, or if that process
-    /// has exited, the leader is the oldest in an unbroken line of ancestors with the same ID.
+    /// On the host, the leader is the process whose PID equals that ID. In a PID namespace, or if
+    /// that process has exited, the search walks up the ancestors for as long as they have the same
+    /// session or group ID. The last of them is the leader.
     fn leader(
         &self,
         tid: i64,

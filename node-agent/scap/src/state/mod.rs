@@ -132,8 +132,9 @@ impl CaptureState {
             return None;
         }
 
-        // The containers and accounts at the start of a capture only fill the state. `kind` is
-        // `None` for an event that is not returned, but such an event still updates the state.
+        // Rules do not see the inventory events (containers and accounts) at the start of a
+        // capture. `kind` is `None` for every event that rules do not see. Such an event still
+        // updates the state.
         self.has_started |= !call.event_type.is_inventory;
         self.inventory_version += u64::from(call.event_type.is_inventory);
         let kind = kind(call).filter(|kind| {
@@ -201,8 +202,8 @@ impl CaptureState {
         (entry.code + 1 == call.event.code || is_execveat).then_some(entry)
     }
 
-    /// Returns the current name of the file descriptor of the event. A new file has none, even if
-    /// its number had one.
+    /// Returns the name of the event's file descriptor before the event is applied. Returns `None`
+    /// if the event creates a file, even if an earlier file had the same descriptor number.
     fn descriptor_name(&self, call: Call<'_>) -> Option<Text> {
         if !call.row.has_fd() || creates_file(call) {
             return None;

@@ -198,18 +198,18 @@ impl Threads {
 
         thread.has_exited = true;
         let pid = thread.pid;
-        let main = thread.is_main();
+        let is_main = thread.is_main();
         if let Some(children) = self.children.remove(&tid) {
             self.reparent(tid, children);
         }
 
-        let is_last = self.running(pid) == 0;
-        if is_last {
+        let was_last_thread = self.running(pid) == 0;
+        if was_last_thread {
             self.unlink(pid);
             self.threads.remove(&pid);
             self.reapers.remove(&pid);
         }
-        if !main {
+        if !is_main {
             self.unlink(tid);
             self.threads.remove(&tid);
         }
@@ -225,7 +225,7 @@ impl Threads {
         });
         let reaper = reported.or_else(|| self.new_reaper(tid)).unwrap_or(0);
 
-        // Another process that adopts the children has turned out to be a reaper.
+        // If a different process adopts the children, remember it as a reaper.
         if let Some(reaper_pid) = self.get(reaper).map(|thread| thread.pid)
             && self.get(tid).is_none_or(|exited| exited.pid != reaper_pid)
         {

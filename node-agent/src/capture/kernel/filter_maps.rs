@@ -73,8 +73,8 @@ impl FilterMaps {
     /// Restores entries that another process has modified since `filters` were written; returns
     /// their number.
     pub(super) fn restore(&mut self, filters: &SyscallFilters) -> Result<usize, BpfMapError> {
-        let mut changed = 0;
-        let [first, first_trigrams] = self.first_indices();
+        let mut restored = 0;
+        let [first_filter, first_trigrams] = self.first_indices();
 
         for (index, trigrams) in (first_trigrams..).zip(filters.trigrams()) {
             let stored = self
@@ -85,11 +85,11 @@ impl FilterMaps {
                 self.trigrams
                     .set(index, MapValue(**trigrams), 0)
                     .map_err(failed("path_trigrams"))?;
-                changed += 1;
+                restored += 1;
             }
         }
 
-        for (index, filter) in (first..).zip(filters.filters(narrow(first_trigrams))) {
+        for (index, filter) in (first_filter..).zip(filters.filters(narrow(first_trigrams))) {
             let stored = self
                 .filters
                 .get(&index, 0)
@@ -98,7 +98,7 @@ impl FilterMaps {
                 self.filters
                     .set(index, MapValue(filter), 0)
                     .map_err(failed("value_filters"))?;
-                changed += 1;
+                restored += 1;
             }
         }
 
@@ -107,14 +107,14 @@ impl FilterMaps {
                 self.named_files
                     .insert(file(*identity), 1, 0)
                     .map_err(failed("named_files"))?;
-                changed += 1;
+                restored += 1;
             }
         }
 
-        Ok(changed)
+        Ok(restored)
     }
 
-    /// Returns the first index of the half in use, for filters and for trigrams.
+    /// Returns where the half in use starts in the map of filters, and in the map of trigrams.
     fn first_indices(&self) -> [u32; 2] {
         [VALUE_FILTERS_MAX, TRIGRAMS_MAX]
             .map(|size| if self.uses_second_half { size / 2 } else { 0 })
@@ -148,10 +148,10 @@ impl FilterMaps {
             .try_for_each(|pid| self.container_processes.insert(pid, 1, 0))
             .map_err(failed("joined_host"))?;
 
-        // The state has two flags. `any` = 1: such processes exist. `unsure` = 0: the map contains
-        // all of them.
+        // Tell the BPF programs that such processes exist, and that the map contains all of them.
+        let (any, unsure) = (1, 0);
         self.container_processes_state
-            .set(0, [1, 0], 0)
+            .set(0, [any, unsure], 0)
             .map_err(failed("joined_host_states"))
     }
 

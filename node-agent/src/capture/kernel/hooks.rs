@@ -18,7 +18,8 @@ use crate::capture::{
     BackEnd, BpfObjects, CapabilityMatrix, Hook, HookState, Repair, RequiredSyscalls,
 };
 
-/// Limit of system calls listed in the reason for a hook; their total number is always given.
+/// How many system calls are named in the text that explains why a hook is needed. The text always
+/// gives their total number.
 const NAMED_MAX: usize = 3;
 
 /// Feature that needs a hook.

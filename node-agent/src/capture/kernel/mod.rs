@@ -194,8 +194,8 @@ impl KernelSource {
             maps.add_to_scope(&BTreeSet::from([root]))?;
         }
 
-        // The kernel takes a while to verify programs, so the other two objects are loaded while a
-        // second thread attaches the hooks.
+        // Verification by the kernel is slow. So a second thread attaches the hooks, while this
+        // thread loads the process iterator and self-protection.
         let mut hooks = Hooks::new(object, options.attachment, options.protects_syscalls());
         let (process_iter, self_protection) = std::thread::scope(|scope| {
             scope.spawn(|| hooks.attach_needed(&options.syscalls, &btf));
@@ -209,8 +209,8 @@ impl KernelSource {
         let capabilities = hooks.matrix(&options.syscalls);
         let has_direct_reads = loader.has_direct_reads();
 
-        // If the kernel rejects a program of the variant with direct reads, the whole variant
-        // fails.
+        // With direct reads, any rejected program is an error, so that the caller falls back to the
+        // portable variant.
         let rejection = hooks.rejection(&btf).or_else(|| match &self_protection {
             Some(Err(error)) => Some(error.to_string()),
             Some(Ok(_)) | None => None,
@@ -237,7 +237,8 @@ impl KernelSource {
             maps,
             hooks,
             capabilities,
-            // The iterator lists only the PID namespace of its reader.
+            // The iterator sees only the agent's own PID namespace, so it is used only if that is
+            // the host's.
             process_iter: process_iter
                 .ok()
                 .filter(|_| crate::host_files::has_host_pids()),
@@ -370,16 +371,15 @@ fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscall
 }
 
 /// Values that are set before the programs are loaded, by their names in `maps.h`: constants of 32
-/// bits (`short`) and of 64 bits (`long`), and the sizes of the ring buffers.
+/// and of 64 bits, and the sizes of the ring buffers.
 struct Constants {
-    short: [(&'static str, u32); 7],
-    long: [(&'static str, u64); 3],
+    values_32_bit: [(&'static str, u32); 7],
+    values_64_bit: [(&'static str, u64); 3],
     ring_bytes: [(&'static str, u32); 3],
 }
 
 impl Constants {
-    /// Computes the sizes of the ring buffers and the constants of the BPF programs. `short` has
-    /// the 32-bit constants, and `long` the 64-bit ones.
+    /// Computes the sizes of the ring buffers and the constants of the BPF programs.
     fn new(options: &KernelOptions, cgroup: CgroupScope) -> Self {
         let bulk_bytes = options
             .ring_buffer_size
@@ -395,7 +395,7 @@ impl Constants {
         let is_tree_scope = matches!(options.scope, Scope::ProcessTree(_));
 
         Self {
-            short: [
+            values_32_bit: [
                 ("config_own_pid", crate::host_files::own_host_pid()),
                 ("config_wake_bytes", options.wake_bytes.min(bulk_bytes / 8)),
                 ("config_host_mounts", kernel_support::mount_namespace()),
@@ -406,7 +406,7 @@ impl Constants {
                 ("config_scope_level", cgroup.level),
                 ("config_scope_tree", is_tree_scope.into()),
             ],
-            long: [
+            values_64_bit: [
                 ("config_fair_interval_ns", fair_interval_ns),
                 ("config_fair_burst_ns", fair_burst_ns),
                 ("config_scope_cgroup", cgroup.id),
@@ -425,10 +425,10 @@ impl Constants {
         // Frees aya's private copy of the BTF, about 25 MB, before ours is parsed.
         loader.btf(None);
 
-        for (name, value) in &self.short {
+        for (name, value) in &self.values_32_bit {
             loader.override_global(name, value, false);
         }
-        for (name, value) in &self.long {
+        for (name, value) in &self.values_64_bit {
             loader.override_global(name, value, false);
         }
         for (name, bytes) in self.ring_bytes {
@@ -484,15 +484,16 @@ fn reasons(capabilities: &CapabilityMatrix) -> String {
 mod tests {
     use super::*;
 
-    /// The loader ignores unknown names, because the other objects have only some of them.
+    /// The loader ignores unknown names, because not every BPF object has every constant. So only
+    /// this test notices a misspelt name.
     #[test]
     fn constants_exist_in_the_object() {
         let constants = Constants::new(&KernelOptions::default(), CgroupScope::default());
         let short = constants
-            .short
+            .values_32_bit
             .map(|(name, _)| (name, ([0; 4].as_slice(), true)));
         let long = constants
-            .long
+            .values_64_bit
             .map(|(name, _)| (name, ([0; 8].as_slice(), true)));
         let mut object = aya_obj::Object::parse(tiercel_ebpf::SENSOR.portable()).unwrap();
         object

@@ -15,8 +15,8 @@ pub(super) const ARCHITECTURE: usize = if IS_ARM64 { 1 } else { 0 };
 pub(super) const IS_ARM64: bool = cfg!(target_arch = "aarch64");
 /// Stands in for the number of a call that 64-bit programs do not have on an architecture.
 const ABSENT: u16 = u16::MAX;
-/// First row for the calls that only 32-bit programs have. No number on arm64 leads to these rows
-/// (`registers.h`).
+/// The first row in the BPF map `calls` for system calls that only 32-bit programs have. These rows
+/// cannot collide with a native number on arm64: see `registers.h`.
 const FIRST_ROW_OF_ABSENT: u16 = 512;
 
 /// A system call that can be captured.
@@ -44,7 +44,7 @@ pub struct Call {
 #[derive(Clone, Copy)]
 struct Shape(CallPlan);
 
-/// The position of an argument that the call does not have.
+/// Used in place of an argument position when the system call has no such argument.
 const NO: i8 = abi::ARGUMENT_NONE;
 
 impl Shape {
@@ -191,8 +191,9 @@ const fn call(
     let mut plan = shape.0;
     plan.number = number;
 
-    // These calls are recorded with only a path from user memory, which another thread can change
-    // during the call. For the other calls, the kernel provides the resolved file.
+    // If a call has a path but no file descriptor, the path is read from user memory, where another
+    // thread can change it. So the path is compared between the start and the end of the call. For
+    // other calls, the kernel provides the resolved file.
     if plan.handler == abi::HANDLER_PATH && plan.first_path != NO && plan.fd == NO {
         plan.flags |= abi::PLAN_COMPARED;
     }

@@ -82,10 +82,11 @@ impl RequiredSyscalls {
         let calls = Self::for_kinds(&required);
 
         // System calls for path comparison or the process table must not be filtered.
-        let filtered = calls
-            .calls()
-            .filter(|call| !(call.state || calls.compared && call.is_compared()));
-        let filters = Arc::new(SyscallFilters::new(filtered, rules));
+        let filterable = calls.calls().filter(|call| {
+            let compares_paths = calls.compared && call.is_compared();
+            !call.state && !compares_paths
+        });
+        let filters = Arc::new(SyscallFilters::new(filterable, rules));
 
         Self {
             streams,

@@ -298,8 +298,8 @@ mod tests {
 
     #[test]
     fn options_set_all_kinds_of_keys() {
-        // `check` applies the options to the document `a: {b: [1, 2]}`, which also has the key in
-        // `rest`, and compares the result as JSON.
+        // `check` applies the options to a fixed document, and compares the result as JSON. The
+        // document has `a: {b: [1, 2]}` and the `append_output` shown in `rest`.
         let rest = r#""append_output":[{"suggested_output":true}]"#;
 
         // An index replaces an item, and `[]` appends an item.

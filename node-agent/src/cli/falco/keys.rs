@@ -84,7 +84,8 @@ fn warning(path: &str, value: &str) -> Option<String> {
         ));
     }
 
-    // The default of `program_output.program` is a long example command, which `jq*` stands for.
+    // The default of `program_output.program` is a long example command. `DEFAULTS` abbreviates it
+    // as `jq*`.
     let is_example = |default: &str| default == "jq*" && value.ends_with("/services/XXX");
     let is_default = defaults.any(|default| default == value || is_example(default));
     (!is_default).then(|| {

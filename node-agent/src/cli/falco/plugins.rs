@@ -126,9 +126,10 @@ impl Plugins {
                 Vec::new()
             };
 
-            // A disabled engine gets an empty list. The exception is containerd: its sockets are
-            // among those of CRI, which must stay.
-            if !sockets.is_empty() || (!is_enabled && name != "containerd") {
+            // An empty list disables the default sockets of a protocol. Disabling containerd must
+            // not do that, because containerd shares the CRI protocol with other engines.
+            let disables_defaults = !is_enabled && name != "containerd";
+            if !sockets.is_empty() || disables_defaults {
                 self.sockets
                     .push((engine, sockets.into_iter().map(PathBuf::from).collect()));
             }

@@ -68,8 +68,8 @@ impl FalcoConfig {
         })
     }
 
-    /// Selects the rules. As in Falco, files in the configuration may be missing, but not those of
-    /// `-r`.
+    /// Selects the rule files. As in Falco, a missing file is skipped if `falco.yaml` names it, but
+    /// is an error if `-r` does.
     pub(super) fn rules(&self) -> anyhow::Result<RulesConfig> {
         let (files, missing): (Vec<_>, Vec<_>) = if self.arguments.rules.is_empty() {
             let configured = self.settings.rules_files.iter().cloned();

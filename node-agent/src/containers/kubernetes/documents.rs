@@ -30,8 +30,8 @@ pub(super) enum Change {
     Added(Box<Pod>),
     Modified(Box<Pod>),
     Deleted(Box<Pod>),
-    /// Nothing has changed, but the watch can continue from this version. The object cannot be
-    /// parsed as a pod, because its list of containers is null.
+    /// No pod has changed; the event only provides a newer resource version to resume from. Its
+    /// object cannot be parsed as a pod, because its list of containers is null.
     Bookmark {
         metadata: Box<Metadata>,
     },

@@ -87,8 +87,8 @@ struct Owners {
     /// `None` while the server does not respond.
     client: Option<HttpClient>,
     cache: FxHashMap<Key, Cached>,
-    /// Entries of the previous round that no pod has needed in this round yet. The next round
-    /// discards them.
+    /// Cache entries that no pod has needed yet in the current round (a call of `update`). Those
+    /// that are still here at the next round are discarded.
     unused: FxHashMap<Key, Cached>,
 }
 
@@ -146,7 +146,8 @@ impl Owners {
         Ok(())
     }
 
-    /// Returns the error of one of the failed requests; the same one as long as they keep failing.
+    /// Returns the error of one failed request. The choice is stable while the same requests keep
+    /// failing.
     fn request_error(&self) -> Option<String> {
         let errors = self
             .cache
@@ -187,9 +188,9 @@ impl Owners {
         }
         objects.push(object("Pod", pod));
 
-        let mut next = controller(pod);
+        let mut next_owner = controller(pod);
         for depth in 1..=OWNERS_MAX {
-            let Some(reference) = next.take() else {
+            let Some(reference) = next_owner.take() else {
                 break;
             };
 
@@ -199,7 +200,7 @@ impl Owners {
                 // The missing owner may have an owner itself, so the workload is unknown.
                 return objects;
             }
-            next = controller(&owner);
+            next_owner = controller(&owner);
         }
 
         if let Some(top) = objects.last_mut() {
@@ -208,9 +209,9 @@ impl Owners {
         objects
     }
 
-    /// Looks up the owner that a reference names. Returns its metadata, and whether the owner is
-    /// missing: its kind is in `REQUESTED`, but the API server has not provided it. Without a
-    /// response, the metadata has only the name and UID of the reference.
+    /// Returns the metadata of an owner, and `true` if the owner was requested but the API server
+    /// has not provided it. Only the kinds in `REQUESTED` are requested. If no metadata is
+    /// available, the result has only the name and the UID from `reference`.
     async fn resolve(&mut self, reference: &OwnerReference, namespace: &str) -> (Metadata, bool) {
         let from_reference = Metadata {
             name: reference.name.clone(),
@@ -245,6 +246,7 @@ impl Owners {
     async fn get(&mut self, path: &[&str], uid: &str) -> &Cached {
         let segments = path.iter().map(|segment| (*segment).to_owned()).collect();
         let key: Key = (segments, uid.to_owned());
+        // An entry of the previous round is reused if there is one. A new entry starts as expired.
         let cached = self.cache.entry(key).or_insert_with_key(|key| {
             self.unused.remove(key).unwrap_or_else(|| Cached {
                 metadata: None,

@@ -128,23 +128,23 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         &status.init_container_statuses,
         &status.ephemeral_container_statuses,
     ];
-    let (engine, found) = statuses.into_iter().flatten().find_map(|container| {
-        let (engine, found) = container.container_id.split_once("://")?;
-        (found == id).then_some((engine, container))
+    let (engine, container_status) = statuses.into_iter().flatten().find_map(|container| {
+        let (engine, container_id) = container.container_id.split_once("://")?;
+        (container_id == id).then_some((engine, container))
     })?;
-    let specified = [
+    let specs = [
         &spec.containers,
         &spec.init_containers,
         &spec.ephemeral_containers,
     ];
-    let specified = specified
+    let container_spec = specs
         .into_iter()
         .flatten()
-        .find(|container| container.name == found.name)?;
+        .find(|container| container.name == container_status.name)?;
 
-    let reference = image::parse(&specified.image);
-    let digest = image::parse(&found.image_id).digest;
-    let privileged = specified
+    let reference = image::parse(&container_spec.image);
+    let digest = image::parse(&container_status.image_id).digest;
+    let privileged = container_spec
         .security_context
         .as_ref()
         .and_then(|context| context.privileged);
@@ -152,8 +152,8 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
 
     Some(ContainerDetails {
         engine: engine.into(),
-        name: found.name.as_str().into(),
-        image: specified.image.as_str().into(),
+        name: container_status.name.as_str().into(),
+        image: container_spec.image.as_str().into(),
         image_repository: reference.repository,
         image_tag: reference.tag,
         image_digest: if digest.is_empty() {
@@ -165,7 +165,7 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         host_network: spec.host_network,
         host_pid: spec.host_pid,
         host_ipc: spec.host_ipc,
-        labels: labels(pod, &found.name),
+        labels: labels(pod, &container_status.name),
         ip: ip.into(),
         pod_ip: ip.into(),
         pod_labels: Some(sorted_labels(metadata.labels.clone())),

@@ -45,7 +45,7 @@ fn serve(
     );
     let (sender, requests) = mpsc::channel();
     thread::spawn(move || {
-        let mut open = Vec::new();
+        let mut open_watches = Vec::new();
         for (expected, body) in answers {
             let (stream, _) = listener.accept().unwrap();
             let mut stream = StreamOwned::new(ServerConnection::new(tls.clone()).unwrap(), stream);
@@ -57,11 +57,11 @@ fn serve(
             }
             let request = String::from_utf8(request).unwrap();
             let line = request.lines().next().unwrap().to_owned();
-            let allowed = request
+            let has_token = request
                 .to_lowercase()
                 .contains("authorization: bearer secret\r\n");
             let is_expected = line == format!("GET /api/v1/{expected} HTTP/1.1");
-            let status = if allowed && is_expected {
+            let status = if has_token && is_expected {
                 "200 OK"
             } else {
                 "403 Forbidden"
@@ -74,7 +74,7 @@ fn serve(
             stream.flush().unwrap();
             sender.send(line).unwrap();
             if expected.contains("watch") {
-                open.push(stream);
+                open_watches.push(stream);
             } else {
                 stream.conn.send_close_notify();
                 stream.flush().unwrap();

@@ -27,8 +27,8 @@ const SANDBOX_NAME: &str = "POD";
 pub(super) async fn inspect(socket: &Path, id: &str) -> anyhow::Result<Found> {
     let mut client = Client(Rpc::connect(socket).await?);
 
-    // CRI also accepts the beginning of an ID, and a plain name may look like such a beginning. So
-    // only full IDs are requested through CRI.
+    // Only full IDs are sent to CRI. It also accepts ID prefixes, so a container name that looks
+    // like a prefix could match the wrong container.
     let details = if tiercel_detection::event::cgroup::is_id(id) {
         client.details(id).await?
     } else {
@@ -162,7 +162,8 @@ fn of_container(
         spec.user_specified_image
     };
 
-    // The image as requested and the image as resolved by the runtime complement each other.
+    // The repository is taken from the requested image, and the digest from the image that the
+    // runtime has resolved. Each falls back to the other source if it is empty.
     let mut reference = image::parse(&requested);
     let resolved = image::parse(&status.image_ref);
     if reference.repository.is_empty() {

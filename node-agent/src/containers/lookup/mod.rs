@@ -173,8 +173,8 @@ impl Lookups {
     /// Requests the metadata of a container again, with a single attempt. Returns whether there
     /// will be an update.
     pub fn repeat(&self, id: &Text, engine: &Text, is_known: bool) -> bool {
-        // Each request starts the service of podman, so podman is not asked again about a container
-        // that is already known.
+        // podman's service is started on demand by each request. So a request that only checks the
+        // runtime of a known container is not sent to podman.
         let is_useful =
             Engine::Cri.may_know(engine) || Engine::Podman.may_know(engine) && !is_known;
         let request = LookupRequest {
@@ -266,9 +266,9 @@ struct LookupContext {
 impl LookupContext {
     /// Looks up a new container, and retries with growing delays until a runtime knows it.
     async fn look_up(&self, request: &LookupRequest) -> Option<Box<ContainerDetails>> {
-        // `early` is partial metadata that is available while the container is still starting.
-        let early = self.look_up_starting(request).await;
-        if early.is_some() {
+        // Docker has partial metadata in its files while the container is still starting.
+        let partial_details = self.look_up_starting(request).await;
+        if partial_details.is_some() {
             // No event waits for the remaining metadata, and Docker would not respond until the
             // container has started.
             tokio::time::sleep(REMAINDER_DELAY).await;
@@ -277,15 +277,17 @@ impl LookupContext {
         for attempt in 0..=RETRY_DELAYS.len() {
             let sockets = self.options.sockets.for_engine(&request.engine);
             let outcome = self.query_all(request, &sockets).await;
-            match (outcome, RETRY_DELAYS.get(attempt)) {
+            // The last attempt has no delay after it.
+            let retry_delay = RETRY_DELAYS.get(attempt);
+            match (outcome, retry_delay) {
                 (Outcome::Known(details), _) => {
                     add(&self.counters.found);
                     return Some(details);
                 }
                 // The container has exited and was removed in the meantime.
-                (Outcome::Unknown, _) if early.is_some() => {
+                (Outcome::Unknown, _) if partial_details.is_some() => {
                     add(&self.counters.found);
-                    return early;
+                    return partial_details;
                 }
                 // Without a socket, another attempt is useless, unless the container may be in a
                 // pod that the API server lists later.
@@ -307,10 +309,11 @@ impl LookupContext {
                 }
             }
         }
-        early
+        partial_details
     }
 
-    /// Makes a single attempt for a repeated request.
+    /// Looks up a running container again, with a single attempt. `is_known` says that its metadata
+    /// is already available, so that the lookup only checks that the runtime responds.
     ///
     /// Only failures of repeated requests appear in the agent's health report, because their
     /// container is still running. A first request can fail for a harmless reason, such as the

@@ -235,8 +235,10 @@ fn docker_describes_a_container() {
 fn unknown_container_is_requested_again() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("docker.sock");
-    // The first failure is for the root directory of the daemon.
-    docker(path.clone(), 3);
+    // The first failed request asks for the daemon's root directory. The other two ask for the
+    // container, and cause one retry each.
+    let failed_requests = 3;
+    docker(path.clone(), failed_requests);
     let mut lookups = Lookups::start(ContainerOptions {
         sockets: only(Engine::Docker, &path),
         ..ContainerOptions::default()
@@ -272,7 +274,7 @@ fn busy_docker(path: PathBuf, root: &Path) {
                 pending.push(stream);
                 continue;
             }
-            // The image has been removed.
+            // Every other request except `/info` gets 404, as if the image had been removed.
             let is_daemon = request[..length].starts_with(b"GET /info ");
             let (status, body) = if is_daemon {
                 ("200 OK", &*info)
@@ -741,10 +743,12 @@ fn containerd_reports_its_version_and_unknown_containers_with_server() {
         }
     };
     assert_eq!(runtime.name, "containerd");
-    let own = tokio::runtime::Builder::new_current_thread()
+
+    // This containerd has no containers, so the ID is unknown.
+    let executor = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
-    let found = own.block_on(cri::inspect(&path, ID)).unwrap();
+    let found = executor.block_on(cri::inspect(&path, ID)).unwrap();
     assert!(matches!(found, Found::Unknown));
 }

@@ -80,10 +80,9 @@ impl Accounts {
         self.host = Database::from(tables);
     }
 
-    /// Reads the users and groups of a container, unless they are cached or there is no process to
-    /// read them through. Called when a process starts or changes its credentials. Its user may
-    /// have just been added to the files, so a cached container is marked for
-    /// [`Self::take_reload`].
+    /// Called when a process starts or changes its credentials. Reads the users and groups of its
+    /// container if they are not cached and a process can provide the files. If they are cached,
+    /// marks them for [`Self::take_reload`], because the user may have just been added.
     pub(super) fn load(&mut self, scope: &AccountScope, host: &mut dyn Host) {
         let AccountScope::Container { id, through_pid } = scope else {
             return;
@@ -96,8 +95,8 @@ impl Accounts {
         }
     }
 
-    /// Returns whether the files of a container should be read again now, and if so counts the
-    /// attempt.
+    /// Returns whether the account files of a container should be read again now, and if so records
+    /// the reload. `lacks_name` says that an event has a user or group ID without a name.
     pub(super) fn take_reload(&mut self, id: &str, lacks_name: bool, now_ns: u64) -> bool {
         let Some(known) = self.containers.get_mut(id) else {
             return false;

@@ -58,9 +58,9 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns the options for the scope of capture. A process tree is filtered twice: the BPF
-    /// programs track it from the time they are loaded, and the process table also has its earlier
-    /// processes from /proc. An event must pass both filters.
+    /// Returns the options for the scope of capture. If the scope is a process tree, an event must
+    /// pass two filters. The BPF programs track the tree from the time they are loaded. The process
+    /// table also knows the older processes of the tree, from /proc.
     pub fn for_scope(scope: &Scope) -> Self {
         let process_tree = match scope {
             Scope::ProcessTree(pid) => Some(*pid),
@@ -251,8 +251,9 @@ impl Enricher {
     /// order of their timestamps, except for small deviations between CPUs.
     pub fn handle(&mut self, kernel_event: &KernelEvent) -> Option<Event> {
         self.counters.events += 1;
-        if matches!(kernel_event.data, KernelEventData::Fork(_)) && kernel_event.pid == KTHREADD_PID
-        {
+        let starts_kernel_thread = matches!(kernel_event.data, KernelEventData::Fork(_))
+            && kernel_event.pid == KTHREADD_PID;
+        if starts_kernel_thread {
             return None;
         }
 
@@ -264,14 +265,14 @@ impl Enricher {
         }
 
         let id = ProcessInstance::new(kernel_event.pid, kernel_event.started_boot_ns);
-        let timeouts = self.host.timeouts();
+        let timeouts_before = self.host.timeouts();
         self.ensure_process(id, kernel_event);
         self.update_state(id, kernel_event);
 
         let mut event = self.build_event(id, kernel_event);
         if let Some(event) = &mut event {
             self.find_missing_names(id, event, kernel_event.boot_ns);
-            event.context.is_incomplete = self.host.timeouts() > timeouts;
+            event.context.is_incomplete = self.host.timeouts() > timeouts_before;
         }
 
         // The process is marked as exited only after its last event has been built.
@@ -315,7 +316,8 @@ impl Enricher {
         let in_scope = self.is_in_scope(id);
         self.counters.out_of_scope += u64::from(!in_scope);
         let is_required = in_scope && self.options.event_kinds.contains(kind);
-        // Building a network event also updates the state of its socket.
+        // A network event is built even if it is not required, because building it updates the
+        // state of its socket. It is discarded further below.
         if !is_required && !matches!(kernel_event.data, KernelEventData::Network(_)) {
             return None;
         }

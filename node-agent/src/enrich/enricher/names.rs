@@ -49,8 +49,8 @@ impl Enricher {
         }
     }
 
-    /// Adds the names of users and groups that have become known to an event. Returns whether any
-    /// name was added.
+    /// Fills in the user and group names that the event lacks and that are known by now. Returns
+    /// whether any name was added.
     pub fn complete_names(&self, event: &mut Event) -> bool {
         let has_new_name = any_unnamed(event, |id| {
             let scope = self.scope_of(&event.process);

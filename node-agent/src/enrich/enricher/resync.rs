@@ -55,8 +55,8 @@ enum Stage {
     /// No resynchronisation is in progress.
     #[default]
     Idle,
-    /// The list of running processes is newer than the table, so the resynchronisation waits for
-    /// the events up to the time of the list.
+    /// The running processes have been listed. The table is compared with the list once all events
+    /// up to the time of the list have been handled.
     Listed(RunningProcesses),
     /// These processes are looked up one by one. Parents are compared at the end, when all
     /// processes are known.
@@ -224,9 +224,9 @@ impl Enricher {
         };
 
         let (process, _) = self.describe_scanned(found, now_ns);
-        let same =
+        let is_same_program =
             process.exe_path == known.exe_path && process.arguments_text == known.arguments_text;
-        if same || !self.processes.is_running(id) {
+        if is_same_program || !self.processes.is_running(id) {
             return;
         }
 

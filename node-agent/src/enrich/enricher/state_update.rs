@@ -48,7 +48,8 @@ impl Enricher {
             | KernelEventData::Scalar(_) => {}
         }
 
-        // The two arms that return above have already set the credentials from their task.
+        // A successful exec or change of identity has returned above, after setting the credentials
+        // itself. For all other events, they are taken from the header of the event.
         self.update_credentials(id, kernel_event);
     }
 
@@ -189,6 +190,7 @@ impl Enricher {
         process.exec_count = 0;
 
         // With CLONE_PARENT, which runc uses to enter a container, the parent is not the creator.
+        // If the child runs in another place than that parent, it starts a process tree of its own.
         if parent != creator
             && let Some(parent) = self.processes.get(parent)
             && parent.place() != process.place()
@@ -285,15 +287,16 @@ impl Enricher {
         };
         let container = process.container.clone();
 
-        // A runtime changes the user some time before it executes the program, which may then exit
-        // at once. So this is the safer moment to read the accounts of the container.
-        let reads_files = container.is_some()
+        // A change of the user is the best moment to read the container's account files through
+        // this process. A runtime makes that change before the exec, whereas after the exec the
+        // program may exit at once.
+        let reads_account_files = container.is_some()
             && process.user.id != task.uid
             && self.user_changes.try_take(now_ns);
         let scope = self.containers.account_scope(
             container.as_ref(),
             task.namespaces[MOUNT_NAMESPACE],
-            reads_files.then_some(id.pid),
+            reads_account_files.then_some(id.pid),
         );
         let names = self.names_of(task, &scope);
 

@@ -186,10 +186,9 @@ pub trait Host: Send + std::fmt::Debug {
         LookupCounts::default()
     }
 
-    /// Returns the files behind the given paths; paths without a regular file are omitted.
-    /// If `stat` reports another device for a file than the BPF programs do, the file is followed
-    /// by a copy with the device from `stat`.
-    /// Files that were created after `until_ns`, a time since boot, are omitted too.
+    /// Returns the regular files at the given paths, except those created after `until_ns`
+    /// (nanoseconds since boot). A file is listed twice if the BPF programs and `stat` report
+    /// different devices for it: first with the BPF device, then with that of `stat`.
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile>;
 
     /// Returns the file at a path, with links resolved, as the first of these processes that is

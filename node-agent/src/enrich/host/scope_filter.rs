@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{ScannedProcess, Snapshot};
 
 impl Snapshot {
-    /// Keeps only the processes in the scope, their descendants and their ancestors, which alerts
-    /// contain as parents. The others are not written to the capture file. Processes that enter the
-    /// scope later are looked up at their first event.
+    /// Removes all processes except those in the scope, their descendants and their ancestors. The
+    /// ancestors are kept because alerts name them. Processes that enter the scope later are looked
+    /// up at their first event.
     pub fn retain_scope(&mut self, in_scope: impl Fn(&ScannedProcess) -> bool) {
         let parents: BTreeMap<u32, u32> = self
             .processes

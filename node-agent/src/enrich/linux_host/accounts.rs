@@ -131,8 +131,8 @@ fn of_host(known: Option<Version>) -> Option<(Version, AccountFiles)> {
 fn of_container(pid: u32) -> Option<AccountFiles> {
     let directory = host_proc().join(pid.to_string());
 
-    // The process of the runtime is in the container for a while before it changes its root
-    // directory.
+    // A container's first process keeps the root directory of the host for a while. It then sees
+    // the host's `/etc`, which must not be taken for the container's.
     let etc = device_and_inode(&directory.join("root/etc"))?;
     let etc_of_host = device_and_inode(&host_path(Path::new("/etc")));
     if etc == etc_of_host.unwrap_or_default() {

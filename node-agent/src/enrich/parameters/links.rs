@@ -12,7 +12,8 @@ use crate::enrich::host::Host;
 use crate::host_files::NamedFile;
 
 /// Returns the paths of a successful call that changes files by name, with symbolic links resolved.
-/// Returns nothing if they equal the given paths, except for the reverse direction of an exchange.
+/// They are left out if they equal the given paths. A rename with `RENAME_EXCHANGE` always gets an
+/// alias in which source and target are swapped.
 pub(in crate::enrich) fn path_aliases(
     kind: EventKind,
     call: &PathCall,

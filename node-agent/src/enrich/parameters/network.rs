@@ -150,7 +150,8 @@ fn connect_socket(
     };
     if socket.family == AF_UNIX && connected {
         fd.name = tuple.clone().unwrap_or_default().into();
-        // The path to which the server is bound; the program may have used a symbolic link to it.
+        // The program may have connected through a symbolic link, so the path to which the server
+        // is bound becomes an alias.
         let bound: Text = sockets::unix_tuple_text(socket, socket.remote.as_ref()).into();
         if socket.remote.is_some() && bound != fd.name {
             fd.aliases.push(bound);
@@ -299,6 +300,7 @@ fn send(
     context: &mut ParameterContext<'_>,
 ) -> (Parameters, FileDescriptor) {
     let peer = sockets::endpoint(call.given.as_ref());
+    // sendmsg has its flags as the third argument, the other calls as the fourth.
     let flags = if kind == kinds::SENDMSG {
         call.arguments[2]
     } else {
@@ -323,14 +325,14 @@ fn send(
 
     let res = errno("res", call.result);
     let data = bytes("data", &call.data);
-    let number = used_fd("fd", i64::from(call.fd), &fd);
+    let fd_parameter = used_fd("fd", i64::from(call.fd), &fd);
     let size = unsigned("size", size(kind, call));
     let tuple = text_or_null("tuple", tuple);
 
     // Falco's order of the parameters depends on the system call.
     let parameters = match kind {
-        kinds::SENDMMSG => vec![res, number, size, data, tuple],
-        _ => vec![res, data, number, size, tuple],
+        kinds::SENDMMSG => vec![res, fd_parameter, size, data, tuple],
+        _ => vec![res, data, fd_parameter, size, tuple],
     };
     (parameters, fd)
 }
@@ -353,16 +355,16 @@ fn receive(
 
     let res = errno("res", call.result);
     let data = bytes("data", &call.data);
-    let number = used_fd("fd", i64::from(call.fd), &fd);
+    let fd_parameter = used_fd("fd", i64::from(call.fd), &fd);
     let size = unsigned("size", size(kind, call));
     let tuple = text_or_null("tuple", tuple);
     let control = || text_or_null("msgcontrol", None);
 
     // Falco's order of the parameters depends on the system call.
     let parameters = match kind {
-        kinds::RECVFROM => vec![res, data, tuple, number, size],
-        kinds::RECVMSG => vec![res, size, data, tuple, control(), number],
-        _ => vec![res, number, size, data, tuple, control()],
+        kinds::RECVFROM => vec![res, data, tuple, fd_parameter, size],
+        kinds::RECVMSG => vec![res, size, data, tuple, control(), fd_parameter],
+        _ => vec![res, fd_parameter, size, data, tuple, control()],
     };
     (parameters, fd)
 }

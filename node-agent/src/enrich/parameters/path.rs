@@ -145,6 +145,7 @@ fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> 
     let old = path_parameter("oldpath", &call.first, context);
     let new = path_parameter("newpath", to, context);
 
+    // linkat and renameat2 have their flags as the fifth argument.
     let flags_position = 4;
 
     match kind {

@@ -59,18 +59,18 @@ fn descriptor(
     call: &Scalar,
     context: &mut ParameterContext<'_>,
 ) -> Option<FileDescriptor> {
-    let made = |kind| Some(typed_descriptor(call.result, kind, EMPTY.clone()));
+    let created_fd = |kind| Some(typed_descriptor(call.result, kind, EMPTY.clone()));
     match kind {
         kinds::MEMFD_CREATE => Some(typed_descriptor(
             call.result,
             FdKind::Memfd,
             call.text.clone(),
         )),
-        kinds::BPF => made(FdKind::Bpf),
-        kinds::USERFAULTFD => made(FdKind::Userfaultfd),
-        kinds::PIDFD_OPEN => made(FdKind::Pidfd),
-        kinds::IO_URING_SETUP => made(FdKind::IoUring),
-        kinds::PIDFD_GETFD => made(FdKind::Unknown),
+        kinds::BPF => created_fd(FdKind::Bpf),
+        kinds::USERFAULTFD => created_fd(FdKind::Userfaultfd),
+        kinds::PIDFD_OPEN => created_fd(FdKind::Pidfd),
+        kinds::IO_URING_SETUP => created_fd(FdKind::IoUring),
+        kinds::PIDFD_GETFD => created_fd(FdKind::Unknown),
         kinds::SETNS | kinds::FINIT_MODULE | kinds::SPLICE | kinds::PIDFD_SEND_SIGNAL => {
             // The descriptor of splice is its output, the third argument. The other calls have
             // their descriptor as the first argument.
@@ -163,7 +163,7 @@ fn new_descriptor(
     fd: Option<&FileDescriptor>,
     context: &ParameterContext<'_>,
 ) -> Parameters {
-    let made = |name| match fd {
+    let result_fd = |name| match fd {
         Some(fd) => new_fd(name, call.result, fd),
         None => plain_fd(name, call.result),
     };
@@ -171,7 +171,7 @@ fn new_descriptor(
 
     match kind {
         kinds::MEMFD_CREATE => vec![
-            made("fd"),
+            result_fd("fd"),
             text("name", call.text.clone()),
             flags(
                 "flags",
@@ -180,7 +180,7 @@ fn new_descriptor(
             ),
         ],
         kinds::BPF => vec![
-            made("fd"),
+            result_fd("fd"),
             choice("cmd", u64::from(word(first)), BPF_COMMANDS),
         ],
         kinds::USERFAULTFD => {
@@ -191,15 +191,16 @@ fn new_descriptor(
         }
         kinds::PIDFD_OPEN => {
             const O_NONBLOCK: u64 = 0o4000;
+            // Falco's value for this flag is 1.
             let bits = u64::from(second & O_NONBLOCK != 0);
             vec![
-                made("fd"),
+                result_fd("fd"),
                 context.pid("pid", i64::from(int(first))),
                 flags("flags", bits, PIDFD_OPEN_FLAGS),
             ]
         }
         kinds::PIDFD_GETFD => vec![
-            made("fd"),
+            result_fd("fd"),
             plain_fd("pid_fd", i64::from(int(first))),
             plain_fd("target_fd", i64::from(int(second))),
             hex("flags", u64::from(word(third))),
@@ -272,12 +273,12 @@ fn other(
             ),
         ],
         kinds::PRCTL => {
-            let named = first == PR_SET_NAME;
-            let number = if named { 0 } else { i64::from(int(second)) };
+            let sets_name = first == PR_SET_NAME;
+            let number = if sets_name { 0 } else { i64::from(int(second)) };
             vec![
                 res,
                 choice("option", first, PRCTL_OPTIONS),
-                if named {
+                if sets_name {
                     text("arg2_str", call.text.clone())
                 } else {
                     empty("arg2_str")

@@ -24,30 +24,30 @@ pub(super) fn memory_size(process: &Process) -> usize {
         .descriptors
         .iter()
         .flat_map(|descriptors| descriptors.standard.iter().flatten());
-    let own: usize = texts
+    let text_bytes: usize = texts
         .into_iter()
         .chain(&process.script)
         .chain(streams.map(|(_, name)| name))
         .map(|text| text.len())
         .sum();
 
-    let exited: usize = process
+    let exited_ancestor_bytes: usize = process
         .exited_ancestors
         .iter()
         .map(|exited| size_of_val(exited) + exited.exe_path.len() + exited.command_line.len())
         .sum();
-    let inherited = process
+    let inherited_descriptor_bytes = process
         .descriptors
         .as_ref()
         .map_or(0, |descriptors| size_of_val(&*descriptors.inherited));
 
     BASE_BYTES
-        + own
-        + inherited
+        + text_bytes
+        + inherited_descriptor_bytes
         + process.cgroup.len()
         + list_size(&process.arguments)
         + list_size(&process.environment)
-        + exited
+        + exited_ancestor_bytes
         + size_of_val(&*process.forebears)
 }
 

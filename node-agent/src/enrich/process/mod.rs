@@ -229,9 +229,11 @@ impl ProcessTable {
         let bytes = memory_size(&process);
         self.make_room(bytes);
 
+        // The ID is still taken if the exit of its previous process was not captured.
         if self.running.contains_key(&id.pid) {
             self.counters.replaced += 1;
-            self.remove(id.pid, 0, now_ns);
+            let unknown_reaper = 0;
+            self.remove(id.pid, unknown_reaper, now_ns);
         }
         if let Some(entry) = self.running.get_mut(&parent.pid) {
             entry.children.insert(id.pid);
@@ -425,7 +427,7 @@ impl ProcessTable {
     }
 
     /// Makes `reaper` the parent of the children of an exited process. `exited` describes that
-    /// process and its ancestors; each child keeps the first such list that it receives.
+    /// process and its ancestors, and is stored in each child that has not been orphaned before.
     fn reparent(&mut self, children: FxHashSet<u32>, reaper: u32, exited: &Arc<[ProcessSummary]>) {
         self.generation += 1;
         let parent = match self.running.get(&reaper) {
@@ -528,8 +530,8 @@ impl Entry {
 mod tests {
     use super::*;
 
-    /// Fills a table with `+N` (new process) and `-N` (exit), and checks which processes it
-    /// contains.
+    /// Applies `steps` to an empty table: `N` starts the process N, and `-N` ends it. Then checks
+    /// that the table has exactly the `running` and `exited` processes, and the right memory size.
     #[track_caller]
     fn check(
         processes_max: usize,

@@ -1,5 +1,5 @@
-//! Kernel events in, parameters and descriptors out. The expected texts were printed by Falco for
-//! the same system calls.
+//! Tests the parameters and descriptors that are built from kernel events. The expected texts were
+//! printed by Falco for the same system calls.
 
 use std::net::IpAddr;
 
@@ -578,6 +578,7 @@ fn unix_sockets_opened_by_a_link_have_their_path_as_alias() {
 
 #[test]
 fn events_with_user_supplied_data_have_user_trust() {
+    // The destination of a datagram is read from the memory of the process.
     let to = ip("198.51.100.7", 53);
     let send = Network {
         syscall: SYS_SENDTO,
@@ -587,12 +588,16 @@ fn events_with_user_supplied_data_have_user_trust() {
         ..Network::default()
     };
     assert_eq!(event_of(KernelEventData::Network(send)).trust, Trust::User);
+
+    // The peer of an established connection is read from the kernel.
     let connected = connect(
         0,
         tcp(ip("10.0.0.1", 40_000), ip("10.0.0.2", 80)),
         ip("10.0.0.2", 80),
     );
     assert_eq!(event_of(connected).trust, Trust::Kernel);
+
+    // The path of chdir is read from the memory of the process.
     assert_eq!(
         event_of(path_call(
             SYS_CHDIR,

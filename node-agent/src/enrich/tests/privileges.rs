@@ -143,7 +143,15 @@ fn root_may_regain_dropped_capabilities() {
 
 #[test]
 fn container_root_with_capabilities_of_the_host_is_marked() {
-    // The shell 200 runs as root (UID 0), but only with the default capabilities of a container.
+    // Process 200 is forked as root (UID 0) with all capabilities.
+    let runtime_fork = with_credentials(
+        fork(100, 200, "sh"),
+        0,
+        ALL_CAPABILITIES,
+        HOST_USER_NAMESPACE,
+    );
+
+    // It executes a shell, which has only the default capabilities of a container.
     let root = with_credentials(
         exec(200, 100, "sh"),
         0,
@@ -165,18 +173,8 @@ fn container_root_with_capabilities_of_the_host_is_marked() {
         HOST_USER_NAMESPACE,
     );
 
-    // The first event creates the shell 200. `is_marked` checks the process of the last event.
-    assert!(is_marked([
-        with_credentials(
-            fork(100, 200, "sh"),
-            0,
-            ALL_CAPABILITIES,
-            HOST_USER_NAMESPACE
-        ),
-        root,
-        child,
-        program
-    ]));
+    // `is_marked` checks the process of the last event, which is the child.
+    assert!(is_marked([runtime_fork, root, child, program]));
 }
 
 #[test]

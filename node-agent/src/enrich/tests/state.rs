@@ -618,8 +618,8 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
             .count()
     };
 
-    // The creation of the container's cgroups is no event for rules, and causes one request in
-    // total.
+    // Creating the container's cgroups produces no event for the rules, and only one metadata
+    // request for all of them.
     let path = format!("/docker/{CONTAINER_ID}");
     assert!(enricher.handle(&cgroup(&path, true)).is_none());
     // cgroup v1 has one hierarchy for each controller.
@@ -705,7 +705,8 @@ fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
     host.edit(|data| data.containers.insert("/process_api/web".into(), found));
     assert_eq!(container_of(&mut enricher, &apart).as_deref(), Some("web"));
 
-    // The third event of the process needs no query.
+    // The first two events with this cgroup have each queried the runtime. The third uses the
+    // cached confirmation.
     enricher.handle(&apart);
     let queries = host.queries();
     let count = queries
@@ -760,7 +761,8 @@ fn replay_with_recorded_answers_returns_the_same_events() {
         .for_each(|answer| recording.add(answer));
     assert_eq!(run(Box::new(recording)), live);
 
-    // The events depend on the answers: a replay without answers differs.
+    // The live events contain the results of the host lookups, so a replay without the recorded
+    // lookups has other events.
     assert!(live[0].contains("late") && live[1].contains("\"web\""));
     assert_ne!(run(Box::<crate::enrich::HostRecording>::default()), live);
 }

@@ -267,7 +267,7 @@ pub(super) fn task_of(kernel_event: &mut KernelEvent) -> &mut TaskIdentity {
 
 /// Formats `evt.args` as Falco does, as far as these tests need it.
 pub(super) fn arguments(event: &Event) -> String {
-    let one = |value: &ParameterValue| match value {
+    let render = |value: &ParameterValue| match value {
         ParameterValue::Empty => "<NA>".to_owned(),
         ParameterValue::Signed(number) | ParameterValue::Errno(number) => number.to_string(),
         ParameterValue::Unsigned(number) => number.to_string(),
@@ -297,7 +297,7 @@ pub(super) fn arguments(event: &Event) -> String {
             with(id, name.as_deref())
         }
         ParameterValue::Flags(bits, table) => {
-            let set = |bit: u64| {
+            let is_set = |bit: u64| {
                 if *bits == 0 {
                     bit == 0
                 } else {
@@ -307,7 +307,7 @@ pub(super) fn arguments(event: &Event) -> String {
             let names: Vec<_> = table
                 .rows
                 .iter()
-                .filter(|(bit, _)| set(*bit))
+                .filter(|(bit, _)| is_set(*bit))
                 .map(|(_, name)| *name)
                 .collect();
             with(bits, Some(&names.join("|")))
@@ -329,7 +329,7 @@ pub(super) fn arguments(event: &Event) -> String {
     let rendered: Vec<_> = event
         .parameters
         .iter()
-        .map(|p| format!("{}={}", p.name, one(&p.value)))
+        .map(|p| format!("{}={}", p.name, render(&p.value)))
         .collect();
     rendered.join(" ")
 }

@@ -219,14 +219,18 @@ fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
         assert!(outputs.finish(soon()));
         let written = fs::read_to_string(&path).unwrap();
         // One cheap alert may have left the queue before them, so the first 22 lines are searched.
-        let first = |text| {
+        let count_at_start = |text| {
             written
                 .lines()
                 .take(22)
                 .filter(|line| line.contains(text))
                 .count()
         };
-        assert_eq!((first("urgent"), first(DROPPED)), (20, 1), "{cheap:?}");
+        assert_eq!(
+            (count_at_start("urgent"), count_at_start(DROPPED)),
+            (20, 1),
+            "{cheap:?}"
+        );
     }
 }
 

@@ -60,7 +60,8 @@ fn keep_alive_program_that_exits_is_restarted() {
             assert!(Instant::now() < deadline, "{:?}", lines(&path));
             std::thread::sleep(FINISH_POLL_INTERVAL);
         }
-        // The program exits after one line. A line that it receives before that would be lost.
+        // Waits until the program has exited, which it does after one line. A second line that was
+        // sent before the exit would be lost.
         std::thread::sleep(Duration::from_millis(200));
     }
     assert!(outputs.finish(soon()));

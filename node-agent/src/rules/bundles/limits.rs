@@ -9,8 +9,8 @@ use crate::rules::usage::Usage;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The usage of a node varies, so the limits are added to this multiple of the usage before the
-/// trial.
+/// During a trial, the usage may reach this multiple of the usage before it, plus the limit of the
+/// bundle. The factor allows for normal variation.
 const TOLERANCE: f64 = 2.0;
 
 /// Limit for additional dropped events in a minute. Rules that are too slow drop as many in a

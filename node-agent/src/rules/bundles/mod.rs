@@ -154,8 +154,10 @@ impl Bundles {
             .as_ref()
             .map(|signed| signed.signature.clone())
             .unwrap_or_default();
+        let is_already_handled = signature == self.received;
+        // A trial is postponed until there is enough earlier usage to compare it with.
         let lacks_baseline = needs_trial && self.baseline.elapsed() < BASELINE_MIN;
-        if signature == self.received || lacks_baseline {
+        if is_already_handled || lacks_baseline {
             return Step::default();
         }
 

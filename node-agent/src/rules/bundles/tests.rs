@@ -156,16 +156,17 @@ fn trial_fails_if_the_usage_jumps() {
     ] {
         // Version 1 runs for a minute without a trial. Then version 2 has a trial of 300 seconds.
         let mut node = Node::new();
-        node.send(bundle(1, ""), false);
+        let (without_trial, with_trial) = (false, true);
+        node.send(bundle(1, ""), without_trial);
         node.run(60, &before);
-        node.send(bundle(2, ""), true);
+        node.send(bundle(2, ""), with_trial);
         assert_eq!(node.run(300, &during), expected);
         assert_eq!(node.run(1, &second(9_999, 0, 0)), "", "the trial is over");
 
         // Sending version 2 again causes no new alert, and keeps the result of the trial.
         assert_eq!(
             (
-                node.send(bundle(2, ""), true),
+                node.send(bundle(2, ""), with_trial),
                 &*node.bundles.status().failure
             ),
             (String::new(), expected)

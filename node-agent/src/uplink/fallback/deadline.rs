@@ -29,8 +29,9 @@ impl Deadline {
         }
     }
 
-    /// Returns the sequence before which all alerts of this run are overdue, together with all
-    /// alerts of earlier runs. `next` is the sequence of the next alert.
+    /// Returns a sequence such that all earlier alerts, including those of earlier runs, are
+    /// overdue; `None` if nothing is overdue yet. `next` is the sequence that the next alert will
+    /// get.
     pub(super) fn overdue(&mut self, next: Sequence, now: Instant) -> Option<Sequence> {
         while let Some((sampled_at, before)) = self.samples.front().copied()
             && now >= sampled_at + self.after

@@ -158,8 +158,8 @@ fn unacked_critical_alert_is_written_once_after_its_deadline() {
     setup.advance(AFTER - Duration::from_secs(1));
     assert_eq!(setup.fallback.sent, 0);
 
-    // Long after the deadline, the uplink can still send all three critical alerts for the first
-    // time.
+    // Writing alerts to the fallback output does not affect their delivery: long after the
+    // deadline, the spool still has all three, and none counts as a retransmission.
     setup.advance(AFTER * 3);
     let batch = setup
         .spool

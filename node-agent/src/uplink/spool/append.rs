@@ -51,7 +51,8 @@ impl Spool {
         }
 
         if self.counts.is_degraded {
-            // If the agent is killed now, the next run reports the alerts that are only in memory.
+            // The checkpoint is written at once, so that after a kill the next run can report the
+            // alerts that were only in memory.
             self.checkpoint();
         }
     }
@@ -85,14 +86,14 @@ impl Spool {
 
         let stream = self.current(lane);
         let end = stream.next;
-        let head = stream
+        let newest = stream
             .segments
             .back_mut()
             .expect("a segment was just added");
-        if let Err(error) = head.append(records, end) {
-            if head.bytes() == 0 {
-                // The file was created for these records. A full disk allows creating files, but
-                // not writing to them.
+        if let Err(error) = newest.append(records, end) {
+            if newest.bytes() == 0 {
+                // A full disk allows creating a file, but not writing to it. The empty segment is
+                // queued for deletion, so that failed attempts leave no files.
                 let empty = stream.segments.pop_back();
                 self.settled.extend(empty);
                 self.has_changed = true;

@@ -260,8 +260,8 @@ impl Spool {
             return;
         }
 
-        // Before a segment is deleted, the checkpoint must survive a power failure: an older one
-        // would expect the segment.
+        // If segments will be deleted, the checkpoint is synced first. Otherwise a power failure
+        // could bring back an older checkpoint that refers to the deleted segments.
         let durability = if self.settled.is_empty() {
             Durability::Cached
         } else {

@@ -121,8 +121,8 @@ impl Recovery {
     }
 
     /// Returns the first sequence of the stream that was not written to the fallback output. The
-    /// fallback writes the streams in their order, so its last alert determines this for all
-    /// streams.
+    /// fallback writes older streams first, so every stream before that of its last alert was
+    /// written completely.
     fn fallback_next(&self, stream: &Stream) -> Sequence {
         let written = self
             .fallback_written

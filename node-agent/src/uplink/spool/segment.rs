@@ -13,8 +13,8 @@ use super::record::{self, Parsed};
 
 const EXTENSION: &str = "segment";
 
-/// Smallest size of a file on disk. Counting it prevents a crash loop from filling the disk with
-/// tiny files.
+/// Each file counts with at least this size against the limit, so that a crash loop cannot fill the
+/// disk with tiny files.
 const BLOCK_BYTES: u64 = 4096;
 
 /// Identifies a stream: the alerts of one lane in one run of an agent.
@@ -317,9 +317,9 @@ fn scan(bytes: &[u8], first: Sequence) -> Scan {
     }
 }
 
-/// Returns the first sequence that records starting at `from` cannot reach within this number of
-/// bytes. The limit keeps the search in damaged bytes from accepting a sequence that would cause a
-/// huge gap.
+/// Returns an exclusive upper bound for the sequences in `bytes` bytes of records that start at the
+/// sequence `from`. Without this bound, a search in damaged bytes could accept a far too high
+/// sequence, and cause a huge gap.
 pub(super) fn sequence_limit(from: Sequence, bytes: usize) -> Sequence {
     from.plus((bytes / (record::HEADER_BYTES + 1)) as u64 + 1)
 }

@@ -351,9 +351,9 @@ impl Stream {
         AckResult { alerts, segments }
     }
 
-    /// Moves the start of the stream back to a sequence that was acked before. A cluster that has
-    /// lost its state accepts later alerts only after the missing sequences were reported as
-    /// skipped.
+    /// Moves the start of the stream back to an acked sequence, for a cluster that has lost its
+    /// state. Such a cluster accepts new alerts only after the sequences that it lacks have been
+    /// reported as skipped.
     pub(super) fn restart_at(&mut self, first: Sequence) {
         if first >= self.unacked {
             return;

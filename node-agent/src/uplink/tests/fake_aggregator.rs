@@ -309,7 +309,7 @@ async fn serve(
             forward_request::Kind::Rules(_) => continue,
             forward_request::Kind::Batch(batch) => batch,
         };
-        let (number, result) = cluster.change(|counts| {
+        let (batch_number, result) = cluster.change(|counts| {
             let is_rejected = mode == ResponseMode::Busy && is_rejected(counts.batches);
             let result = if is_rejected {
                 counts.batches += 1;
@@ -323,7 +323,7 @@ async fn serve(
         });
         match mode {
             ResponseMode::NeverAcks => continue,
-            ResponseMode::ClosesStreams if number.is_multiple_of(3) => return,
+            ResponseMode::ClosesStreams if batch_number.is_multiple_of(3) => return,
             ResponseMode::Good | ResponseMode::Busy | ResponseMode::ClosesStreams => {}
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -333,8 +333,8 @@ async fn serve(
     }
 }
 
-/// Hashes the number of the batch. Rejecting every second one could always hit the same batch of
-/// the agent's window.
+/// Selects half of the batches by a hash of their number. Simply rejecting every second batch could
+/// hit the same alerts at each retransmission.
 fn is_rejected(batch: u64) -> bool {
     batch.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 63 == 1
 }

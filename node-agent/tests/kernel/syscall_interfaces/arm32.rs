@@ -14,7 +14,8 @@ const FILE_ADDRESS: u32 = 0x1000_0000;
 pub(super) const OPEN: i64 = 5;
 const EXIT_GROUP: i64 = 248;
 const ACCEPT4: i64 = 366;
-/// As a first argument, it stands for the result of `accept4`.
+/// Placeholder for the descriptor that `accept4` returns. The program substitutes the descriptor
+/// wherever this value is the first argument of a call.
 const ACCEPTED: i64 = 0x1000;
 
 /// The size of the ELF header and one program header.
@@ -36,7 +37,8 @@ const CODE: [u32; 8] = [
 pub(super) struct Program(Vec<u32>);
 
 impl Program {
-    /// Adds a call. Returns what stands for its result.
+    /// Adds a call. Its real result is not known yet, so this returns [`ACCEPTED`] for `accept4`,
+    /// and otherwise 0.
     pub(super) fn add(&mut self, number: i64, arguments: [u32; 6]) -> i64 {
         self.0.extend(
             arguments

@@ -1,5 +1,5 @@
-//! 32-bit system calls: on x86-64 those of a 64-bit process, on arm64 those of a 32-bit program
-//! that replaces it.
+//! Makes 32-bit system calls. On x86-64, the 64-bit process makes them itself. On arm64, it
+//! executes a 32-bit program that makes them.
 
 use super::interface::{Argument, Interface, Step};
 

@@ -1,4 +1,4 @@
-//! The interface of the test to the ways of making a system call.
+//! A common trait for the ways to make a system call: native, 32-bit and `io_uring`.
 
 use std::path::Path;
 
@@ -30,7 +30,8 @@ impl From<i32> for Argument {
     }
 }
 
-/// A system call with its arguments. A number is 0 if its table lacks the system call.
+/// A system call with its arguments. Its number for an architecture is 0 if that architecture lacks
+/// the call.
 #[derive(Debug, Clone)]
 pub(super) struct Step {
     pub(super) name: &'static str,
@@ -49,7 +50,7 @@ pub(super) trait Interface {
         std::fs::File::open(path).unwrap_err();
     }
 
-    /// Makes the system calls that it has only collected so far.
+    /// Makes the system calls that `perform` has only queued, if any.
     fn finish(&mut self, _directory: &Path) {}
 }
 

@@ -127,7 +127,7 @@ fn events_are_equal_through_every_interface() {
         .for_each(|(interface, ..)| matrix += &format!("{interface:17}"));
 
     let mut differences = Vec::new();
-    for (number, name, interfaces) in steps::list() {
+    for (number, name, supporting_interfaces) in steps::list() {
         let expected = native.get(&number);
         matrix += &format!(
             "\n{name:20}{:17}",
@@ -144,8 +144,11 @@ fn events_are_equal_through_every_interface() {
         );
 
         for (index, table) in others.iter().enumerate() {
-            let result = match table.as_ref().and_then(|table| table.get(&number)) {
-                _ if !interfaces.contains(&INTERFACES[index + 1].0) => "-",
+            // `others` begins after the native interface.
+            let (interface, ..) = INTERFACES[index + 1];
+            let found = table.as_ref().and_then(|table| table.get(&number));
+            let result = match found {
+                _ if !supporting_interfaces.contains(&interface) => "-",
                 None => "MISSING",
                 Some(text) if Some(text) == expected => "same",
                 Some(text) if expected.is_some_and(|native| is_older_form(name, text, native)) => {
@@ -155,10 +158,8 @@ fn events_are_equal_through_every_interface() {
             };
             matrix += &format!("{result:17}");
             if result == "MISSING" || result == "DIFFERENT" {
-                let found = table.as_ref().and_then(|table| table.get(&number));
                 differences.push(format!(
-                    "{name} by {}:\n  {expected:?}\n  {found:?}",
-                    INTERFACES[index + 1].0
+                    "{name} by {interface}:\n  {expected:?}\n  {found:?}"
                 ));
             }
         }
@@ -168,9 +169,10 @@ fn events_are_equal_through_every_interface() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Returns whether the event `text` has the same effect as the event `native`, for an old call such
-/// as `open` that this architecture offers only to 32-bit programs.
-fn is_older_form(name: &str, text: &str, native: &str) -> bool {
+/// Returns whether `event` is an old system call with the same effect as `native_event`, which is
+/// its successor. For example, arm64 offers `open` only to 32-bit programs, and `openat` to native
+/// ones.
+fn is_older_form(name: &str, event: &str, native_event: &str) -> bool {
     // The descriptor is compared only if the call returns one. In the other native calls, it is the
     // directory argument, which the old calls do not have.
     let returns_descriptor = ["open", "creat", "dup2"].contains(&name);
@@ -197,11 +199,11 @@ fn is_older_form(name: &str, text: &str, native: &str) -> bool {
     };
 
     name != native_name(name)
-        && effect(text, name).is_some_and(|it| Some(it) == effect(native, native_name(name)))
+        && effect(event, name).is_some_and(|it| Some(it) == effect(native_event, native_name(name)))
 }
 
-/// On arm64 such an exec ends with its 64-bit number, which for 32-bit programs is that of
-/// `fcntl64`.
+/// On arm64, the exec of a 32-bit program returns in 32-bit mode, but with the 64-bit number of
+/// `execve`. In the 32-bit table, that number means `fcntl64`, which must not be reported.
 #[cfg(target_arch = "aarch64")]
 #[test]
 fn exec_of_a_32_bit_program_is_no_call_of_this_program() {

@@ -330,7 +330,8 @@ pub(crate) fn perform(interface: &str, directory: &Path) {
     interface.finish(directory);
 }
 
-/// Later steps depend on these: they are made natively if the interface does not support them.
+/// Returns whether later steps depend on this step. Such a step is made natively if the interface
+/// under test does not support it.
 fn is_required(step: &Step) -> bool {
     matches!(step.name, "bind" | "listen" | "connect" | "accept4")
 }
@@ -357,7 +358,7 @@ pub(crate) fn evade(directory: &Path) {
     };
     let here = Fd(AT_FDCWD);
 
-    // This request posts no completion if it succeeds, so wait for that of a `nop`.
+    // This request posts no completion if it succeeds, so a `nop` provides one to wait for.
     let silent = path_of(&mut ring, "silent");
     ring.push(
         &opcode::UnlinkAt::new(here, silent)
@@ -384,9 +385,9 @@ pub(crate) fn evade(directory: &Path) {
     // The file is closed before the completion of its open is posted.
     std::os::unix::fs::symlink(directory.join("secret"), directory.join("brief")).unwrap();
     let brief = path_of(&mut ring, "brief");
-    let next = fs::File::open(directory).unwrap().as_raw_fd();
+    let next_free_fd = fs::File::open(directory).unwrap().as_raw_fd();
     ring.push(&opcode::OpenAt::new(here, brief).build());
-    ring.push(&opcode::Close::new(Fd(next)).build());
+    ring.push(&opcode::Close::new(Fd(next_free_fd)).build());
     ring.run(2);
 
     // A forged completion says that the request failed while a kernel thread still creates the

@@ -163,9 +163,9 @@ fn open(api: &Api, find: impl Fn(&RuleBundles) -> Option<&Rollout>) -> Option<v1
     signed?.open().ok().map(|(bundle, _)| bundle)
 }
 
-/// Checks that a new bundle of rules can be rolled out. Returns the bundle to store, and the
-/// response for the user: the test results, and what changes for the pool, which is the group of
-/// agents that the bundle's selector matches. This function blocks.
+/// Checks that a new rule bundle can be rolled out to its pool (the agents that its selector
+/// matches). Returns the bundle to store, and a response with the test results and the diff. This
+/// function blocks.
 fn validate(
     api: &Api,
     new: &rest::NewRuleBundle,
@@ -227,7 +227,8 @@ fn parse(new: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError> {
     Ok((bundle, content))
 }
 
-/// Sorts the matchers, so that another order does not create another pool.
+/// Parses a selector. The matchers are sorted, so that their order does not affect which pool the
+/// selector names.
 fn parse_selector(name: &str, texts: &[String]) -> Result<Matchers, ApiError> {
     check_length(name, &texts.concat())?;
     let matchers: Result<Vec<_>, _> = texts.iter().map(|text| Matcher::parse(text)).collect();

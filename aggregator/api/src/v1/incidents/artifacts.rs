@@ -79,8 +79,9 @@ pub(super) async fn find(
     }
 
     if api.backend.is_remote() {
-        // Without this condition, the database would send the values of all alerts. If the
-        // condition is too long to parse, the search is slower but still correct.
+        // Add a condition that matches any artifact, so that the database does not send the values
+        // of all alerts. If that condition is too long to parse, the search is slower but still
+        // correct.
         let conditions: Vec<String> = artifacts.iter().map(Artifact::condition).collect();
         let any_artifact = SearchCondition::parse(&conditions.join(" or "));
         filter.conditions.extend(any_artifact.ok());
@@ -198,8 +199,8 @@ impl Artifact {
         }
         found.workloads.remove(&*incident.name);
 
-        // An artifact that occurs nowhere else is still new if it appeared shortly before the
-        // incident.
+        // An artifact is new if it first appeared during the incident. If it occurs on no other
+        // host or workload, it may also have appeared up to `NEW_MS` earlier.
         let is_only_here = found.hostnames.is_empty() && found.workloads.is_empty();
         let margin_ms = if is_only_here { NEW_MS } else { 0 };
 

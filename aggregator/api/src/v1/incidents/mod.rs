@@ -41,18 +41,18 @@ pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     principal: Principal,
     UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
-    UrlQuery(own): UrlQuery<ListQuery>,
+    UrlQuery(parameters): UrlQuery<ListQuery>,
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::Incidents>, ApiError> {
     consistency.wait(&api).await?;
 
-    let status = own
+    let status = parameters
         .status
         .as_deref()
         .filter(|text| !text.is_empty())
         .map(parse_status)
         .transpose()?;
-    let skipped = query::parse_offset(own.cursor.as_deref())?;
+    let skipped = query::parse_offset(parameters.cursor.as_deref())?;
     let now = api.view.now();
     let query = query::parse_page(
         pairs,

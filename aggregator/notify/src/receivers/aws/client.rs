@@ -70,9 +70,9 @@ pub(super) fn region_of(arn: &str) -> Option<&str> {
 }
 
 impl AwsOptions {
-    /// Chooses the region and returns the source of credentials for it. `region` is the region in
-    /// the ARN or URL of the resource, if that names one. `is_aws` is false if the receiver has its
-    /// own URL, and the region then has a default.
+    /// Chooses the region and returns the source of credentials for it. `region` comes from the ARN
+    /// or URL of the resource, if that names one. `is_aws` is false if `url` is configured, as for
+    /// an AWS-compatible service. Only then may the region be left unset.
     pub(super) fn credentials(
         self,
         environment: Environment,
@@ -151,7 +151,7 @@ impl AwsOptions {
         let client = http.client(&OWN_HEADERS)?;
         let url = url.to_string().trim_end_matches('/').to_owned();
 
-        // Only S3 signs the path as it is sent.
+        // Signatures percent-encode the path a second time, except for S3.
         let encoding = if service == "s3" {
             PercentEncodingMode::Single
         } else {

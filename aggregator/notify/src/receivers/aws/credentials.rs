@@ -51,7 +51,7 @@ impl CredentialSource {
     ) -> Self {
         let variables = &mut environment.variables;
         if let Some(path) = credentials_file {
-            // The file replaces all other sources.
+            // A configured `credentials_file` replaces all other sources of credentials.
             variables
                 .retain(|name, _| name == "AWS_PROFILE" || name.starts_with("AWS_ENDPOINT_URL"));
             variables.insert(
@@ -112,6 +112,7 @@ impl CredentialSource {
         }
 
         if let Some(profile) = self.profile().await? {
+            // All other sources of the default chain are turned off, which leaves the profile.
             let provider = DefaultCredentialProvider::builder()
                 .no_env()
                 .no_sso()
@@ -152,7 +153,8 @@ impl CredentialSource {
             "AWS_SHARED_CREDENTIALS_FILE",
             "~/.aws/credentials",
         );
-        let is_chosen = credentials_file.is_some() || context.env_var("AWS_PROFILE").is_some();
+        let has_file_or_profile_name =
+            credentials_file.is_some() || context.env_var("AWS_PROFILE").is_some();
         let files: Vec<_> = credentials_file
             .into_iter()
             .chain(shared_file(&context, "AWS_CONFIG_FILE", "~/.aws/config"))
@@ -173,7 +175,8 @@ impl CredentialSource {
             .await
             .with_context(|| files.clone())?;
 
-        let is_source = is_chosen || IDENTITY_KEYS.iter().any(|key| profile.get(key).is_some());
+        let is_source =
+            has_file_or_profile_name || IDENTITY_KEYS.iter().any(|key| profile.get(key).is_some());
         Ok(is_source.then(|| format!("key or role of profile `{}` in {files}", profile.name())))
     }
 

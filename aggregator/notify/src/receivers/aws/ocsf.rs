@@ -65,12 +65,17 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
     let mut rows = file.next_row_group()?;
 
     // The columns from `activity_id` to `time`.
-    let same = |number: i32| vec![number; items.len()];
+    let constant_column = |number: i32| vec![number; items.len()];
     let severities = items
         .iter()
         .map(|item| severity(item.alert.priority))
         .collect();
-    for numbers in [same(ACTIVITY), same(CATEGORY), same(CLASS), severities] {
+    for numbers in [
+        constant_column(ACTIVITY),
+        constant_column(CATEGORY),
+        constant_column(CLASS),
+        severities,
+    ] {
         write::<Int32Type>(&mut rows, &numbers, None)?;
     }
     let type_uids = vec![i64::from(CLASS * 100 + ACTIVITY); items.len()];
@@ -94,7 +99,7 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
         let column: Vec<_> = items.iter().map(|item| text(item).into()).collect();
         write::<ByteArrayType>(&mut rows, &column, None)?;
     }
-    write::<Int32Type>(&mut rows, &same(UNKNOWN_DEVICE), None)?;
+    write::<Int32Type>(&mut rows, &constant_column(UNKNOWN_DEVICE), None)?;
 
     // The map `unmapped` is a column of keys and a column of values.
     let mut repetitions = Vec::new();

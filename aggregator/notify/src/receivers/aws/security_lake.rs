@@ -100,8 +100,8 @@ impl Service for Source {
             // time.
             let mut days: BTreeMap<String, Vec<&Item>> = BTreeMap::new();
             for item in items {
-                let day =
-                    rfc3339(UnixMillis(ocsf::time(item).unsigned_abs()))[..10].replace('-', "");
+                let time = rfc3339(UnixMillis(ocsf::time(item).unsigned_abs()));
+                let day = time[.."YYYY-MM-DD".len()].replace('-', "");
                 days.entry(day).or_default().push(item);
             }
 

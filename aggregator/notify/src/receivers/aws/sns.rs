@@ -91,10 +91,11 @@ impl Topic {
 
             if is_text {
                 for (index, (name, attribute)) in attributes(&item.alert).iter().enumerate() {
-                    let key = |name| key(&format!("MessageAttributes.entry.{}.{name}", index + 1));
-                    form.append_pair(&key("Name"), name);
-                    form.append_pair(&key("Value.DataType"), attribute.data_type);
-                    form.append_pair(&key("Value.StringValue"), &attribute.value);
+                    let attribute_key =
+                        |name| key(&format!("MessageAttributes.entry.{}.{name}", index + 1));
+                    form.append_pair(&attribute_key("Name"), name);
+                    form.append_pair(&attribute_key("Value.DataType"), attribute.data_type);
+                    form.append_pair(&attribute_key("Value.StringValue"), &attribute.value);
                 }
             }
 
@@ -190,6 +191,7 @@ impl Service for Topic {
                 .await?;
 
             let text = read_text(response).await?;
+            // The XML element `Failed` has one `member` for each entry that SNS did not accept.
             let failed = element(&text, "Failed")
                 .unwrap_or_default()
                 .split("</member>")
@@ -208,8 +210,8 @@ impl Service for Topic {
     }
 }
 
-/// Returns the text of the first XML element with a name. Responses of AWS contain neither
-/// attributes nor comments.
+/// Returns the text of the first XML element called `name`. A plain search suffices, because
+/// responses of AWS contain neither attributes nor comments.
 pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     Some(rest.split_once(&format!("</{name}>"))?.0)

@@ -1,4 +1,4 @@
-//! All services of a server that checks signatures.
+//! Tests the AWS receivers against local servers that verify request signatures.
 
 use std::fs;
 use std::io::Read as _;
@@ -27,7 +27,7 @@ use crate::receivers::cloud::Environment;
 use crate::testing::{Server, environment, free_port};
 use crate::{Archive, DeliveryError, examples, testing};
 
-/// The server loads each service when it is first used.
+/// The timeout is long because moto loads each service at its first request.
 const TIMEOUT: &str = "60s";
 
 const ROLE: &str = "arn:aws:iam::123456789012:role/alerts";
@@ -536,7 +536,8 @@ fn source(
     )
 }
 
-/// Returns the credentials after checking that they are temporary, and not requested again.
+/// Returns the credentials of `source`. Asserts that they are temporary and that `source` caches
+/// them.
 async fn temporary(source: CredentialSource) -> Credential {
     let credential = source.get().await.unwrap();
     assert!(

@@ -74,8 +74,8 @@ impl Index {
         }
     }
 
-    /// Whether an existing index is one for our alerts. An index with a longer name, such as
-    /// `falco-audit-2026.01.31`, is not, although it matches the pattern.
+    /// Whether `index` is one of the indices that we write to. `falco-audit-2026.01.31` is not,
+    /// although it matches the pattern `falco-*`.
     pub(super) fn has(&self, index: &str) -> bool {
         let date = index.strip_prefix(self.prefix());
         !self.name.contains('%')
@@ -92,9 +92,9 @@ impl Index {
         is_wider || (is_narrower && !template.starts_with("tiercel-"))
     }
 
-    /// Returns the index template. `object_type` is the type of an object whose fields are all
-    /// keywords: their names contain dots, which would otherwise be objects, and the type of a
-    /// value can differ between rules.
+    /// Returns the index template. `object_type` is the mapping type of `output_fields`, and must
+    /// index every field as a keyword. A normal object would fail for two reasons: dots in field
+    /// names would create nested objects, and the type of a field can differ between rules.
     pub(super) fn template(&self, object_type: &str) -> Value {
         let mut output_fields = json!({"type": object_type});
         if object_type == "flattened" {
@@ -104,7 +104,8 @@ impl Index {
 
         let mut template = json!({
             "index_patterns": [self.pattern()],
-            // The priority is low, so that a template that an operator adds later wins.
+            // A longer prefix wins among our own templates. The number stays low, so that an
+            // operator can override the template.
             "priority": self.prefix().len(),
             "template": {"mappings": {
                 "date_detection": false,

@@ -130,9 +130,9 @@ impl ElasticsearchArchive {
         Ok(indices.keys().find(|name| self.index.has(name)).cloned())
     }
 
-    /// Creates the index template, unless the server has a template or an index for these alerts.
-    /// In that case ours would make the next index lose aliases, settings and fields that
-    /// dashboards use.
+    /// Creates the index template, unless the server already has a template or an index for these
+    /// alerts. Overriding an existing setup would make the next index lose the aliases, settings
+    /// and fields that dashboards use.
     async fn create_template(&self) -> Result<(), RequestError> {
         if let Some(existing) = self.find_existing().await? {
             tracing::info!(
@@ -221,8 +221,8 @@ impl ElasticsearchArchive {
         Ok(rejected)
     }
 
-    /// Stores alerts as they are. Alerts that fail for a temporary reason are sent again after a
-    /// pause, and the other failed alerts are returned.
+    /// Stores alerts without shortening their fields. Alerts that fail temporarily are sent again
+    /// after a pause. Returns the alerts that were rejected for good.
     async fn store_unchanged(
         &self,
         alerts: &[ArchiveAlert],
@@ -290,7 +290,7 @@ impl Receiver for ElasticsearchArchive {
     }
 
     fn timeout(&self) -> Duration {
-        // With the pauses and the requests for the index template.
+        // The factor 2 leaves time for the pauses and for creating the index template.
         self.client.timeout() * REQUESTS_MAX * 2
     }
 }

@@ -1,5 +1,4 @@
-//! Against OpenSearch, and for errors against a server that checks requests as the API describes
-//! them.
+//! Tests against a real OpenSearch, and against a fake Elasticsearch that can inject errors.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -20,9 +19,9 @@ use crate::{DeliveryError, examples, testing};
 struct Content {
     authorization: Option<String>,
     templates: BTreeMap<String, Value>,
-    /// By index and ID.
+    /// The stored documents, by index and ID.
     documents: BTreeMap<(String, String), Value>,
-    /// Errors for the next requests with an ID: status, type and reason.
+    /// For each alert ID, the errors (status, type and reason) with which its next attempts fail.
     errors: BTreeMap<String, VecDeque<(u16, &'static str, &'static str)>>,
     /// Number of alerts in each request.
     requests: Vec<usize>,
@@ -405,7 +404,9 @@ async fn opensearch_stores_each_alert_once_with_server() {
         let index = testing::get(format!("{url}/{prefix}-2026.11.23"))
             .await
             .unwrap();
-        let found = (index.contains("\"mine\""), index.contains("flat_object"));
-        assert_eq!(found, (prefix <= "b", prefix >= "e"), "{prefix}: {index}");
+        let has_operator_template = index.contains("\"mine\"");
+        let has_our_template = index.contains("flat_object");
+        assert_eq!(has_operator_template, prefix <= "b", "{prefix}: {index}");
+        assert_eq!(has_our_template, prefix >= "e", "{prefix}: {index}");
     }
 }

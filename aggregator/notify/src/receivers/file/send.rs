@@ -15,7 +15,7 @@ use tiercel_state::{ArchiveAlert, Notification};
 use crate::message::document;
 use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
 
-/// Alerts contain names of users and files, and command lines.
+/// Only the owner may read the file, because alerts contain user names, paths and command lines.
 const FILE_MODE: u32 = 0o600;
 
 /// Time limit of a write. The write itself cannot be cancelled and may still succeed later.
@@ -117,8 +117,8 @@ fn open(path: &Path) -> io::Result<File> {
         .mode(FILE_MODE)
         .open(path)?;
     if is_new {
-        // Otherwise a power cut may remove the name of the file, although its content is on the
-        // disk.
+        // Sync the directory too. Without that, a power cut could lose the new file, although its
+        // content is on the disk.
         File::open(directory_of(path))?.sync_all()?;
     }
     Ok(file)

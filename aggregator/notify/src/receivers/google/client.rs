@@ -104,7 +104,7 @@ impl GoogleClient {
             .header("content-type", content_type)
             .body(body.into());
 
-        // Emulators have neither TLS nor accounts.
+        // The token is sent only over HTTPS. Plain HTTP is for emulators, which need no token.
         if self.url.scheme() == "https" {
             request = request.bearer_auth(self.tokens.get().await.map_err(not_sent)?);
         }
@@ -178,7 +178,7 @@ impl CredentialsFile {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let name = path.display();
         let text = fs::read_to_string(path).with_context(|| format!("failed to read {name}"))?;
-        // The error of the parser could quote the key.
+        // The parser's error is discarded, because it could quote the private key.
         let file = serde_json::from_str(&text).ok();
         let file = file.with_context(|| {
             format!("{name}: expected JSON of type service_account or external_account")

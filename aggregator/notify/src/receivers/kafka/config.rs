@@ -127,6 +127,7 @@ impl KafkaConfig {
             })
         };
 
+        // The valid combinations come first. The remaining arms say which option is wrong.
         match (
             self.sasl_mechanism,
             brokers.has_login(),

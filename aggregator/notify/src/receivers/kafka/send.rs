@@ -58,8 +58,8 @@ impl Broker for Kafka {
             .iter()
             .map(ToString::to_string)
             .collect();
-        // Without retries of its own, the client reports the cause at once. Pending alerts are
-        // retried anyway.
+        // The client's own retries are turned off, so that it reports errors at once. The archive
+        // retries the batch anyway.
         let backoff = BackoffConfig {
             deadline: Some(Duration::ZERO),
             ..BackoffConfig::default()
@@ -108,8 +108,9 @@ impl Broker for Kafka {
             previous,
         } = producer;
 
-        // The first batch of a connection may be a repetition, by a new leader or after an error.
-        // So is a batch that starts like the previous one, whose cursor was not committed.
+        // A batch may have been sent before in two cases. The first batch of a connection may
+        // follow an error or a change of leader. A batch that starts with the same alert as the
+        // previous batch means that the position of the archive was not committed.
         let first = messages.first().map(|message| message.alert_id.clone());
         let may_be_repeated = previous.is_none() || *previous == first;
         *previous = first;
@@ -165,6 +166,7 @@ impl Kafka {
                 }
             }
 
+            // The batch is too large, by our limit or by that of the broker.
             if let [message] = batch {
                 rejected.push(message.rejected("larger than max.message.bytes of the topic"));
             } else {
@@ -184,8 +186,8 @@ async fn remove_stored(partition: &PartitionClient, messages: &mut Vec<Message>)
     }
     match last_values(partition, messages.len()).await {
         Ok(stored) => messages.retain(|message| !stored.contains(message.document.as_bytes())),
-        // The user may not read the topic, or another producer uses an unknown compression. A
-        // duplicate is better than a loss.
+        // Reading fails if the user lacks the permission, or if another producer uses an unknown
+        // compression. All messages are then sent, because a duplicate is better than a loss.
         Err(error) => tracing::debug!(%error, "failed to read the end of a partition"),
     }
 }

@@ -26,7 +26,8 @@ impl Broker for Nats {
     }
 
     async fn connect(&self) -> anyhow::Result<Client> {
-        // After an error a new client is made, so the task of this one must not reconnect for ever.
+        // Reconnects are limited, because we replace the client after an error. Its background task
+        // would otherwise keep reconnecting forever.
         let mut options = ConnectOptions::new()
             .name("tiercel")
             .max_reconnects(1_usize);

@@ -9,12 +9,14 @@ use crate::receivers::batches::Item;
 /// etcd stores objects of up to 1.5 MiB.
 const RESULTS_BYTES_MAX: usize = 1_000_000;
 
-/// Limits for the texts of a result, so that one long command line does not remove all others.
+/// Limits for the texts of a result, so that one long command line cannot push all other results
+/// out of the report.
 const MESSAGE_CHARS_MAX: usize = 2_000;
 const PROPERTY_CHARS_MAX: usize = 256;
 const PROPERTIES_MAX: usize = 50;
 
-/// The property by which a later alert replaces the result of its finding.
+/// The property that identifies the finding of a result, so that a later alert can replace that
+/// result.
 const FINGERPRINT: &str = "tiercel.fingerprint";
 
 /// Returns the namespace of an alert, if it is a valid name.
@@ -38,6 +40,7 @@ pub(super) fn add(report: &mut Value, items: &[&Item], results_max: usize) {
         .map(std::mem::take)
         .unwrap_or_default();
     for item in items {
+        // An alert replaces the earlier result of the same finding.
         results.retain(|result| result["properties"][FINGERPRINT] != item.key);
         results.push(result(item));
     }

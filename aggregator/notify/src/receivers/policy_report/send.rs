@@ -131,7 +131,7 @@ impl Service for Reports {
             }
 
             // Alerts without a usable namespace go to the report of the cluster.
-            let mut others = by_namespace.remove(&None).unwrap_or_default();
+            let mut for_cluster_report = by_namespace.remove(&None).unwrap_or_default();
             let mut deferred = Vec::new();
             for (namespace, indexes) in by_namespace {
                 if started.elapsed() > NAMESPACES_TIMEOUT {
@@ -140,11 +140,11 @@ impl Service for Reports {
                     .add(namespace.as_deref(), &select(items, &indexes))
                     .await?
                 {
-                    others.extend(indexes);
+                    for_cluster_report.extend(indexes);
                 }
             }
-            if !others.is_empty() {
-                self.add(None, &select(items, &others)).await?;
+            if !for_cluster_report.is_empty() {
+                self.add(None, &select(items, &for_cluster_report)).await?;
             }
 
             let reason = "the API server is too slow for the reports of so many namespaces";

@@ -38,7 +38,7 @@ fn start(directory: &Path, port: u16) -> Option<[Server; 2]> {
     ])
 }
 
-/// The real definitions have a schema, and are not ours to copy.
+/// Returns a CRD without a real schema. The official CRDs have one, but are not ours to copy.
 fn definition(kind: &str, scope: &str) -> Value {
     let plural = format!("{}s", kind.to_lowercase());
     let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
@@ -62,7 +62,8 @@ fn alert(sequence: u64, finding: u128, namespace: &str) -> ArchiveAlert {
     alert
 }
 
-/// Repeats a step while the server starts, or learns of a definition.
+/// Retries `step` until it succeeds, because the API server needs time to start and to load new
+/// CRDs.
 async fn eventually<T, E: std::fmt::Debug>(step: impl AsyncFn() -> Result<T, E>) -> T {
     for _ in 0..600 {
         if let Ok(value) = step().await {

@@ -22,7 +22,7 @@ use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 /// Time limit of a batch, with a new connection.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Asks the server for TLS: length and code (PostgreSQL documentation, "Message Formats").
+/// The `SSLRequest` message: its length and its code (PostgreSQL documentation, "Message Formats").
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
 /// Class of the errors that are caused by the values of an alert.
@@ -56,7 +56,7 @@ impl PostgresqlArchive {
         if self.tls {
             request_tls(&mut stream).await?;
         }
-        // TLS is our layer below the client, which therefore must not start TLS itself.
+        // We encrypt the stream ourselves, so the PostgreSQL client must not start TLS again.
         let stream = self.server.encrypt(stream).await?;
         let (client, connection) = config
             .ssl_mode(SslMode::Disable)

@@ -68,7 +68,8 @@ impl Cluster {
         self.directory.path()
     }
 
-    /// Starts with the program to run: the server refuses to run as root.
+    /// Returns the command line for a PostgreSQL program. If the test runs as root, the command
+    /// switches to the user `postgres`, because the server refuses to run as root.
     fn command(&self, program: &str) -> Vec<String> {
         let user = "setpriv --reuid=postgres --regid=postgres --clear-groups";
         let user = user.split(' ').filter(|_| is_root()).map(str::to_owned);
@@ -112,7 +113,7 @@ impl Cluster {
             .map(|it| &**it)
             .chain(options.split_whitespace());
         let server = Server::start(&command[0], arguments, self.port).unwrap();
-        // It accepts connections before it accepts queries.
+        // Wait with `pg_isready`, because the server accepts connections before it accepts queries.
         let mut is_ready = Command::new(self.programs.join("pg_isready"));
         is_ready.args(["-q", "-h", "localhost", "-p", &self.port.to_string()]);
         while !is_ready.status().unwrap().success() {

@@ -24,12 +24,12 @@ pub(super) struct Rabbitmq {
 }
 
 pub(super) struct RabbitmqConnection {
-    /// The channel closes with its connection.
+    /// The connection must stay open for as long as the channel is used.
     connection: Connection,
     channel: Channel,
     /// The responses of the broker: at most two for each message of a batch.
     responses: mpsc::Receiver<Response>,
-    /// Messages published on this channel: the broker numbers them in its confirms.
+    /// The number of messages published on this channel. Confirms refer to messages by this count.
     published: u64,
 }
 
@@ -136,9 +136,10 @@ impl Broker for Rabbitmq {
                 }) => {
                     unconfirmed.remove(&number);
                 }
-                Some(Response::Confirmed { number, .. }) => {
-                    unconfirmed = unconfirmed.split_off(&(number + 1))
-                }
+                Some(Response::Confirmed {
+                    number,
+                    with_earlier: true,
+                }) => unconfirmed = unconfirmed.split_off(&(number + 1)),
                 Some(Response::Failed(reason)) => bail!(reason),
                 None => bail!("the connection was closed"),
             }
@@ -156,7 +157,7 @@ struct Responses(mpsc::Sender<Response>);
 
 impl Responses {
     async fn forward(&self, response: Response) {
-        // Without a receiver, the batch has already failed.
+        // Sending fails only if the batch has already failed and nobody reads the responses.
         drop(self.0.send(response).await);
     }
 }

@@ -7,7 +7,7 @@ use amqprs::connection::{Connection, OpenConnectionArguments};
 
 use crate::testing::{Server, archive, free_port, store};
 
-/// The command of the Debian package in `PATH` changes to another user.
+/// The server is started directly, because Debian's wrapper in `PATH` switches to another user.
 const PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 
 fn start(directory: &Path, port: u16, epmd_port: u16) -> Option<Server> {

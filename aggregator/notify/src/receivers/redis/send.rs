@@ -88,12 +88,13 @@ impl RedisArchive {
             .iter()
             .flat_map(|alert| [alert.alert_id.to_string(), alert.to_json()]);
         let documents: Vec<String> = documents.collect();
-        // In a cluster, the part in braces places both keys on the same node.
-        let ids = format!("{{{}}}:last_batch", self.key);
+        // `ids_key` names the set with the IDs of the last batch. In a Redis cluster, the braces
+        // place this set on the same node as the stream.
+        let ids_key = format!("{{{}}}:last_batch", self.key);
         let max_length = self.max_length.to_string();
 
         // The script gets two keys, the maximum length, and then the ID and JSON of each alert.
-        let mut command = vec!["EVAL", ADD_ALERTS, "2", &self.key, &ids, &max_length];
+        let mut command = vec!["EVAL", ADD_ALERTS, "2", &self.key, &ids_key, &max_length];
         command.extend(documents.iter().map(String::as_str));
         send(&mut connection, &command).await?;
 

@@ -16,7 +16,7 @@ fn start(directory: &Path, port: u16) -> Option<Server> {
     Server::start("redis-server", options.split_whitespace(), port)
 }
 
-/// Returns the sequences of the alerts in the stream.
+/// Returns the sequence numbers of the alerts in the stream.
 fn stored(directory: &Path, port: u16) -> Vec<String> {
     let ca_file = directory.join("server.crt");
     let options = format!(

@@ -7,7 +7,8 @@ use uuid::Uuid;
 
 use crate::message::{Message, Template};
 
-/// The default subject lacks the number of alerts, so that all mails about a finding have the same.
+/// The default subject omits the number of alerts, so that it is the same in all mails about a
+/// finding.
 pub(super) const DEFAULT_SUBJECT: &str = "{{ subject }}";
 
 /// The limit for a subject. The name of a rule can have any length, and mail programs show less.
@@ -25,9 +26,9 @@ pub(super) struct MailTemplates {
 }
 
 impl MailTemplates {
-    /// Renders the mail. All attempts have the same `Message-ID`, and all notifications of a
-    /// finding or group refer to the same message, which does not exist: this is sufficient for
-    /// mail programs to connect them.
+    /// Renders the mail. All attempts have the same `Message-ID`. All mails about one finding or
+    /// group reply to the same invented message ID, so that mail programs show them as one
+    /// conversation.
     pub(super) fn render(&self, notification: &Notification) -> lettre::Message {
         let message = Message::new(notification, self.external_url.as_deref());
         let subject = self

@@ -70,7 +70,8 @@ impl SmtpNotifier {
         Ok(session)
     }
 
-    /// Opens a connection and announces a mail.
+    /// Opens a connection and sends the commands that precede the content: `MAIL FROM`, `RCPT TO`
+    /// and `DATA`.
     async fn prepare(
         &self,
         envelope: &Envelope,
@@ -164,7 +165,7 @@ impl Notifier for SmtpNotifier {
             })?;
 
             check(session.content(&mail.formatted()).await, true, "mail")?;
-            // The mail is sent, whatever the server replies.
+            // The server has accepted the mail, so a failure of `QUIT` does not matter.
             drop(session.quit().await);
             Ok(None)
         })

@@ -195,7 +195,7 @@ impl<S: Connection> Session<S> {
 }
 
 impl Reply {
-    /// Whether the command succeeded, or continues.
+    /// Whether the server accepted the command, or asks for its next part.
     pub(super) fn is_positive(&self) -> bool {
         self.code < 400
     }

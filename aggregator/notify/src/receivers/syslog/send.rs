@@ -62,8 +62,9 @@ impl Syslog {
         }
     }
 
-    /// Syslog has no acknowledgements. Therefore each batch has its own connection: the server
-    /// closes it after it has read everything, and resets it if it stops before.
+    /// Sends a batch over its own connection. Syslog has no acknowledgements, so the end of the
+    /// connection serves as one: the server closes it after reading everything, and resets it
+    /// otherwise.
     async fn send_stream(&self, messages: &[String]) -> Result<(), DeliveryError> {
         let connect = async { self.server.encrypt(self.server.connect().await?).await };
         let mut stream = connect
@@ -90,7 +91,7 @@ impl Syslog {
         }
     }
 
-    /// Whether the protocol has no room for a message.
+    /// Whether the message is too long for the protocol.
     fn is_too_long(&self, message: &str) -> bool {
         self.protocol == Protocol::Udp && message.len() > DATAGRAM_BYTES_MAX
     }

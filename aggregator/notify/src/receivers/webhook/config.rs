@@ -64,11 +64,11 @@ impl ReceiverConfig for WebhookConfig {
     type Shared = HttpOptions;
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        let without_effect = match context.mode {
+        let keys_of_other_mode = match context.mode {
             Mode::Notify => vec![("batch_size", self.batch_size.is_some())],
             Mode::Archive => self.message_keys().collect(),
         };
-        if let Some((key, _)) = without_effect.into_iter().find(|(_, is_set)| *is_set) {
+        if let Some((key, _)) = keys_of_other_mode.into_iter().find(|(_, is_set)| *is_set) {
             return Err(OptionError {
                 key,
                 reason: "has no effect in this mode; remove it, or change `mode`".to_owned(),

@@ -117,7 +117,8 @@ impl Notifier for Webhook<Notifications> {
                 return self.create(&outside_thread(notification)).await;
             };
 
-            // An earlier message about the finding is updated, if the service can do that.
+            // `reference` identifies an earlier message about the finding. That message is updated,
+            // if the service can do that.
             let is_alert = notification.event == NotificationEvent::Alert;
             if notification.reference.is_some() && updates.supports(notification) {
                 match self.update(updates, notification).await {
@@ -135,7 +136,8 @@ impl Notifier for Webhook<Notifications> {
                 }
             }
 
-            // Otherwise the message is a reply. If the service rejects that, it stands alone.
+            // Without an update, try a reply in the thread. If the service rejects the reply, send
+            // a message outside the thread.
             if updates.has_reply(notification) {
                 match self.create(notification).await {
                     Err(DeliveryError::Permanent { .. }) => {}

@@ -10,7 +10,7 @@ use tiercel_state::Notification;
 
 use crate::message::{Message, Template, event};
 
-/// Limit for the reference to a message, which every member stores.
+/// Size limit for the reference that identifies a message at the service. Every member stores it.
 const REFERENCE_BYTES_MAX: usize = 256;
 
 /// How a preset describes updates.

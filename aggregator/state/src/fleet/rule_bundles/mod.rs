@@ -286,7 +286,8 @@ impl RuleBundles {
         now: UnixMillis,
     ) -> Result<Change, UserActionError> {
         let version = bundle.version;
-        if version != self.iter().next().map_or(0, |latest| latest.bundle.version) + 1 {
+        let latest_version = self.iter().next().map_or(0, |latest| latest.bundle.version);
+        if version != latest_version + 1 {
             return Err(UserActionError::Outdated);
         }
 
@@ -350,8 +351,8 @@ impl RuleBundles {
         count
     }
 
-    /// Stores the report of an agent, and withdraws or releases its bundle if the result decides
-    /// that.
+    /// Stores the report of an agent. A failure during the trial withdraws the agent's bundle. A
+    /// success on a canary node may release it.
     fn set_report(
         &mut self,
         agent: &Text,

@@ -68,15 +68,15 @@ function Fleet({ agents }: { agents: Agent[] }) {
 
   const search = param("q");
   const wanted = param("state");
-  const selected = path.value.slice("/agents/".length);
+  const selectedName = path.value.slice("/agents/".length);
   // In a large fleet, some states get one summary row instead of a row for each agent.
-  const summarised = agents.length > SMALL_FLEET ? SUMMARISED : [];
+  const summarisedStates = agents.length > SMALL_FLEET ? SUMMARISED : [];
 
   const order = STATES.map(([state]) => state);
   const isListed = ({ agent, state }: Row) => {
     if (!agent.name.includes(search)) return false;
     if (wanted) return state === wanted;
-    return !summarised.includes(state) || search !== "" || agent.name === selected;
+    return !summarisedStates.includes(state) || search !== "" || agent.name === selectedName;
   };
   const shown = rows
     .filter(isListed)
@@ -139,13 +139,13 @@ function Fleet({ agents }: { agents: Agent[] }) {
               key={row.agent.name}
               row={row}
               version={version}
-              isSelected={row.agent.name === selected}
+              isSelected={row.agent.name === selectedName}
               hasTrend={index < TRENDS_MAX}
             />
           ))}
           {!search &&
             !wanted &&
-            summarised.map((state) => (
+            summarisedStates.map((state) => (
               <Summary key={state} state={state} rows={rows.filter((row) => row.state === state)} />
             ))}
         </tbody>
@@ -159,7 +159,7 @@ function Fleet({ agents }: { agents: Agent[] }) {
   );
 }
 
-/** For each state that occurs, a button with the number of its agents, which filters the table. */
+/** Buttons that filter the table by state. Each shows the number of agents in its state. */
 function StateFilter({ rows, wanted }: { rows: Row[]; wanted: string }) {
   return (
     <p class="states">

@@ -111,8 +111,8 @@ const rule: Column<Row> = {
 };
 
 /**
- * Returns the resource of a finding with its host and login user. Without these two, several
- * findings of one resource could look the same.
+ * Returns the resource of a finding with its host and login user. The host and the user tell apart
+ * findings of the same resource.
  */
 function placeOf({ finding, alert }: Row): string {
   const { resource = "", hostnames = [] } = finding ?? {};
@@ -219,7 +219,8 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
   const opened = param("open");
   const openedIndex = pages.rows.findIndex((row) => row.id === opened);
   const openedRow = pages.rows[openedIndex];
-  const open = (row: Row) => setParams({ open: row.id }, opened !== "");
+  const replacesHistory = opened !== "";
+  const open = (row: Row) => setParams({ open: row.id }, replacesHistory);
 
   const selectedFindings = pages.rows.flatMap((row) =>
     row.finding && selected.has(keyOf(row)) ? [row.finding] : [],

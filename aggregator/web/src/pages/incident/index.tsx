@@ -206,8 +206,8 @@ function Step({
 }: StepProps) {
   const { incident, tree } = details;
 
-  // An entry names only the process of its first alert. If no entry names the marked process, that
-  // process raised a repeated alert, and its entry is found by the rule.
+  // A timeline entry names only the process of its first alert. If no entry names the marked
+  // process, that process raised a repeat. Then the entry with the same rule is marked.
   const isRepetitionMarked =
     tree.processes[marked ?? -1]?.alerts.some(({ rule }) => rule === alert.rule) &&
     details.timeline.every((entry) => entry.process !== marked);

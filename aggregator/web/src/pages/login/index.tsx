@@ -24,13 +24,13 @@ export function LoginPage() {
   );
 }
 
-/** The form, which is also shown over a page whose session has expired. */
+/** The login form, which is also shown over a page whose session has expired. */
 export function LoginForm() {
   const [link] = useState(linkSecret);
-  // Name and initial password of a user who has to choose a new one.
+  // The entered name and password, kept if the server demands that the password be changed.
   const [initial, setInitial] = useState<{ name: string; password: string }>();
   // Whether the form sets a new password instead of asking for the current one.
-  const isNew = Boolean(link || initial);
+  const setsPassword = Boolean(link || initial);
   const [error, setError] = useState("");
   const [isBusy, setBusy] = useState(false);
   const oidc = useData<LoginOptions>("/v1/login").value?.oidc;
@@ -38,7 +38,7 @@ export function LoginForm() {
   const submit = async (data: FormData) => {
     const name = String(data.get("name"));
     const password = String(data.get("password"));
-    if (isNew && password !== data.get("repeated")) return setError("The passwords differ.");
+    if (setsPassword && password !== data.get("repeated")) return setError("The passwords differ.");
 
     setBusy(true);
     try {
@@ -70,7 +70,7 @@ export function LoginForm() {
         submit(new FormData(event.currentTarget));
       }}
     >
-      <h1>{isNew ? "Set your password" : "Log in"}</h1>
+      <h1>{setsPassword ? "Set your password" : "Log in"}</h1>
       {!isSecureContext && (
         <p class="bad" role="alert">
           Logins need HTTPS.{" "}
@@ -78,24 +78,24 @@ export function LoginForm() {
           the proxy a certificate.
         </p>
       )}
-      {!isNew && (
+      {!setsPassword && (
         <label class="field">
           <span>User name</span>
           <input name="name" autocomplete="username" autocapitalize="off" required />
         </label>
       )}
       <label class="field">
-        <span>{isNew ? "New password, at least 12 characters" : "Password"}</span>
+        <span>{setsPassword ? "New password, at least 12 characters" : "Password"}</span>
         <input
-          key={isNew}
+          key={setsPassword}
           name="password"
           type="password"
-          autocomplete={isNew ? "new-password" : "current-password"}
-          minLength={isNew ? 12 : undefined}
+          autocomplete={setsPassword ? "new-password" : "current-password"}
+          minLength={setsPassword ? 12 : undefined}
           required
         />
       </label>
-      {isNew && (
+      {setsPassword && (
         <label class="field">
           <span>Repeat the password</span>
           <input name="repeated" type="password" autocomplete="new-password" required />
@@ -108,9 +108,9 @@ export function LoginForm() {
       )}
       <div class="buttons">
         <button type="submit" class="main" disabled={isBusy}>
-          {isNew ? "Set password and log in" : "Log in"}
+          {setsPassword ? "Set password and log in" : "Log in"}
         </button>
-        {oidc && !isNew && (
+        {oidc && !setsPassword && (
           <a
             class="button"
             href={href(

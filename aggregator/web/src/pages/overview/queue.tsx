@@ -72,11 +72,11 @@ function useSteadyLines(queue: Data<QueueType>, section: { current: HTMLElement 
   const [, rerender] = useState(0);
   const current = queue.value ? linesOf(queue.value) : [];
 
-  // After the user's own decision or a change of the condition, the user waits for the response,
-  // so the response is shown at once.
-  const isRequested =
-    shown.current.value !== queue.value &&
-    (shown.current.revision !== revision.value || shown.current.path !== queue.loadedPath);
+  // A response that the user caused, by a decision or a new condition, is shown at once.
+  const isNewResponse = shown.current.value !== queue.value;
+  const hasUserActed =
+    shown.current.revision !== revision.value || shown.current.path !== queue.loadedPath;
+  const isRequested = isNewResponse && hasUserActed;
   const isInUse = section.current?.querySelector("tbody:hover, tbody:focus-within") && !isRequested;
   const lines = isInUse ? keepPlaces(shown.current.lines, current) : current;
   shown.current = {
@@ -109,12 +109,12 @@ export function Queue() {
   // One row can stand for several incidents or findings with the same activity.
   const incidents = queue.value?.incidents.items ?? 0;
   const findings = queue.value?.findings.items ?? 0;
-  const rows = queue.value ? queue.value.incidents.total + queue.value.findings.total : 0;
+  const rowCount = queue.value ? queue.value.incidents.total + queue.value.findings.total : 0;
   const inProgress = queue.value?.acknowledged.items ?? 0;
 
   useEffect(() => {
-    document.title = `${rows ? `(${rows}) ` : ""}Overview - Tiercel`;
-  }, [rows]);
+    document.title = `${rowCount ? `(${rowCount}) ` : ""}Overview - Tiercel`;
+  }, [rowCount]);
 
   return (
     <section ref={section}>
@@ -124,7 +124,7 @@ export function Queue() {
             ? `${plural(incidents, "incident")}, ${plural(findings, "other finding")}`
             : "Queue"}
         </h1>
-        {rows < incidents + findings && <span class="quiet">in {plural(rows, "row")}</span>}
+        {rowCount < incidents + findings && <span class="quiet">in {plural(rowCount, "row")}</span>}
         {inProgress > 0 && (
           <button
             type="button"
@@ -234,20 +234,20 @@ function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
         <col class="state" />
       </colgroup>
       {SECTIONS.map(([section, heading]) => {
-        const own = lines.filter(
+        const sectionLines = lines.filter(
           (line, index) => line.section === section && (isDrawn || index < FIRST_ROWS),
         );
         const more = queue[section].total - queue[section].rows.length;
         return (
           <tbody key={section} class={section}>
-            {own.length > 0 && section !== "incidents" && (
+            {sectionLines.length > 0 && section !== "incidents" && (
               <tr class="heading">
                 <td colSpan={5}>
                   <h2>{heading}</h2>
                 </td>
               </tr>
             )}
-            {own.map((line) => (
+            {sectionLines.map((line) => (
               <Row
                 key={line.key}
                 line={line}

@@ -27,12 +27,12 @@ export function RulesPage() {
     [];
 
   const bundle = bundles.find(({ version }) => String(version) === param("bundle"));
-  // Agents are expected to have different rules if a bundle is for a pool or on canary nodes.
+  // Rules may differ between agents while a bundle in use targets only a pool or canary nodes.
   const mayDiffer = bundles.some(
     (other) => isInUse(other) && (other.selector || other.state === "canary"),
   );
   const selected = decodeURIComponent(path.value.slice("/rules/".length));
-  const classified = Map.groupBy(resolved.value?.findings ?? [], ({ rule }) => rule);
+  const resolvedByRule = Map.groupBy(resolved.value?.findings ?? [], ({ rule }) => rule);
 
   return (
     <div class={selected || bundle ? "split rules" : "rules"}>
@@ -43,7 +43,7 @@ export function RulesPage() {
           {(value) => (
             <RuleTable
               rules={value}
-              classified={classified}
+              resolvedByRule={resolvedByRule}
               selected={selected}
               mayDiffer={mayDiffer}
             />
@@ -92,12 +92,12 @@ function headline(rules: number, toReview: number): string {
 /** Lists the rules that match the search. Rules with a remark need a review and come first. */
 function RuleTable({
   rules,
-  classified,
+  resolvedByRule,
   selected,
   mayDiffer,
 }: {
   rules: Rules;
-  classified: Map<string, Finding[]>;
+  resolvedByRule: Map<string, Finding[]>;
   selected: string;
   /** Whether pools or canary nodes have their own rules, so that differences need no review. */
   mayDiffer: boolean;
@@ -106,7 +106,7 @@ function RuleTable({
   const rows = rules.rules
     .filter(({ name, tags }) => `${name} ${tags.join(" ")}`.toLowerCase().includes(search))
     .map((rule): Row => {
-      const findings = classified.get(rule.name) ?? [];
+      const findings = resolvedByRule.get(rule.name) ?? [];
       const difference = differenceOf(rule, rules.agents);
       return {
         rule,

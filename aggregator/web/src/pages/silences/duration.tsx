@@ -20,8 +20,8 @@ const chosenStart = () => Date.parse(param("start")) || Date.now();
 const RECURRING_MS = 90 * 24 * HOUR;
 
 /**
- * Returns the end of the silence. Its milliseconds are taken from the clock, which makes the end
- * nearly unique: after a failed request, the form uses it to check whether the silence exists.
+ * Returns the end of the silence. It includes the milliseconds of the clock, so it is nearly
+ * unique. After a failed request, the form looks for a silence with this end.
  */
 export function chosenEnd(): string {
   const defaultEnd = param("every")
@@ -77,7 +77,7 @@ export function Duration() {
   const every = param("every");
   const period = every && param("period");
 
-  // For a silence that does not recur, an end and a duration replace each other.
+  // A one-time silence has either an end or a duration, so setting one clears the other.
   const setUntil = (time: number) =>
     time &&
     setParams({ until: new Date(time).toISOString(), ...(!every && { duration: null }) }, true);
@@ -91,7 +91,8 @@ export function Duration() {
   const isChosen = (name: string, value: number) => {
     // An edited silence has its period as the API writes it, such as `30m` or `2h`.
     if (period) return period === name.replace(" ", "").replace("min", "m");
-    return (Boolean(every) || !until) && value === chosenLength();
+    const usesDuration = Boolean(every) || !until;
+    return usesDuration && value === chosenLength();
   };
 
   return (

@@ -14,7 +14,7 @@ import { chosenEnd, chosenTimes, Duration } from "./duration";
 import { Preview } from "./preview";
 
 const CHECK_MS = 1000;
-/** The checks together last longer than the election of a leader. */
+/** How often `exists` asks the aggregator. It is enough to outlast the election of a leader. */
 const CHECKS_MAX = 60;
 
 /**

@@ -81,7 +81,7 @@ function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolea
   const start = Date.parse(silence.startsAt);
   const end = Date.parse(silence.endsAt);
   const isUnused = state === "active" && silence.alerts === 0 && Date.now() - start > UNUSED_MS;
-  // For a recurring silence the row shows the final end, also between two of its periods.
+  // A recurring silence is "pending" between its periods. Treat it as active, to show its end.
   const phase = silence.recurrence && state === "pending" ? "active" : state;
   const ending = describeEnd(phase, start, end);
 

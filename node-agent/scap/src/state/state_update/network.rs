@@ -268,7 +268,8 @@ pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, directio
             v6,
         }) if socket.is_ip() => {
             let mut updated = socket.clone();
-            if set_ends(&mut updated, source, destination, v6) {
+            let has_new_peer = set_ends(&mut updated, source, destination, v6);
+            if has_new_peer {
                 set_peer(state, call, direction, updated);
             } else {
                 *socket = updated;
@@ -299,7 +300,7 @@ fn infer_socket(
     }
 }
 
-/// Sets the endpoints of a message; returns `false` if the peer has not changed.
+/// Sets the endpoints of a socket to those of a message. Returns whether it has a new peer.
 fn set_ends(socket: &mut Descriptor, source: Endpoint, destination: Endpoint, v6: bool) -> bool {
     if has_ends(socket, v6, source, destination) {
         return false;
@@ -322,7 +323,7 @@ fn set_ends(socket: &mut Descriptor, source: Endpoint, destination: Endpoint, v6
     true
 }
 
-/// Sets the peer and the role of a socket without TCP after a message.
+/// Sets the peer and the role of a non-TCP socket after it has sent or received a message.
 fn set_peer(
     state: &mut CaptureState,
     call: Call<'_>,
@@ -369,7 +370,8 @@ fn infer_role(state: &CaptureState, tid: i64, source: Endpoint, direction: Direc
     };
 
     let octets = address.octets();
-    let [first, second] = [8, 10].map(|at| u16::from_le_bytes([octets[at], octets[at + 1]]));
+    let [supposed_client_port, supposed_server_port] =
+        [8, 10].map(|at| u16::from_le_bytes([octets[at], octets[at + 1]]));
 
     let mut is_server = false;
     let mut is_client = false;
@@ -381,8 +383,8 @@ fn infer_role(state: &CaptureState, tid: i64, source: Endpoint, direction: Direc
             Ends::Bound(own) => (None, own.port),
             Ends::Pair(source, destination) => (Some(source.port), destination.port),
         };
-        is_server |= server_port == second;
-        is_client |= client_port == Some(first);
+        is_server |= server_port == supposed_server_port;
+        is_client |= client_port == Some(supposed_client_port);
     }
 
     match (is_server, is_client) {

@@ -13,8 +13,8 @@ use super::files::{UNKNOWN_DIRECTORY, closes_on_exec, directory};
 use crate::file::CapturedEvent;
 use crate::state::CaptureState;
 
-/// When a clone returns in the child, a known thread with the same ID is stale if it was added
-/// longer ago than this: it has exited without an event.
+/// The age above which a known thread is stale when a new child gets the same ID. Such a thread has
+/// exited without an event.
 const STALE_AFTER_NS: u64 = 2_000_000_000;
 
 /// All capabilities, as granted in a new user namespace.
@@ -33,18 +33,20 @@ pub(super) fn handle_clone(state: &mut CaptureState, call: Call<'_>) {
 fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) {
     let tid = call.event.tid;
     let flags = call.word("flags").unwrap_or(0);
-    let known = track(state, tid);
-    if !known {
+    let was_caller_known = track(state, tid);
+    if !was_caller_known {
         link_caller(state, call);
     }
     let Some(caller) = state.threads.get(tid) else {
         return;
     };
 
-    // In a PID namespace, the return value is not the ID on the host.
+    // In two cases, the child's own event adds the child. The first is a PID namespace, where the
+    // return value is not the child's ID on the host.
     let namespaced =
         flags & (clone::CHILD_IN_PIDNS | clone::NEWPID | clone::PARENT) != 0 || tid != caller.vtid;
-    // After vfork, the parent continues only when the child has executed a program or exited.
+    // The second is vfork, which returns in the parent only after the child has executed a program
+    // or exited.
     if namespaced || flags & clone::VFORK != 0 || call.row.name == "vfork" {
         return;
     }
@@ -61,7 +63,7 @@ fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) 
     let Some(caller) = state.threads.get(tid) else {
         return;
     };
-    let mut new = inherit(caller, known, child);
+    let mut new = inherit(caller, was_caller_known, child);
     new.flags = flags;
     if flags & clone::THREAD != 0 {
         new.pid = caller.pid;
@@ -72,9 +74,9 @@ fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) 
     }
     new.vtid = child;
     new.process.virtual_pid = new.pid;
-    add_thread(state, call, new, known);
+    add_thread(state, call, new, was_caller_known);
 
-    if !known && let Some(caller) = state.threads.get_mut(tid) {
+    if !was_caller_known && let Some(caller) = state.threads.get_mut(tid) {
         set_names(caller, call);
     }
 }
@@ -137,21 +139,21 @@ fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
     // A thread inherits from its main thread, a process from its parent.
     let source = if is_thread { pid } else { ptid };
 
-    let known = track(state, source);
-    if !known && is_thread {
+    let was_source_known = track(state, source);
+    if !was_source_known && is_thread {
         link_main(state, call, pid, ptid, virtual_pid.unwrap_or(-1));
     }
     let Some(parent) = state.threads.get(source) else {
         return;
     };
 
-    let mut new = inherit(parent, known, tid);
+    let mut new = inherit(parent, was_source_known, tid);
     new.flags = flags | clone::INVERTED;
     new.pid = pid;
     new.ptid = ptid;
     new.vtid = vtid;
     new.process.virtual_pid = virtual_pid.unwrap_or(-1);
-    add_thread(state, call, new, known);
+    add_thread(state, call, new, was_source_known);
 }
 
 /// Sets the parent and the names of the main thread of the process `pid`, which was unknown.
@@ -256,8 +258,8 @@ pub(super) fn handle_exec(state: &mut CaptureState, call: Call<'_>, entry: Optio
         return;
     };
 
-    // The ID may be that of a main thread that has exited, which an exec in another thread takes
-    // over.
+    // A thread that calls exec takes over the ID of the main thread, which may already be marked as
+    // exited.
     thread.has_exited = false;
     set_program(thread, call, &mut state.containers);
     if let Some(path) = exe_path {
@@ -323,9 +325,9 @@ fn given_path(state: &CaptureState, call: Call<'_>, entry: &CapturedEvent) -> Op
     const AT_EMPTY_PATH: u32 = 1;
     const NONE: &str = "<NA>";
     let entry = Call::new(entry)?;
-    let name = |name: &str| entry.text(name).unwrap_or_default();
+    let parameter = |name: &str| entry.text(name).unwrap_or_default();
     if entry.row.name == "execve" {
-        let name = name("filename");
+        let name = parameter("filename");
         return Some(if name == NONE {
             name.into()
         } else {
@@ -334,7 +336,7 @@ fn given_path(state: &CaptureState, call: Call<'_>, entry: &CapturedEvent) -> Op
     }
 
     // The call is execveat. With `AT_EMPTY_PATH`, its file descriptor is the executable itself.
-    let name = name("pathname");
+    let name = parameter("pathname");
     let dirfd = entry.number("dirfd").unwrap_or(0);
     let directory = directory(state, call, &name, Some(dirfd));
     let path = if directory == UNKNOWN_DIRECTORY {

@@ -88,9 +88,8 @@ pub(super) fn compile(
 }
 
 impl<'a> FilterBuilder<'a> {
-    /// Starts a filter that lets every call pass. Each table holds masks of the alternatives (the
-    /// ways in which a rule can match) that remain possible. `bits` is the total number of bits
-    /// that the alternatives own, so `all` is the mask of all alternatives.
+    /// Starts a filter that lets every call pass: each table entry allows all alternatives. `bits`
+    /// is the number of mask bits that the alternatives own together.
     fn new(call: &'a Call, bits: usize, updates_state: bool) -> Self {
         let all = (1 << bits) - 1;
         let filter = ValueFilter {
@@ -139,7 +138,8 @@ impl<'a> FilterBuilder<'a> {
             KernelTest::Number(Quantity::Renamed, ranges) if !ranges.contains(0) => {
                 self.require_address(alternative)
             }
-            // Successful calls update state, so they pass whatever their values are.
+            // The remaining tests are skipped for calls that update the agent's state, because
+            // these must pass whenever they succeed.
             _ if self.updates_state => {}
             KernelTest::Number(Quantity::Port, ranges)
                 if self.call.handler() == HANDLER_NETWORK =>
@@ -312,7 +312,8 @@ impl<'a> FilterBuilder<'a> {
     /// Restricts an alternative to sockets with a port in `ranges`. The test is omitted if the
     /// alternative already tests a port, or if the table has no space for the ranges.
     fn require_port(&mut self, alternative: u32, ranges: &Ranges) {
-        let bound = |port: i64| u16::try_from(port.clamp(0, u16::MAX.into())).unwrap_or(u16::MAX);
+        let clamp_to_port =
+            |port: i64| u16::try_from(port.clamp(0, u16::MAX.into())).unwrap_or(u16::MAX);
         let intervals = ranges
             .intervals()
             .iter()
@@ -322,18 +323,18 @@ impl<'a> FilterBuilder<'a> {
         // match it by the port that was requested.
         let closed = (self.call.kind == kinds::CONNECT).then_some((0, 0));
         let intervals: Vec<(u16, u16)> = intervals
-            .map(|(low, high)| (bound(*low), bound(*high)))
+            .map(|(low, high)| (clamp_to_port(*low), clamp_to_port(*high)))
             .chain(closed)
             .collect();
 
-        let free = &mut self.filter.ports[self.port_ranges..];
-        if self.by_port & alternative != 0 || intervals.len() > free.len() {
+        let free_entries = &mut self.filter.ports[self.port_ranges..];
+        if self.by_port & alternative != 0 || intervals.len() > free_entries.len() {
             return;
         }
 
         self.by_port |= alternative;
         self.port_ranges += intervals.len();
-        for (entry, (first, last)) in free.iter_mut().zip(intervals) {
+        for (entry, (first, last)) in free_entries.iter_mut().zip(intervals) {
             *entry = PortRange {
                 first,
                 last,
@@ -383,6 +384,7 @@ impl<'a> FilterBuilder<'a> {
             }
         }
 
+        // A call without a path or port can match only the alternatives that do not require one.
         self.filter.without_path = self.all & !self.by_path;
         self.filter.without_port = self.all & !self.by_port;
         let tests_choice = self
@@ -458,20 +460,20 @@ fn reaches(ranges: &Ranges, least: i64) -> bool {
         .is_some_and(|(_, high)| *high >= least)
 }
 
-/// Translates a test of Falco's flags of an open to the kernel's flags. The event can have a flag
-/// in `any` only if the call has one of the returned bits. Returns `None` if one of the flags does
-/// not depend on the arguments of the call.
+/// Converts a test of Falco's open flags into a test of the kernel's. `any` holds the Falco flags
+/// of which the rule requires at least one. An open can match only if it has one of the returned
+/// bits. Returns `None` if a flag in `any` does not depend on the arguments of the call.
 fn open_bits(any: u64) -> Option<u32> {
     if any & LAYERS != 0 {
         return None;
     }
 
-    // Returns the flags in `any` that an open with these kernel flags gets, if the open creates no
-    // file and the file is in no overlay.
+    // Converts kernel open flags to Falco's, and keeps those that the rule tests. The three `false`
+    // arguments mean that no file is created, and that the file is in neither overlay layer.
     let tested_flags = |flags: u32| ppm_open_flags(flags, false, false, false) & any;
     let mut bits = 0;
 
-    // In the word that the filter tests, each access mode has one of the lowest bits.
+    // The BPF program represents the access mode `n` (such as `O_RDWR`) by bit `n`.
     for mode in 0..ACCESS_MODES {
         if tested_flags(mode) & READ_WRITE != 0 {
             bits |= 1 << mode;
@@ -480,11 +482,14 @@ fn open_bits(any: u64) -> Option<u32> {
 
     // A kernel bit matters if it alone causes a tested flag, or if a tested flag is lost without
     // it. The second case finds flags that consist of several bits, such as `O_TMPFILE`.
-    let other_flags = |flags: u32| tested_flags(flags) & !READ_WRITE;
-    let every_bit = !(ACCESS_MODES - 1);
+    let tested_non_mode_flags = |flags: u32| tested_flags(flags) & !READ_WRITE;
+    let all_non_mode_bits = !(ACCESS_MODES - 1);
     for position in ACCESS_MODES + 1..u32::BITS {
         let bit = 1 << position;
-        if other_flags(bit) != 0 || other_flags(every_bit) != other_flags(every_bit & !bit) {
+        if tested_non_mode_flags(bit) != 0
+            || tested_non_mode_flags(all_non_mode_bits)
+                != tested_non_mode_flags(all_non_mode_bits & !bit)
+        {
             bits |= bit;
         }
     }
@@ -503,12 +508,13 @@ mod tests {
     fn open_flags_are_converted_to_required_bits() {
         const READ: u64 = 1;
         const WRITE: u64 = 2;
-        // O_RDONLY and O_RDWR; O_WRONLY and O_RDWR.
+        // Reading needs O_RDONLY (bit 0) or O_RDWR (bit 2). Writing needs O_WRONLY (bit 1) or
+        // O_RDWR.
         assert_eq!(
             (open_bits(READ), open_bits(WRITE)),
             (Some(0b101), Some(0b110))
         );
-        // O_CREAT; O_TMPFILE has the bit of O_DIRECTORY too.
+        // Falco's 0x4 is O_CREAT. Its 0x2000 is O_TMPFILE, which includes the bit of O_DIRECTORY.
         assert_eq!(
             (open_bits(0x4), open_bits(0x2000)),
             (Some(0o100), Some(0o20_200_000))

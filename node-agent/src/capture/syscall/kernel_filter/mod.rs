@@ -73,7 +73,7 @@ impl SyscallFilters {
             filter.trigrams = u16::try_from(index + 1).unwrap_or_default();
         }
 
-        // One set of filters can use only half of each map.
+        // The filters must fit into half of each BPF map. The other half is for the next reload.
         if self.filters.len() < VALUE_FILTERS_MAX as usize / 2
             && self.trigrams.len() <= TRIGRAMS_MAX as usize / 2
         {

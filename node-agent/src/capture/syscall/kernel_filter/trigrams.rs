@@ -103,8 +103,8 @@ fn hash([first, second, third]: Trigram) -> usize {
 mod tests {
     use super::*;
 
-    /// The official rules search for it, and it has no second trigram that would make up for a
-    /// collision.
+    /// The official rules search for `../`. That pattern is a single trigram, so a hash collision
+    /// with a common trigram would let most paths pass.
     #[test]
     fn parent_directory_collides_with_no_common_trigram() {
         let mut table = PathTrigrams {

@@ -88,6 +88,7 @@ fn run((database, id): (String, u32)) -> Result<String, String> {
 
     match runtime.block_on(async { tokio::time::timeout(TIMEOUT, command.output()).await }) {
         Ok(Ok(output)) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        // Every host has `/bin`. If it is not visible, the worker cannot see the host's files.
         Ok(Err(_)) if !std::path::Path::new("/bin").exists() => {
             Err("the programs of the host are not accessible; permit access to the root directory of init".to_owned())
         }

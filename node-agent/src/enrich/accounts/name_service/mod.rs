@@ -145,7 +145,8 @@ impl NameService {
     fn store(&self, id: AccountId, user: Option<User>) {
         let mut entries = self.entries();
         if entries.len() > ENTRIES_MAX {
-            // Only entries with a request in progress are kept.
+            // The full cache is emptied, except for the entries with a request in progress, which
+            // have no expiry time.
             let evicted = entries.extract_if(|_, entry| entry.expires_at.is_some());
             count("evicted", evicted.count());
         }

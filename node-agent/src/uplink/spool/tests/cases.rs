@@ -136,7 +136,8 @@ fn evicted_alerts_are_reported_by_rule() {
         counts.skipped,
         BTreeMap::from([(SkipReason::OverQuota, 32)])
     );
-    // The range is in the checkpoint before the file is deleted.
+    // The skipped range survives a kill, because it was saved in the checkpoint before its segment
+    // was deleted.
     simulation.open();
     assert!(
         render(&mut simulation).starts_with("1/rest 1..39: skip 32 over_quota {\"rule 0\": 11")

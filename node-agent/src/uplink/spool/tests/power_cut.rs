@@ -20,7 +20,7 @@ const OPERATIONS: usize = 120;
 
 const SEEDS: u64 = 4;
 
-/// One of so many file operations is the last before a power failure.
+/// A power failure is simulated after one in this many file operations, chosen at random.
 const STEPS_PER_FAILURE: u32 = 4;
 
 const PRIORITIES: [Priority; 3] = [Priority::Critical, Priority::Error, Priority::Notice];
@@ -117,7 +117,8 @@ fn power_failure_loses_no_synced_alert_and_reuses_no_sequence() {
     }
 }
 
-/// The killed run had not synced them, so the next one must do it.
+/// A killed run leaves unsynced alerts. The next run must sync them, so that they survive a later
+/// power failure.
 #[test]
 fn alerts_of_a_killed_run_are_synced_by_the_next_one() {
     let directory = TempDir::new().unwrap();
