@@ -310,8 +310,12 @@ impl<'a> Victim<'a> {
     fn withstand_http(&self, target: &Target, post_path: &str, body_bytes: usize, get_path: &str) {
         self.withstand("silent connections", target.send_on(MANY, b""));
 
-        let headers = format!("GET / HTTP/1.1\r\ncookie: {}", "x".repeat(31 << 10));
-        self.withstand("slow headers", target.send_on(MANY, headers.as_bytes()));
+        // These sizes are just below the limits of the listeners.
+        for kib in [7, 31] {
+            let headers = format!("GET / HTTP/1.1\r\ncookie: {}", "x".repeat(kib << 10));
+            let name = format!("slow headers of {kib} KiB");
+            self.withstand(&name, target.send_on(MANY, headers.as_bytes()));
+        }
 
         let mut request = request_with_body(post_path, "", &vec![b' '; body_bytes]);
         request.pop();

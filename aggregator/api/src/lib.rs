@@ -125,6 +125,9 @@ const LIMITS: Limits = Limits {
     anonymous_connections_max: 512,
     connections_per_certificate_max: 128,
     streams_max: 100,
+    // The longest URL is a search whose condition has 8 KiB, which is up to 24 KiB with
+    // percent-encoding.
+    headers_bytes_max: 32 << 10,
     body_timeout: Duration::from_secs(30),
     // This is room for 16 of the largest pages of alerts.
     buffered_bytes_max: 32 << 20,

@@ -37,6 +37,7 @@ const LIMITS: Limits = Limits {
     // All members may share one certificate, as they do with the Helm chart.
     connections_per_certificate_max: 64,
     streams_max: 200,
+    headers_bytes_max: 8 << 10,
     // The largest message takes this long at 0.5 Mbit/s.
     body_timeout: Duration::from_mins(2),
     buffered_bytes_max: 8 * MESSAGE_BYTES_MAX,

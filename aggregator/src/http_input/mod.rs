@@ -44,6 +44,8 @@ const LIMITS: Limits = Limits {
     anonymous_connections_max: CONNECTIONS_MAX,
     connections_per_certificate_max: CONNECTIONS_MAX,
     streams_max: 1,
+    // This limit is small because the listener has many connections.
+    headers_bytes_max: 8 << 10,
     body_timeout: Duration::from_secs(60),
     buffered_bytes_max: 6 * body::BODY_BYTES_MAX,
 };

@@ -39,6 +39,7 @@ const LIMITS: Limits = Limits {
     connections_per_certificate_max: 128,
     // An agent has one stream for its alerts, and sometimes renews its certificate.
     streams_max: 4,
+    headers_bytes_max: 8 << 10,
     // A full batch takes this long at 35 kbit/s.
     body_timeout: Duration::from_mins(2),
     // The idle streams of 10,000 agents take a third of this. The rest is for batches in transit.

@@ -25,7 +25,7 @@ use tracing::{Instrument as _, Span, debug};
 
 use crate::body::{RequestBody, ResponseBody};
 use crate::ledger::{Account, Charge, Client, Ledger};
-use crate::limits::{Excess, HEADERS_BYTES_MAX, HEADERS_TIMEOUT, Limits, Protocol};
+use crate::limits::{Excess, HEADERS_TIMEOUT, Limits, Protocol};
 use crate::listener::Socket;
 
 /// The first byte of a TLS connection: the content type `handshake` (RFC 8446, section 5.1). No
@@ -325,7 +325,7 @@ fn configure(limits: &Limits, has_chosen_http2: bool) -> Builder<TokioExecutor> 
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(limits.streams_max)
-        .max_header_list_size(HEADERS_BYTES_MAX);
+        .max_header_list_size(limits.headers_bytes_max);
 
     match limits.protocol {
         Protocol::Grpc {
@@ -347,7 +347,7 @@ fn configure(limits: &Limits, has_chosen_http2: bool) -> Builder<TokioExecutor> 
                 .http1()
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEADERS_TIMEOUT)
-                .max_buf_size(HEADERS_BYTES_MAX as usize)
+                .max_buf_size(limits.headers_bytes_max as usize)
                 .half_close(!cancels_requests)
                 // Otherwise hyper copies a response into its own buffer, where it is not charged.
                 .writev(true);

@@ -248,6 +248,7 @@ mod tests {
         anonymous_connections_max: 100,
         connections_per_certificate_max: 2,
         streams_max: 1,
+        headers_bytes_max: 32 << 10,
         body_timeout: Duration::from_secs(1),
         buffered_bytes_max: 1000,
     };

@@ -5,10 +5,6 @@ use std::time::Duration;
 /// The time limit for the headers of a request in HTTP/1.1. It also ends idle connections.
 pub(crate) const HEADERS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The limit for the URL and the headers of a request. The longest URL is a search whose condition
-/// has 8 KiB, which is up to 24 KiB with percent-encoding.
-pub(crate) const HEADERS_BYTES_MAX: u32 = 32 << 10;
-
 /// What a listener speaks, and what its clients may occupy.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
@@ -20,6 +16,9 @@ pub struct Limits {
     pub connections_per_certificate_max: usize,
     /// The limit for simultaneous requests on a connection with HTTP/2.
     pub streams_max: u32,
+    /// The limit for the URL and the headers of a request, which must be at least 8 KiB. Each
+    /// connection can keep a buffer of this size, which does not count as buffered bytes.
+    pub headers_bytes_max: u32,
     /// The time in which a client must send the body of a request, or one message of gRPC.
     pub body_timeout: Duration,
     /// The limit for the bytes that all requests in progress occupy: their headers, the received

@@ -25,6 +25,7 @@ const LIMITS: Limits = Limits {
     anonymous_connections_max: 64,
     connections_per_certificate_max: 8,
     streams_max: 8,
+    headers_bytes_max: 32 << 10,
     body_timeout: Duration::from_secs(60),
     buffered_bytes_max: 1 << 20,
 };

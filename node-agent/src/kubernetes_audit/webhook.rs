@@ -48,6 +48,7 @@ const LIMITS: Limits = Limits {
     anonymous_connections_max: CONNECTIONS_MAX,
     connections_per_certificate_max: CONNECTIONS_MAX,
     streams_max: 1,
+    headers_bytes_max: 32 << 10,
     // API servers give up after this time by default.
     body_timeout: Duration::from_secs(30),
     // The bodies of pending batches count against this limit. One more body must fit, so that its

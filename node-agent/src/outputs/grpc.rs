@@ -50,6 +50,7 @@ const LIMITS: Limits = Limits {
     anonymous_connections_max: 2 * CLIENTS_MAX,
     connections_per_certificate_max: CLIENTS_MAX,
     streams_max: 64,
+    headers_bytes_max: 8 << 10,
     body_timeout: Duration::from_secs(30),
     buffered_bytes_max: 16 << 20,
 };

@@ -39,6 +39,7 @@ const LIMITS: Limits = Limits {
     anonymous_connections_max: CONNECTIONS_MAX,
     connections_per_certificate_max: CONNECTIONS_MAX,
     streams_max: 1,
+    headers_bytes_max: 32 << 10,
     // No route reads a body.
     body_timeout: Duration::from_secs(10),
     buffered_bytes_max: 8 << 20,

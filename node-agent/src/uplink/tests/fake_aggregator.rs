@@ -188,6 +188,7 @@ const LIMITS: Limits = Limits {
     anonymous_connections_max: 64,
     connections_per_certificate_max: 4,
     streams_max: 4,
+    headers_bytes_max: 8 << 10,
     body_timeout: Duration::from_secs(60),
     buffered_bytes_max: 64 << 20,
 };
