@@ -34,7 +34,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "download-script",
         DOWNLOAD,
-        "in_image \"echo : > /s; mkdir -p /tmp/d; cd /tmp/d; fetch /s a; mv a b; sh b\"",
+        "in_image \"echo : > /s; mkdir -p /tmp/tiercel-script; cd /tmp/tiercel-script; fetch /s a; mv a b; sh b\"",
     ),
     step(
         "download-elsewhere",
@@ -91,7 +91,7 @@ socket.create_connection(('10.9.0.1', 80))\"""#,
     step(
         "transient",
         "Program written, run and deleted",
-        "in_image 'cat /usr/bin/true > /tmp/x; chmod 755 /tmp/x; /tmp/x; rm /tmp/x'",
+        "in_image 'cat /usr/bin/true > /tmp/tiercel-dropped; chmod 755 /tmp/tiercel-dropped; /tmp/tiercel-dropped; rm /tmp/tiercel-dropped'",
     ),
     step(
         "services",
@@ -161,7 +161,7 @@ socket.create_connection(('10.9.0.1', 80))\"""#,
     step(
         "loader",
         "Program started through the dynamic loader",
-        r#"in_image 'cp /usr/bin/true /tmp/l; $(ldd /usr/bin/true | grep -o "/[^ ]*/ld-[^ ]*") /tmp/l'"#,
+        r#"in_image 'cp /usr/bin/true /tmp/tiercel-loaded; $(ldd /usr/bin/true | grep -o "/[^ ]*/ld-[^ ]*") /tmp/tiercel-loaded'"#,
     ),
     step("firewall", "Firewall disabled", "named true iptables -F"),
     step(

@@ -179,6 +179,8 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     await page.getByLabel("Reason").fill("The bank");
     await checkAccessibility("day-exception");
     await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
+    // The dialog closes only after the exception has been proposed too.
+    await page.getByRole("dialog").waitFor({ state: "hidden" });
     await page.getByText("Nothing needs a decision").waitFor();
     await page.goto("/rules");
     await page.getByText("The bank").waitFor();
