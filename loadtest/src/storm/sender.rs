@@ -327,7 +327,8 @@ impl Storm {
                 Ok(response) => response.ok()??,
                 // The connection is fine if only the next batch is due, or if no response is expected.
                 Err(_) => {
-                    return (until_next_batch <= timeout || self.in_flight.is_empty()).then_some(());
+                    return (until_next_batch <= timeout || self.in_flight.is_empty())
+                        .then_some(());
                 }
             };
         self.last_response_at = Instant::now();

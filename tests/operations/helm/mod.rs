@@ -8,6 +8,16 @@ use tiercel_tests::harness::{binary, run_bounded};
 
 #[test]
 fn chart_renders_valid_manifests() {
+    run_check("install");
+}
+
+#[test]
+fn chart_renders_the_same_manifests_with_reused_values() {
+    run_check("reuse-values");
+}
+
+/// Runs the check of `test.py` that has this name.
+fn run_check(name: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .expect("the crate is in the workspace");
@@ -23,6 +33,7 @@ fn chart_renders_valid_manifests() {
     let mut test = Command::new(tools.join("bin/python"));
     test.arg(root.join("tests/operations/helm/test.py"))
         .arg(binary("tiercelctl").expect("it was built"))
+        .arg(name)
         .env("PATH", path);
     let output = run_bounded(&mut test, Duration::from_secs(280)).expect("python runs");
     assert!(

@@ -1,4 +1,7 @@
-"""Renders the Helm chart with many values, and validates all manifests and configurations: test.py TIERCELCTL"""
+"""Renders the Helm chart with many values, and validates all manifests and configurations.
+
+Usage: test.py TIERCELCTL install|reuse-values
+"""
 
 import base64
 import json
@@ -61,38 +64,44 @@ def pods(objects):
     return [kept, placement, specs[0]["containers"][0]["env"], {**objects["agent"], "outputs": outputs}]
 
 
-cases = read("values.yaml")
-for name, values in cases.items():
-    validate(name, values, VERSIONS)
-    validate(name, values, OLD_VERSIONS)
-    is_of_falco = values and "agent" not in values
-    if is_of_falco and pods(direct := install(values)) != pods(converted := install(convert("-", text=json.dumps(values)))):
-        failures.append(f"{name}: the chart and tiercelctl differ:\n{pods(direct)}\n{pods(converted)}")
-validate("with other APIs", cases["defaults"], VERSIONS, *[f"--api-versions={api}" for api in APIS])
-subprocess.run(["helm", "lint", "--strict", "--quiet", CHART], check=True)
+def check_installations(cases):
+    for name, values in cases.items():
+        validate(name, values, VERSIONS)
+        validate(name, values, OLD_VERSIONS)
+        is_of_falco = values and "agent" not in values
+        if is_of_falco and pods(direct := install(values)) != pods(converted := install(convert("-", text=json.dumps(values)))):
+            failures.append(f"{name}: the chart and tiercelctl differ:\n{pods(direct)}\n{pods(converted)}")
+    validate("with other APIs", cases["defaults"], VERSIONS, *[f"--api-versions={api}" for api in APIS])
+    subprocess.run(["helm", "lint", "--strict", "--quiet", CHART], check=True)
 
-for case in read("effects.yaml"):
-    objects = install(case.pop("values"), variables=case.pop("variables", {}))
-    for key, expected in case.items():
-        found = objects["error"] if "error" in objects else flow(objects.get(key))
-        for text in expected:
-            if (text.removeprefix("not ") in found) == text.startswith("not ") or ("error" in objects) != (key == "error"):
-                failures.append(f"{key}: expected `{text}` in {found}")
+    for case in read("effects.yaml"):
+        objects = install(case.pop("values"), variables=case.pop("variables", {}))
+        for key, expected in case.items():
+            found = objects["error"] if "error" in objects else flow(objects.get(key))
+            for text in expected:
+                if (text.removeprefix("not ") in found) == text.startswith("not ") or ("error" in objects) != (key == "error"):
+                    failures.append(f"{key}: expected `{text}` in {found}")
 
-of_agents = install(cases["alerts to Slack and Alertmanager"])["Secret/falco-agent-falco"]["data"]["values.yaml"]
-assert b"hooks.slack.com" not in base64.b64decode(of_agents), "nodes get the secrets of receivers"
-assert helm(cases["gRPC with certificates"]).stdout == helm(cases["gRPC with certificates"]).stdout, "Argo CD would never be in sync"
-assert (CHART / "defaults.yaml").read_text() == (CHART / "values.yaml").read_text(), "copy values.yaml to defaults.yaml"
+    of_agents = install(cases["alerts to Slack and Alertmanager"])["Secret/falco-agent-falco"]["data"]["values.yaml"]
+    assert b"hooks.slack.com" not in base64.b64decode(of_agents), "nodes get the secrets of receivers"
+    assert helm(cases["gRPC with certificates"]).stdout == helm(cases["gRPC with certificates"]).stdout, "Argo CD would never be in sync"
+    assert (CHART / "defaults.yaml").read_text() == (CHART / "values.yaml").read_text(), "copy values.yaml to defaults.yaml"
 
-# With --reuse-values, the defaults are those of the installed chart: the first one of ours, or Falco's, which has none of them.
-for defaults in [Path(__file__).with_name("first-defaults.yaml").read_text(), "tty: false"]:
-    with tempfile.TemporaryDirectory() as directory:
-        chart = shutil.copytree(CHART, Path(directory, "tiercel"))
-        (chart / "values.yaml").write_text(defaults)
-        for name, values in cases.items():
-            ours = "--set=monitoring.prometheusRule.enabled=true,aggregator.persistence.size=1Gi,agent.podLabels.team=a,images.tag=a"
-            validate(f"{name}, with --reuse-values", values, VERSIONS[-1:], ours, chart=chart)
-            if "images" not in defaults and install(values, ours, chart=chart) != install({"tty": False, **values}, ours):
-                failures.append(f"{name}: --reuse-values gives other objects")
+
+def check_reused_values(cases):
+    # With --reuse-values, the defaults are those of the installed chart: the first one of ours, or Falco's, which has none of them.
+    for defaults in [Path(__file__).with_name("first-defaults.yaml").read_text(), "tty: false"]:
+        with tempfile.TemporaryDirectory() as directory:
+            chart = shutil.copytree(CHART, Path(directory, "tiercel"))
+            (chart / "values.yaml").write_text(defaults)
+            for name, values in cases.items():
+                ours = "--set=monitoring.prometheusRule.enabled=true,aggregator.persistence.size=1Gi,agent.podLabels.team=a,images.tag=a"
+                validate(f"{name}, with --reuse-values", values, VERSIONS[-1:], ours, chart=chart)
+                if "images" not in defaults and install(values, ours, chart=chart) != install({"tty": False, **values}, ours):
+                    failures.append(f"{name}: --reuse-values gives other objects")
+
+
+check = {"install": check_installations, "reuse-values": check_reused_values}[sys.argv[2]]
+check(read("values.yaml"))
 print(f"{len(checked)} manifests", *failures, sep="\n")
 sys.exit(bool(failures))
