@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tiercel_alert::Text;
 use tiercel_proto::Lane;
-use tiercel_state::{Batch, Item, Origin, Target, is_reserved};
+use tiercel_state::{Batch, IncidentLabels, Item, Origin, Target, is_reserved};
 
 /// Size limit of a proposal. It must reach each member within one heartbeat interval.
 const PROPOSAL_BYTES_MAX: usize = 512 << 10;
@@ -250,13 +250,24 @@ const GROUPING_BYTES: usize = 36;
 /// Maximum size of an inhibition in the log.
 const INHIBITION_BYTES: usize = 28;
 
+/// Maximum size of the labels of an incident in the log, in addition to their texts.
+const INCIDENT_BYTES: usize = 32;
+
+fn text_bytes(text: &Text) -> usize {
+    text.len() + TEXT_OVERHEAD_BYTES
+}
+
+fn incident_bytes(labels: &IncidentLabels) -> usize {
+    let receivers: usize = labels.receivers.iter().map(text_bytes).sum();
+    INCIDENT_BYTES + text_bytes(&labels.scope.name) + text_bytes(&labels.scope.pod) + receivers
+}
+
 fn target_bytes(target: &Target) -> usize {
-    let text = |text: &Text| text.len() + TEXT_OVERHEAD_BYTES;
-    let mut bytes = text(&target.receiver);
+    let mut bytes = text_bytes(&target.receiver);
     if let Some(group) = &target.group {
         bytes += GROUPING_BYTES;
         for (name, value) in group.labels.iter() {
-            bytes += text(name) + text(value);
+            bytes += text_bytes(name) + text_bytes(value);
         }
     }
     bytes
@@ -272,7 +283,8 @@ fn item_bytes(item: &Item) -> usize {
                 + alert.resource.len();
             let targets: usize = alert.targets.iter().map(target_bytes).sum();
             let inhibitions = alert.inhibitions.len() * INHIBITION_BYTES;
-            names + targets + inhibitions + alert.body.len()
+            let incident = alert.incident.as_deref().map_or(0, incident_bytes);
+            names + targets + inhibitions + incident + alert.body.len() + alert.processes.len()
         }
         Item::Skip { reason, .. } | Item::Invalid { reason } => reason.len(),
     };
@@ -296,6 +308,7 @@ fn is_urgent(batch: &Batch) -> bool {
 mod tests {
     use std::sync::Arc;
 
+    use tiercel_alert::{Scope, ScopeKey, Tactics};
     use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
 
     use super::*;
@@ -458,7 +471,18 @@ mod tests {
             resource: "h".repeat(1024).into(),
             fingerprint: tiercel_alert::Fingerprint(u128::MAX),
             spread_key: tiercel_alert::SpreadKey(u128::MAX),
-            incident: None,
+            incident: Some(
+                IncidentLabels {
+                    scope: Scope {
+                        key: ScopeKey(u128::MAX),
+                        name: "n".repeat(5000).into(),
+                        pod: "p".repeat(253).into(),
+                    },
+                    tactics: Tactics::default(),
+                    receivers: vec!["r".repeat(64).into(); 20],
+                }
+                .into(),
+            ),
             targets: (0..200).map(target).collect(),
             muted_by: None,
             inhibitions: [Inhibition {
@@ -468,7 +492,7 @@ mod tests {
             }; 9]
                 .into(),
             body: vec![0; 5000].into(),
-            processes: Vec::new().into(),
+            processes: vec![0; 20_000].into(),
         };
         let items = [
             Item::Alert(alert),
