@@ -16,6 +16,30 @@ pub(super) fn send(mut socket: &UnixStream, message: &[u8]) -> io::Result<()> {
 pub(super) fn receive(mut socket: &UnixStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     socket.read_exact(&mut length)?;
-    let mut message = vec![0; u32::from_ne_bytes(length).min(MESSAGE_BYTES_MAX) as usize];
+    let length = u32::from_ne_bytes(length);
+    if length > MESSAGE_BYTES_MAX {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("a message has {length} bytes, expected at most {MESSAGE_BYTES_MAX}"),
+        ));
+    }
+
+    let mut message = vec![0; length as usize];
     socket.read_exact(&mut message).map(|()| message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_above_the_limit_is_an_error_and_is_not_truncated() {
+        let (mut sender, receiver) = UnixStream::pair().unwrap();
+        let length = MESSAGE_BYTES_MAX + 1;
+        sender.write_all(&length.to_ne_bytes()).unwrap();
+        drop(sender);
+
+        let error = receive(&receiver).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+    }
 }
