@@ -12,6 +12,9 @@ export const PRIORITIES = [
   "Debug",
 ];
 
+/** The priorities that the UI counts as critical. */
+export const CRITICAL_PRIORITIES = ["Critical", "Alert", "Emergency"];
+
 /** Returns an output field of an alert as text, or "" if the field is missing. */
 export function field(alert: Alert | null | undefined, name: string): string {
   const value = alert?.output_fields[name];

@@ -3,13 +3,13 @@
  * heights are easiest to compare.
  */
 import { useEffect, useRef, useState } from "preact/hooks";
-import { priorityClass } from "../api/alerts";
+import { CRITICAL_PRIORITIES, priorityClass } from "../api/alerts";
 import type { Histogram } from "../api/types";
 import { clock, count, hourMinute, weekdayTime } from "../format";
 import "./timeline.css";
 
 const LAYERS = [
-  ["critical", ["Critical", "Alert", "Emergency"]],
+  ["critical", CRITICAL_PRIORITIES],
   ["error", ["Error"]],
   ["warning", ["Warning"]],
   ["notice", ["Notice"]],

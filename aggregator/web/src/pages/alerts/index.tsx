@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import {
   activityOf,
+  CRITICAL_PRIORITIES,
   field,
   knownField,
   notificationOf,
@@ -345,8 +346,8 @@ function describeTotal({ alerts, complete }: Histogram): string {
 }
 
 function describeNew(fresh: Row[]): string {
-  const critical = fresh.filter(
-    ({ finding, alert }) => (finding ?? alert)?.priority === "Critical",
+  const critical = fresh.filter(({ finding, alert }) =>
+    CRITICAL_PRIORITIES.includes((finding ?? alert)?.priority ?? ""),
   ).length;
   const least = fresh.length === RECENT_ROWS ? "At least " : "";
   return `${least}${count(fresh.length)} new${critical ? `, ${critical} critical` : ""}`;
