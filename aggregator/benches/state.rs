@@ -45,31 +45,32 @@ const POLICY: Policy = Policy {
     summary_interval_ms: 60_000,
 };
 
+/// Fills a state with findings, and prints its memory and the costs of each step of a snapshot.
 fn main() {
     let mut state = State::default();
     let mut alerts = 0;
     let resident_before = resident_bytes();
-    let applying = admit(&mut state, &mut alerts, FINDINGS);
+    let micros_per_alert = admit(&mut state, &mut alerts, FINDINGS);
     let resident = resident_bytes() - resident_before;
-    figure(
+    print_figure(
         "memory of a finding",
         resident as f64 / FINDINGS as f64,
         "bytes",
     );
-    figure("applying an alert", applying, "µs");
+    print_figure("applying an alert", micros_per_alert, "µs");
 
     // A snapshot begins with a copy of the state, and alerts are applied while that copy exists.
     let shortest = (0..COPIES)
         .map(|_| copying_time(&state))
         .min()
         .expect("there are several");
-    figure(
+    print_figure(
         "copying the state, while nothing is applied",
         milliseconds(shortest),
         "ms",
     );
     let copy = state.clone();
-    figure(
+    print_figure(
         "applying an alert beside a new copy",
         admit(&mut state, &mut alerts, ALERTS_AFTER_COPY),
         "µs",
@@ -77,13 +78,13 @@ fn main() {
 
     let (encoded, encoding) =
         timed(|| postcard::to_stdvec(&copy).expect("the state has a form on disk"));
-    figure("size of a snapshot", encoded.len() as f64 / 1e6, "MB");
-    figure("encoding it", milliseconds(encoding), "ms");
-    let (_, reading) = timed(|| digest(&SHA256, &encoded));
-    figure("SHA-256 of it", milliseconds(reading), "ms");
+    print_figure("size of a snapshot", encoded.len() as f64 / 1e6, "MB");
+    print_figure("encoding it", milliseconds(encoding), "ms");
+    let (_, hashing) = timed(|| digest(&SHA256, &encoded));
+    print_figure("SHA-256 of it", milliseconds(hashing), "ms");
     let (_, decoding) =
         timed(|| postcard::from_bytes::<State>(&encoded).expect("it was encoded just now"));
-    figure("decoding it", milliseconds(decoding), "ms");
+    print_figure("decoding it", milliseconds(decoding), "ms");
 }
 
 /// Returns how long a copy of the state takes. It uses the wall clock, because the kernel's
@@ -96,7 +97,7 @@ fn copying_time(state: &State) -> Duration {
     lasted
 }
 
-fn figure(what: &str, value: f64, unit: &str) {
+fn print_figure(what: &str, value: f64, unit: &str) {
     println!("{what:<50} {value:>10.2} {unit}");
 }
 

@@ -133,6 +133,7 @@ impl<M: Members> Keeper<M> {
         let repair = self.replica.repair().await?;
         self.announce(&repair);
         let (repair_problem, mut pause) = match &repair {
+            // The pause after a copy limits the rate of copying.
             Repair::Copied { missing, bytes } => (
                 Some(format!(
                     "it lacks {missing}, and copies them from other members"
@@ -142,6 +143,7 @@ impl<M: Members> Keeper<M> {
             Repair::Waiting { missing, reason } => {
                 (Some(format!("it lacks {missing}; {reason}")), RETRY_PAUSE)
             }
+            // Lost alerts cannot be repaired, and `announce` has already warned about them.
             Repair::Lost { .. } | Repair::Complete => (None, IDLE_PAUSE),
         };
 
@@ -149,7 +151,8 @@ impl<M: Members> Keeper<M> {
         if !matches!(repair, Repair::Copied { .. }) && Instant::now() >= self.check_at {
             let has_more_blocks = self.replica.check_next(&mut self.passes.current).await?;
             if !has_more_blocks {
-                self.check_at = Instant::now() + self.passes.finish(self.check_interval);
+                let pause_before_next_pass = self.passes.finish(self.check_interval);
+                self.check_at = Instant::now() + pause_before_next_pass;
             }
             if repair_problem.is_none() {
                 pause = CHECK_PAUSE;

@@ -52,9 +52,13 @@ impl Ca {
         let key = KeyPair::generate()?;
 
         let mut params = params_for(format!("Tiercel agent CA of {trust_domain}"), validity);
+
+        // The role in this URI is what limits the CA to agents.
         params.subject_alt_names = vec![SanType::URI(
             format!("{URI_PREFIX}{trust_domain}/{}", Role::Agent).try_into()?,
         )];
+
+        // A path length of 0 forbids further CAs below this one.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         // Limiting the agent CA to client authentication keeps programs that trust the root CA,
@@ -147,6 +151,7 @@ impl Ca {
             )
         })?;
 
+        // `params` has the name and the key ID of the CA, to which its issued certificates refer.
         let params = params_of(&certificate).ok_or_else(|| {
             wrong(
                 &files.certificate,

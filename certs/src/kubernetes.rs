@@ -175,7 +175,8 @@ fn reason_to_renew(
     Ok(None)
 }
 
-/// Issues all certificates of the aggregators.
+/// Issues the files for the Secret of the aggregators: a certificate for each pod, the CA with
+/// which they admit agents, and an admin's certificate for `tiercelctl` inside the pods.
 fn issue(
     ca: &Ca,
     arguments: &Arguments,
@@ -191,6 +192,8 @@ fn issue(
             addresses: Vec::new(),
             validity,
         };
+
+        // The client role has an effect only on the certificate of a client.
         ca.issue_with_role(&request, ClientRole::Admin)
     };
 

@@ -211,6 +211,8 @@ fn inspect_fails_when_a_certificate_has_expired() {
 #[test]
 fn inspect_warns_30_days_before_expiration() {
     let dir = with_ca();
+
+    // The days left are rounded down, so a new certificate for 30 days has 29.
     check(
         dir.path(),
         "issue agent soon --dir pki --days 30",
@@ -397,12 +399,9 @@ fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
     let here = dir.path();
     check(here, "init --dir . --trust-domain example.org", SUCCESS, "");
     check(here, "issue aggregator one --dir .", SUCCESS, "");
-    let files = ["aggregator-one.pem", "aggregator-one.key"].map(|name| here.join(name));
-    let read = || {
-        files
-            .each_ref()
-            .map(|file| fs::read_to_string(file).unwrap())
-    };
+    let certificate = here.join("aggregator-one.pem");
+    let key = here.join("aggregator-one.key");
+    let read = || [&certificate, &key].map(|file| fs::read_to_string(file).unwrap());
 
     // The pair can also be reached through symbolic links, and its key has an unusual mode.
     fs::create_dir(here.join("links")).unwrap();
@@ -413,7 +412,7 @@ fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
         )
         .unwrap();
     }
-    fs::set_permissions(&files[1], fs::Permissions::from_mode(0o640)).unwrap();
+    fs::set_permissions(&key, fs::Permissions::from_mode(0o640)).unwrap();
 
     // With each form of the path, both files are replaced, only one certificate is left, and the
     // key keeps its mode.
@@ -421,13 +420,13 @@ fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
         "aggregator-one.pem",
         "links/../aggregator-one.pem",
         "links/a.pem",
-        files[0].to_str().unwrap(),
+        certificate.to_str().unwrap(),
     ] {
         let before = read();
         check(here, &format!("renew {path} --dir ."), SUCCESS, "");
         assert!(read()[0] != before[0] && read()[1] != before[1], "{path}");
         assert_eq!(
-            tiercel_tls::read_key_pair(&files[0], &files[1])
+            tiercel_tls::read_key_pair(&certificate, &key)
                 .unwrap()
                 .cert
                 .len(),
@@ -435,7 +434,7 @@ fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
             "{path}"
         );
         assert_eq!(
-            fs::metadata(&files[1]).unwrap().permissions().mode() & 0o777,
+            fs::metadata(&key).unwrap().permissions().mode() & 0o777,
             0o640,
             "{path}"
         );

@@ -17,7 +17,7 @@ use tiercel_detection::{Engine, Event, LoadOptions, RuleFile, RuleSet};
 static ALLOCATOR: counting::Counting = counting::Counting;
 
 /// Duration of one measurement.
-const CELL_TIME: Duration = Duration::from_millis(700);
+const MEASUREMENT_TIME: Duration = Duration::from_millis(700);
 
 /// Number of parts of a measurement. The best part counts, to reduce the influence of other
 /// programs.
@@ -51,7 +51,7 @@ fn main() {
         let mut engine = Engine::new(rules, workload::context());
         let load = started.elapsed().as_millis();
         for (stream, events) in &streams {
-            let Cell {
+            let Measurement {
                 ns,
                 allocations,
                 alerts,
@@ -87,14 +87,14 @@ fn rule_sets() -> Vec<(&'static str, Vec<RuleFile>)> {
     sets
 }
 
-struct Cell {
+struct Measurement {
     ns: f64,
     allocations: f64,
     alerts: usize,
 }
 
 /// Measures the time and the allocations that the engine needs for one event of the stream.
-fn measure(engine: &mut Engine, events: &[Event]) -> Cell {
+fn measure(engine: &mut Engine, events: &[Event]) -> Measurement {
     let mut alerts = Vec::new();
     let pass = |engine: &mut Engine, alerts: &mut Vec<_>| {
         alerts.clear();
@@ -115,7 +115,7 @@ fn measure(engine: &mut Engine, events: &[Event]) -> Cell {
         let started = Instant::now();
         let started_cpu = cpu_time();
         let mut passes = 0_u32;
-        while started.elapsed() < CELL_TIME / ROUNDS {
+        while started.elapsed() < MEASUREMENT_TIME / ROUNDS {
             // Passes run in batches, so that reading the clock adds little.
             (0..20).for_each(|_| pass(engine, &mut alerts));
             passes += 20;
@@ -126,7 +126,7 @@ fn measure(engine: &mut Engine, events: &[Event]) -> Cell {
         };
         best = best.min(took.as_nanos() as f64 / f64::from(passes) / events.len() as f64);
     }
-    Cell {
+    Measurement {
         ns: best,
         allocations,
         alerts: alerts.len(),

@@ -87,6 +87,8 @@ fn user(id: u32, name: &str) -> Arc<User> {
     })
 }
 
+/// Returns a process of the user `app`, which runs in a container if `contained` is true. The IDs
+/// are arbitrary.
 fn process((name, exe_path, arguments): (&str, &str, &str), contained: bool) -> Arc<Process> {
     let words: Vec<Text> = arguments.split(' ').map(Text::from).collect();
     let container = Container {
@@ -229,6 +231,7 @@ fn exec(command: (&str, &str, &str), contained: bool) -> Event {
     }
 }
 
+/// Returns a successful `connect` of a TCP client to this address and port.
 fn connect(process: Arc<Process>, address: [u8; 4], port: u16) -> Event {
     let end = |address: [u8; 4], port| {
         Some(Endpoint {
@@ -253,9 +256,10 @@ fn connect(process: Arc<Process>, address: [u8; 4], port: u16) -> Event {
         socket: Some(socket),
         ..FileDescriptor::default()
     };
+    let result = 0;
     Event {
         fd: Some(fd),
-        ..event(kinds::CONNECT, process, 0)
+        ..event(kinds::CONNECT, process, result)
     }
 }
 

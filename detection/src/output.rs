@@ -81,7 +81,9 @@ impl Format {
             let rest = &body[at + 1..];
             let (token, length) = match given(rest) {
                 Some(length) => (Token::Given(rest[..length].into()), length),
-                None => value(rest).map_err(|message| format_error(start + at, rest, message))?,
+                None => {
+                    parse_value(rest).map_err(|message| format_error(start + at, rest, message))?
+                }
             };
             tokens.push(token);
             at += 1 + length;
@@ -136,6 +138,7 @@ impl Format {
                     let value = value.map_or(FieldValue::Missing, |value| value.to_field_value());
                     push_padded(&mut rendered.text, &value.to_string(), *width);
 
+                    // The output fields get the value, and for a transformer also the fields in it.
                     rendered
                         .fields
                         .push((key.clone(), output_value(source, value, fields)));
@@ -233,7 +236,7 @@ fn push_padded(line: &mut String, text: &str, width: Option<usize>) {
 
 /// Parses the text after a percent sign: an optional width, and a field or a transformer. Returns
 /// the token and its length. An error without a message means that the syntax is invalid.
-fn value(text: &str) -> Result<(Token, usize), Option<String>> {
+fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let width = match &text[..digits] {
         "" => None,
@@ -243,6 +246,8 @@ fn value(text: &str) -> Result<(Token, usize), Option<String>> {
         },
     };
 
+    // A field can be followed directly by other text, as in `%proc.nameand`. The parser of
+    // conditions is therefore used only for transformers; `plain` finds the longest field name.
     let rest = &text[digits..];
     let (operand, length) = match parse_operand(rest) {
         Some((Operand::Transformer(transformer), length)) => {

@@ -236,8 +236,9 @@ impl Bench {
         ];
         round.extend(others.map(|(name, value)| (name.to_owned(), value)));
 
-        // The kernel measures the run time of BPF programs while `_counting` exists. Only the four
-        // loads that repeat one operation are measured in this way.
+        // The kernel measures the run time of BPF programs while `_counting` exists. The empty
+        // program shows what that measuring itself costs. Only the first four loads, which repeat
+        // one operation, are measured in this way.
         let _counting = (
             aya::sys::enable_stats(aya::sys::Stats::RunTime)?,
             attach_empty_program()?,
@@ -448,7 +449,8 @@ fn print(variants: &[Variant], results: &[Vec<Round>]) {
         .for_each(|variant| print!("{:>24}", variant.name));
     println!("   Falco 0.44.1, recorded");
 
-    // The first round of the last variant provides the names of the rows.
+    // The first round of the last variant provides the names of the rows. The text before a tab
+    // only makes a name unique, and is not printed.
     let template = results.last().and_then(|rounds| rounds.first());
     for (name, _) in template.into_iter().flatten() {
         print!("{:<40}", name.rsplit('\t').next().unwrap_or_default());

@@ -264,6 +264,9 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
     // rows: the base alone as the reference, and then the base with additions.
     for (base, official) in [("official", &official[..]), ("default", &[])] {
         let mut rows = Vec::new();
+
+        // `muted` names the Sigma rules that the workload matches. They are disabled, so that only
+        // the last row includes the cost of alerts.
         for (name, has_correlations, sigma, muted) in [
             ("", false, &[][..], &[][..]),
             (" + correlations", true, &[], &[]),
@@ -319,6 +322,7 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
         let rounds: Vec<Vec<_>> = (0..ADDITIONS_ROUNDS)
             .map(round)
             .collect::<anyhow::Result<_>>()?;
+        let base_row = 0;
         for (row, (name, Rules { enabled, .. })) in rows.iter().enumerate() {
             // Stage 0 is decoding and stage 1 is detection. `evaluate` is the relative speed of
             // detection alone, and `whole` is that of both stages.
@@ -326,12 +330,12 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
                 let time = |(stages, _): &([Spent; 2], f64)| {
                     stages[first_stage..]
                         .iter()
-                        .map(|it| it.time)
+                        .map(|spent| spent.time)
                         .sum::<Duration>()
                 };
                 let mut ratios: Vec<_> = rounds
                     .iter()
-                    .map(|it| time(&it[0]).div_duration_f64(time(&it[row])))
+                    .map(|round| time(&round[base_row]).div_duration_f64(time(&round[row])))
                     .collect();
                 ratios.sort_by(f64::total_cmp);
                 ratios[ratios.len() / 2]
@@ -375,6 +379,8 @@ fn stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()
     let rounds = (0..ROUNDS)
         .map(|_| replay_stages(recording, set))
         .collect::<anyhow::Result<Vec<_>>>()?;
+
+    // Each round has the cost of both stages, and the number of events, which is always the same.
     let (_, events) = rounds[0];
     for (stage, name) in [
         "read and decode",
@@ -603,6 +609,7 @@ fn find_recording(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
 
 /// Records only the events of the workload.
 fn make_recording(path: &Path) -> anyhow::Result<()> {
+    // The shell waits in `read` until its standard input is closed.
     let mut workload = Command::new("sh")
         .args(["-c", &format!("read go; {WORKLOAD}")])
         .stdin(Stdio::piped())
@@ -617,6 +624,8 @@ fn make_recording(path: &Path) -> anyhow::Result<()> {
         paths: load(Vec::new())?.rules.literal_paths(),
         bytes_max: u64::MAX,
     };
+
+    // The recorder calls the closure again and again, and stops when it returns true.
     let summary = recorder.record(path, || {
         // The hooks are attached now. Closing the pipe starts the workload.
         drop(start_pipe.take());

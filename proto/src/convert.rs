@@ -192,6 +192,7 @@ fn domain_value(value: Option<v1::FieldValue>, depth: usize) -> FieldValue {
 mod tests {
     use super::*;
 
+    /// Returns an alert with a field for each kind of value, and with one process.
     fn alert() -> Alert {
         Alert {
             time: Timestamp(1_700_000_000_000_000_000),

@@ -284,7 +284,7 @@ mod tests {
             "(list)",
         );
 
-        // Too many tags are reported as `output_fields`.
+        // Fields and tags are removed together, so too many tags are reported as `output_fields`.
         check(
             v1::Alert {
                 tags: vec!["tag".into(); 100_000],

@@ -41,7 +41,8 @@ impl<'a> AlertView<'a> {
         let mut fields = Vec::with_capacity(32);
         let mut tags = Vec::new();
 
-        // The numbers are the tags of the message `Alert` in the `.proto` file.
+        // The tags are those of the message `Alert` in the `.proto` file. `visit` passes the value
+        // of an integer in `number`, and any other value in `bytes`.
         visit(bytes, |tag, number, bytes| {
             match tag {
                 1 => time = number,
@@ -50,7 +51,12 @@ impl<'a> AlertView<'a> {
                 4 => source = text(bytes)?,
                 5 => hostname = text(bytes)?,
                 6 => output = text(bytes)?,
-                7 => fields.extend(Some(field(bytes)?).filter(|(name, _)| !name.is_empty())),
+                7 => {
+                    let (name, value) = field(bytes)?;
+                    if !name.is_empty() {
+                        fields.push((name, value));
+                    }
+                }
                 8 => tags.push(text(bytes)?),
                 _ => {}
             }
@@ -100,7 +106,7 @@ pub fn visit_processes(bytes: &[u8], mut each: impl FnMut([u64; 2])) {
 
 /// Reads name and value of an encoded [`v1::Field`].
 fn field(bytes: &[u8]) -> Option<(&str, ValueView<'_>)> {
-    // The name has the tag 1, and the value the tag 2.
+    // The name has the protobuf tag 1, and the value the tag 2. A missing part stays empty.
     let mut parts = [&bytes[..0]; 2];
     visit(bytes, |tag, _, bytes| {
         if let Some(part) = parts.get_mut(tag as usize - 1) {

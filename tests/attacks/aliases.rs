@@ -55,7 +55,8 @@ fn reads_through_other_paths_are_reported() {
 
     // Each step is a shell script. The steps in `ALIASES` read a sensitive file by another path and
     // must be reported; the steps in `HARMLESS` only look similar and must not.
-    let test = AttackTest::start("aliases", official, HANDLE_RULE, "first").unwrap();
+    let rule_matching = "first";
+    let test = AttackTest::start("aliases", official, HANDLE_RULE, rule_matching).unwrap();
     let alerts = test
         .run([PRELUDE].iter().chain(ALIASES).chain(HARMLESS).copied())
         .unwrap();
@@ -107,12 +108,13 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
         "- {{rule: Read, desc: d, condition: evt.is_open_read = true and fd.name = {}, output: '%fd.nameraw', priority: INFO}}",
         secret.display()
     );
-    let test = AttackTest::start(TEST, Vec::new(), &rule, "first").unwrap();
+    let rule_matching = "first";
+    let test = AttackTest::start(TEST, Vec::new(), &rule, rule_matching).unwrap();
 
-    // `take FILE` creates files until one gets the inode of `secret`, and renames it to FILE. `free
-    // FILE` removes FILE at the start of a second, because ext4 without a journal reuses a freed
-    // inode immediately only within the same second. The agent is stopped during these steps, so it
-    // sees their events only afterwards.
+    // `take FILE` creates files until one gets the inode of `secret`, and renames it to FILE.
+    // `free FILE` removes FILE at the start of a second, because ext4 without a journal reuses a
+    // freed inode immediately only within the same second. The agent is stopped during these steps,
+    // so it sees their events only afterwards.
     let script = format!(
         r#"cd {}; inode=$(stat -c %i secret); agent={}
         take() {{ for i in {{1..200}}; do : > $1$i; [ $(stat -c %i $1$i) != $inode ] || {{ mv $1$i $1; return; }}; done; false; }}

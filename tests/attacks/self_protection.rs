@@ -203,7 +203,7 @@ fn benign_accesses_trigger_no_alert() {
     };
 
     // These accesses are harmless: reads of `/proc`, signals that do not stop the agent, and system
-    // calls that do not aim at the agent.
+    // calls that do not aim at the agent: Python calls `bpf`, and reads its own memory.
     setup.shell("ps -ef > /dev/null; cat /proc/$AGENT/status /proc/$AGENT/environ /proc/$AGENT/maps > /dev/null");
     setup.shell(
         "ls -l /proc/$AGENT/fd /proc/$AGENT/task > /dev/null; kill -0 $AGENT; kill -HUP $AGENT; kill -USR1 $AGENT",
@@ -334,6 +334,9 @@ fn changes_to_files_of_the_agent_are_reported() {
 #[test]
 fn sigkill_is_reported_after_restart() {
     const TEST: &str = "sigkill_is_reported_after_restart";
+
+    // The agent records its last signal in a BPF map. Only in a BPF file system does the map
+    // outlive the agent.
     if missing_kernel_support().is_none() {
         mount_bpf_file_system();
     }
@@ -543,7 +546,8 @@ fn enforcement_denies_accesses_except_by_the_parent() {
         return;
     };
 
-    // Without BPF LSM, the agent cannot enforce anything, but must still report an access.
+    // Without BPF LSM, the agent cannot enforce anything, but must still report an access. If
+    // `TIERCEL_TEST_BPF_LSM` is set, the kernel is known to have BPF LSM, so that is a failure.
     if setup
         .agent
         .metrics()

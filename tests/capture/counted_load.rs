@@ -85,7 +85,9 @@ fn loads(scratch: &Scratch) -> [Load; 3] {
     } else {
         [100_000, 300, 2_000]
     };
-    // Each program exits, which is one more event.
+
+    // `bulk` counts the opens, and `rare` all other events. The exit of the program itself is one
+    // rare event.
     [
         Load {
             name: "opens",
@@ -129,6 +131,8 @@ fn run(load: Load, agent: &Agent, scope: &Scope, scratch: &Scratch) {
         is_running(process.id(), &path).then_some(())
     })
     .unwrap();
+
+    // The program waits for a byte on its input, so the events of its start are not counted.
     let before = EventCounts::settled(agent).unwrap();
     let started = Instant::now();
     process.stdin.take().unwrap().write_all(b"!").unwrap();
@@ -140,6 +144,8 @@ fn run(load: Load, agent: &Agent, scope: &Scope, scratch: &Scratch) {
         "{name}: {count} in {took:?}, {} ns each; {counts:?}",
         took.as_nanos() / u128::from(count)
     );
+
+    // The load must cause `bulk` opens, and `rare` other events.
     assert_eq!(
         counts.captured_rare + counts.captured_bulk,
         rare + bulk,

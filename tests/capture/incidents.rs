@@ -124,7 +124,8 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
     });
     alerts.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
 
-    // Each login must be one incident, shown as [address, findings, alerts].
+    // Each login must be one incident, whose name ends with `from ADDRESS`. An incident is shown as
+    // [address, number of findings, number of alerts].
     let describe = |incident: &Value| {
         let (_, origin) = incident["name"]
             .as_str()

@@ -163,6 +163,8 @@ impl Setup<'_> {
         self.cluster.node_mut(0).kill().unwrap();
         let first_event = self.events + 1;
         self.send_events(PENDING);
+
+        // One case kills the agent, so that the damage also meets a spool without a clean shutdown.
         match damage {
             Damage::FlippedBit => self.agent.kill().unwrap(),
             Damage::Truncated
@@ -227,6 +229,8 @@ impl Setup<'_> {
             reported, expected_reported,
             "{damage:?}: missing {missing:?}"
         );
+
+        // The cluster counts the same drops. `self.reported` is their sum over all damages so far.
         let counters = self.cluster.get(0, "/api/v1/counters").unwrap();
         let dropped: u64 = counters["dropped"]
             .as_object()
@@ -264,6 +268,7 @@ impl Setup<'_> {
         self.events += count;
     }
 
+    /// Damages the files of the spool, or fills its disk. The agent must not be running.
     fn damage_spool(&self, damage: Damage) {
         let segments = segments(&self.spool);
         let (oldest, newest) = (segments.first().unwrap(), segments.last().unwrap());

@@ -224,6 +224,8 @@ fn check_sums(cluster: &Cluster, agent: &Agent) {
         "the agent reports the kill once"
     );
     let counted = accepted - 1;
+
+    // The events are numbered from 1. `seen` maps each number to how often it is in the history.
     let seen = seen(&history);
     let twice: Vec<_> = seen.iter().filter(|(_, times)| **times > 1).collect();
     assert!(twice.is_empty(), "counted more than once: {twice:?}");

@@ -155,7 +155,8 @@ fn wait_for_sums(storm: &mut Daemon) -> Counters {
     sums.unwrap_or_else(|| panic!("the agent printed no counters{}", storm.log_tail()))
 }
 
-/// Checks that a member, including the restarted one, has each alert exactly once.
+/// Checks that the member at `position` has each alert exactly once. `sums` are the final counters
+/// of the simulated agent, which has numbered its alerts from 1 to `sums.alerts`.
 fn check_node(cluster: &Cluster, position: usize, sums: &Counters) {
     let counters = wait_for("a member to catch up", SETTLE_LIMIT, || {
         let counters = cluster.get(position, "/api/v1/counters").ok()?;
@@ -209,7 +210,8 @@ fn number(alert: &Value) -> Option<u64> {
         .ok()
 }
 
-/// Checks that repeated deliveries are marked as possible duplicates.
+/// Waits until all notifications are delivered, and checks that repeated deliveries are marked as
+/// possible duplicates.
 fn check_deliveries(cluster: &Cluster, leader: usize, receiver: &WebhookReceiver) {
     wait_for("all notifications to be delivered", SETTLE_LIMIT, || {
         let counters = cluster.get(leader, "/api/v1/counters").ok()?;

@@ -83,7 +83,8 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
         .write("rules.yaml", &RULES.replace("NOTICE", "WARNING"))
         .unwrap();
 
-    // Until that heartbeat arrives, trigger critical alerts; each must reach the webhook.
+    // Until that heartbeat arrives, trigger critical alerts; each must reach the webhook. The new
+    // digest is the one that the agent's page `/rules` contains now, but did not contain before.
     let mut delays = Vec::new();
     let heartbeat = wait_for("the next heartbeat", LIMIT, || {
         delays.push(delay_of_critical_alert(delays.len(), &receiver));

@@ -45,7 +45,7 @@ impl Members {
         }
     }
 
-    fn post(&self, member: usize, numbers: Range<usize>, bytes: usize) {
+    fn post_alerts(&self, member: usize, numbers: Range<usize>, bytes: usize) {
         for number in numbers {
             let fields = json!({"number": number, "evt.time": "x".repeat(bytes)});
             let alert = json!({"rule": "Test", "priority": "Notice", "output": "test", "output_fields": fields});
@@ -132,7 +132,7 @@ fn damaged_segment_is_found_without_a_search_and_copied_again() {
         |_| json!({"cluster": {"checksum_interval": "1s"}}),
     );
     let padding_bytes = 10;
-    members.post(0, 0..50, padding_bytes);
+    members.post_alerts(0, 0..50, padding_bytes);
 
     // Damage the 50 alerts on one member after the other. No search runs before the repair, so only
     // the periodic checksums can find the damage.
@@ -176,7 +176,7 @@ fn follower_whose_history_stalls_for_a_minute_says_so_and_loses_nothing() {
 
     // These 200 large alerts are more than the queue of the stopped thread holds.
     let padding_bytes = 200_000;
-    members.post(leader, 0..200, padding_bytes);
+    members.post_alerts(leader, 0..200, padding_bytes);
     std::thread::sleep(Duration::from_secs(60).saturating_sub(since.elapsed()));
 
     // A search on the follower finds nothing, and says why.
@@ -204,7 +204,7 @@ fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
 
     // The first backup is written ten seconds after the start, so it contains these 20 alerts.
     let padding_bytes = 10;
-    members.post(0, 0..20, padding_bytes);
+    members.post_alerts(0, 0..20, padding_bytes);
     let is_backup = |path: &std::path::PathBuf| path.extension().is_some_and(|it| it == "backup");
     let files = || {
         fs::read_dir(members.scratch.join("backups"))
@@ -266,7 +266,7 @@ fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
         "{output:?}"
     );
     node.restart().unwrap();
-    members.post(0, 20..25, padding_bytes);
+    members.post_alerts(0, 20..25, padding_bytes);
     members.wait_for_all(0, 25);
 }
 
@@ -274,7 +274,7 @@ fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
 fn backup_of_a_history_with_a_gap_says_so() {
     let backup = |scratch: &Scratch| json!({"backup": {"directory": scratch.join("backups"), "include_history": true}});
     let members = Members::start("history-backup-gap", 1, backup);
-    members.post(0, 0..20, 10);
+    members.post_alerts(0, 0..20, 10);
     members.damage(0);
     let doctor = || {
         members

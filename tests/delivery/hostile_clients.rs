@@ -356,6 +356,8 @@ struct Aggregator {
 }
 
 impl Aggregator {
+    /// Starts a cluster of one member that also serves the API over plain HTTP, and waits until it
+    /// has created the user `admin` from the password file.
     fn start(name: &str) -> Self {
         let scratch = Scratch::new(name).unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -482,7 +484,8 @@ fn api_withstands_hostile_clients() {
             http2.begin_streams(100, &downloads),
         );
 
-        victim.withstand("full header tables", http2.fill_header_tables(120));
+        let connections = 120;
+        victim.withstand("full header tables", http2.fill_header_tables(connections));
 
         let http1 = Target::with_tls(address, &aggregator.anonymous, "http/1.1");
         let body_bytes_max = 256 << 10;
@@ -603,8 +606,9 @@ fn agent_withstands_hostile_clients() {
     };
     let victim = Victim::new(agent.daemon().pid(), &runtime, &check_service);
 
-    // Attack the status server, the audit webhook and the gRPC output. The numbers are the sizes of
-    // the request bodies or messages in bytes.
+    // Attack the status server, the audit webhook and the gRPC output. `withstand_http` takes a
+    // path to post to, the size of the request bodies in bytes, and a path to download.
+    // `withstand_grpc` takes a method and the size of its messages.
     victim.withstand_http(
         &Target::plain(agent.status()),
         "/healthz",

@@ -155,6 +155,8 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     thieves
         .iter()
         .for_each(|thief| wait_for_state(thief, REFUSED));
+
+    // The real node tries to join again by itself, but its token predates the revocation.
     wait_for_state(&node, "this token is not known to be newer");
     fleet.expect("tiercelctl agents list", "stopped");
     fleet.expect(

@@ -142,7 +142,7 @@ impl Fleet {
     }
 }
 
-fn alerts(agent: &Agent, rule: &str) -> usize {
+fn count_alerts(agent: &Agent, rule: &str) -> usize {
     agent
         .alerts()
         .iter()
@@ -153,10 +153,10 @@ fn alerts(agent: &Agent, rule: &str) -> usize {
 /// Runs `env RULE` until the agent detects it.
 #[track_caller]
 fn detect(agent: &Agent, rule: &str, scope: &Scope) {
-    let before = alerts(agent, rule);
+    let before = count_alerts(agent, rule);
     let is_detected = || {
         scope.command(Path::new("env")).arg(rule).output().unwrap();
-        (alerts(agent, rule) > before).then_some(())
+        (count_alerts(agent, rule) > before).then_some(())
     };
     assert!(
         wait_for(rule, LIMIT, is_detected).is_ok(),
@@ -180,6 +180,9 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
     // prints a rule. Versions are always listed for the agents `canary`, `web` and `gpu`.
     fleet.run("rule First > rules/a.yaml; tiercelctl rules push rules --trial 0s");
     fleet.run("rule Gpu | tiercelctl rules push - --selector pool=gpu --trial 0s");
+
+    // Each agent connects to another member, and has these labels. `detect` triggers a rule until
+    // the agent reports it.
     let canary = fleet.agent("canary", 0, json!({"canary": true}), &scope);
     let mut web = fleet.agent("web", 1, json!({}), &scope);
     let gpu = fleet.agent("gpu", 2, json!({"canary": true, "pool": "gpu"}), &scope);
@@ -225,7 +228,7 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
     // The canary is back at version 1.
     fleet.wait_for_versions([1, 1, 2]);
     detect(&canary, "First", &scope);
-    let alerts_at_withdrawal = alerts(&canary, "Every open");
+    let alerts_at_withdrawal = count_alerts(&canary, "Every open");
 
     // The good version 4 reaches all agents. `gpu` gets it because version 2, the bundle of the GPU
     // pool, is rolled back.
@@ -238,7 +241,7 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
 
     // Only the canary ever ran the bad rule, and it has had no such alert since the withdrawal.
     assert_eq!(
-        [&canary, &web, &gpu].map(|agent| alerts(agent, "Every open")),
+        [&canary, &web, &gpu].map(|agent| count_alerts(agent, "Every open")),
         [alerts_at_withdrawal, 0, 0]
     );
     assert_eq!(
@@ -250,6 +253,7 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
     );
 
     // After the trial, an agent keeps version 4 even if it restarts while the cluster is down.
+    // The `remark` of a bundle says what its rollout waits for, and is empty after the trial.
     let has_passed = || {
         fleet
             .cluster
@@ -404,6 +408,7 @@ fn artifact_of_falcoctl_is_pulled_from_a_registry() {
     let fleet = Fleet::start("bundle-registry", 1);
 
     // A Python file server at `files` hands out the token, and serves the redirected downloads.
+    // With the authentication method `silly`, the registry accepts any token.
     let [registry, files] = [(); 2].map(|()| free_address().unwrap());
     let [storage, config] =
         ["storage", "registry.yaml"].map(|name| fleet.scratch.join(name).display().to_string());
@@ -494,7 +499,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     let scope = Scope::create("pull").unwrap();
     let fleet = Fleet::start("pull", 1);
 
-    // The registry requires the password of the user `ann`.
+    // The registry requires the password of the user `ann`. Perl writes its bcrypt hash to `users`.
     let address = free_address().unwrap();
     let [storage, users, config] =
         ["storage", "users", "registry.yaml"].map(|name| fleet.scratch.join(name));
@@ -573,7 +578,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     };
 
     // The pulled rules work together with a local rule, and the switches and `append_output` apply
-    // to them. The agent reports no problem.
+    // to them. The switches disable both rules about sensitive files by their tag T1555, and enable
+    // one of them again. The agent reports no problem.
     let registry = start_registry();
     upload("");
     let mut agent = start_agent("first", vec![fleet.scratch.join("local.yaml")]);
@@ -628,10 +634,10 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     );
 
     // An agent without a copy uses the built-in rules.
-    let mut new = start_agent("second", Vec::new());
-    wait_for_state(&new, "the built-in rules are active: failed to pull");
+    let mut second = start_agent("second", Vec::new());
+    wait_for_state(&second, "the built-in rules are active: failed to pull");
     assert!(
-        get(new.status(), "/rules")
+        get(second.status(), "/rules")
             .unwrap()
             .1
             .contains("Sensitive file read by unexpected program")
@@ -651,13 +657,13 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     // When the registry returns, the agent `second` pulls the rules. It reports the missing file,
     // rule and tag that its settings name, even after a restart.
     let _registry = start_registry();
-    detect(&new, "Newer", &scope);
-    wait_for_state(&new, "no artifact contains absent.yaml");
-    new.terminate().unwrap();
-    new.restart().unwrap();
-    wait_for_state(&new, "no artifact contains absent.yaml");
+    detect(&second, "Newer", &scope);
+    wait_for_state(&second, "no artifact contains absent.yaml");
+    second.terminate().unwrap();
+    second.restart().unwrap();
+    wait_for_state(&second, "no artifact contains absent.yaml");
     wait_for_state(
-        &new,
+        &second,
         "no rule is named `Absent`, a switch has no effect: no rule has the tag `absent`",
     );
 }
@@ -722,7 +728,7 @@ fn agent_detects_and_spools_before_it_has_joined() {
         )
     };
     wait_for("the spooled alerts", LIMIT, || {
-        stored().filter(|stored| *stored == alerts(&agent, "Local"))
+        stored().filter(|stored| *stored == count_alerts(&agent, "Local"))
     })
     .unwrap();
 }

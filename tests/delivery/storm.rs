@@ -191,8 +191,10 @@ fn storm() -> StaticProgram {
 }
 
 /// Returns a program that makes a thousand execs, each with another number, and privileged system
-/// calls in between.
+/// calls in between. `program.text`, `list` and `bytes` add data to the program and return its
+/// address.
 fn victim(scratch: &Scratch) -> StaticProgram {
+    // `marked` is the executed program, which exits at once.
     let marked = scratch.join("marked");
     StaticProgram::default().write(&marked).unwrap();
     let mut program = StaticProgram::default();
@@ -200,10 +202,11 @@ fn victim(scratch: &Scratch) -> StaticProgram {
         program.text(marked.to_str().unwrap()),
         program.text("/no/such/place"),
     );
-    let (environment, millisecond) = (
-        program.list(&[]),
-        program.bytes(&[[0; 8], 1_000_000_u64.to_le_bytes()].concat()),
-    );
+    let environment = program.list(&[]);
+
+    // This is a `struct timespec`, which has seconds and nanoseconds.
+    let millisecond = program.bytes(&[[0; 8], 1_000_000_u64.to_le_bytes()].concat());
+
     program.wait_for_start();
     for round in 0..ROUNDS {
         // These calls fail, but each is an alert. The first is PTRACE_ATTACH to a missing process.

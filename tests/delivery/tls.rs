@@ -51,7 +51,8 @@ impl Setup {
         self.cluster.ingest_addresses()[0]
     }
 
-    /// Issues a certificate with any CA and validity.
+    /// Issues a certificate with any CA and validity, and saves it in `directory`. The returned
+    /// files still trust the CA of the cluster, so that only the aggregator can reject the peer.
     fn forge(
         &self,
         ca: &Ca,
@@ -122,7 +123,7 @@ fn client(files: TlsFiles, role: Role) -> ClientTls {
     ClientTls::new(&Credentials::load(files, role).unwrap())
 }
 
-/// Sends one alert and waits for its ack.
+/// Sends one alert as the first item of an arbitrary spool, and waits for its ack.
 pub(super) async fn send_alert(client: &ClientTls, address: SocketAddr) -> anyhow::Result<v1::Ack> {
     let channel = client
         .connect(&address.to_string(), Some("localhost"))

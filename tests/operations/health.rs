@@ -56,6 +56,8 @@ fn answer(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
         .map_while(Result::ok)
         .take_while(|line| !line.is_empty())
         .collect();
+
+    // The first line reads `POST /PATH HTTP/1.1`.
     let path = head.first()?.split([' ', '/']).nth(2)?;
     let content_length: usize = head
         .iter()
@@ -138,6 +140,7 @@ fn check(
         "{receiver:?}"
     );
 
+    // A warning starts with the name of its component. Only the state `ok` needs none.
     let warnings = list("/api/v1/cluster/doctor", "warnings")?;
     let warning = warnings
         .iter()
@@ -259,6 +262,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     states.push((follower, "config".to_owned(), "degraded", "missing key"));
     states.push((leader, "backups".to_owned(), "failed", "failed to create"));
     expect(&cluster, &states);
+
+    // The finding of rule A lists each of the faulty `notify-` receivers as undelivered.
     let findings = cluster.get(follower, "/api/v1/findings?rule=A").unwrap();
     assert_eq!(
         findings["findings"][0]["undelivered"]

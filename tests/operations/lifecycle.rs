@@ -41,8 +41,8 @@ fn no_alert_is_lost_during_the_life_cycle() {
         "{text}\n{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    let sums = text
+    let summary_start = text
         .find("audit events")
         .expect("the script prints a summary");
-    println!("{}", text[sums..].trim_end());
+    println!("{}", text[summary_start..].trim_end());
 }

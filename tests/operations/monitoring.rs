@@ -255,6 +255,8 @@ fn start_cluster(
     Cluster::start_on(&hosts, &scratch.join("cluster"), pki, &setup, &settings).unwrap()
 }
 
+/// Starts a Prometheus that scrapes the cluster and the agent every second, and evaluates our
+/// alerting rules. The targets get the labels that they would have in Kubernetes.
 fn start_prometheus(
     scratch: &Scratch,
     listen: SocketAddr,
@@ -403,7 +405,8 @@ fn sum_of_events_is_right_whichever_members_are_scraped() {
         .map(|name| metric_sum(&pages, name))
     };
 
-    // The follower `first` is scraped first, and stays the only exporter.
+    // The follower `first` is scraped first, so it exports the counters. It stays the only exporter
+    // when the other members are scraped too.
     let leader = cluster.leader().unwrap();
     let [first, second] = [1, 2].map(|step| (leader + step) % 3);
     for members in [&[first][..], &[second, first], &[leader, second, first]] {

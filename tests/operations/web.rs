@@ -132,8 +132,11 @@ fn analyst_finds_the_attacks_of_a_day_in_a_browser() {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    let days = String::from_utf8(output.stdout).unwrap();
-    run(browser_tests("day", &cluster, &pki).env("TIERCEL_DAY", days.lines().next().unwrap()));
+
+    // The output has one line of JSON for each day, which names the attacked hosts.
+    let summaries = String::from_utf8(output.stdout).unwrap();
+    let first_day = summaries.lines().next().unwrap();
+    run(browser_tests("day", &cluster, &pki).env("TIERCEL_DAY", first_day));
 }
 
 /// Starts three members and an agent for `tests/browser/pages.test.ts`, which has the assertions.

@@ -238,7 +238,8 @@ fn imports(source: &Path) -> Vec<Import> {
             for (path, name) in flatten(tree.as_str()) {
                 let to = absolute(&from, &path);
 
-                // Skip imports from other crates.
+                // Skip imports from other crates. `to` treats every path as relative to `from`, so
+                // the first name of a path within this crate is a child module, `crate` or `super`.
                 let starts_at_child = is_module(&to[..to.len().min(from.len() + 1)]);
                 let starts_at_ancestor = ["crate", "super"].contains(&path[0]);
                 if !starts_at_child && !starts_at_ancestor {
@@ -258,7 +259,8 @@ fn imports(source: &Path) -> Vec<Import> {
         }
     }
 
-    // Follow the re-exports to the definition, and then shorten the path to its module.
+    // Follow the re-exports to the definition: while a prefix of the path is an alias, replace the
+    // prefix with its origin. Then shorten the path to its module.
     for Import { to, .. } in &mut imports {
         for depth in 0.. {
             assert!(

@@ -62,6 +62,8 @@ pub(crate) fn v1() -> Vec<Endpoint> {
     all
 }
 
+/// The endpoints for alerts. Users with a scope, who may see only some alerts, can use those marked
+/// with `obeying_scope`.
 fn alerts() -> Vec<Endpoint> {
     vec![
         route(GET, "/alerts", "List alerts", Read, alerts::list)
@@ -140,6 +142,8 @@ fn findings() -> Vec<Endpoint> {
     ]
 }
 
+/// The endpoints for incidents and the queue. All are open to users with a scope, who may see only
+/// some alerts.
 fn incidents() -> Vec<Endpoint> {
     let all = [
         route(GET, "/queue", "Get queue", Read, queue::show),
@@ -176,6 +180,8 @@ fn incidents() -> Vec<Endpoint> {
     all.map(Endpoint::obeying_scope).into()
 }
 
+/// The endpoints for notifications, receivers and routing. Users with a scope, who may see only
+/// some alerts, can use those marked with `obeying_scope`.
 fn notifications() -> Vec<Endpoint> {
     vec![
         route(
@@ -241,6 +247,8 @@ fn notifications() -> Vec<Endpoint> {
     ]
 }
 
+/// The endpoints for agents and their tokens. Joining is public, because its handler checks the
+/// agent token.
 fn agents() -> Vec<Endpoint> {
     vec![
         route(GET, "/agents", "List agents", Read, agents::list),
@@ -284,6 +292,8 @@ fn agents() -> Vec<Endpoint> {
     ]
 }
 
+/// The endpoints for rules, exceptions and rule bundles. Each has a method, a path, a summary, the
+/// required permission and a handler.
 fn rules() -> Vec<Endpoint> {
     vec![
         route(GET, "/rules", "List rules", Read, rules::list),
@@ -355,6 +365,8 @@ fn rules() -> Vec<Endpoint> {
     ]
 }
 
+/// The endpoints for the status, configuration and members of the cluster. Users with a scope, who
+/// may see only some alerts, can use those marked with `obeying_scope`.
 fn cluster() -> Vec<Endpoint> {
     vec![
         route(GET, "/status", "Get status", Read, status::status).obeying_scope(),
@@ -476,6 +488,8 @@ fn cluster() -> Vec<Endpoint> {
     ]
 }
 
+/// The endpoints for logging in and out. Users with a scope, who may see only some alerts, can use
+/// those marked with `obeying_scope`.
 fn session() -> Vec<Endpoint> {
     vec![
         route(GET, "/session", "Get session", Read, session::show).obeying_scope(),
@@ -521,6 +535,8 @@ fn session() -> Vec<Endpoint> {
     ]
 }
 
+/// The endpoints for users, their tokens and their saved views. Users with a scope, who may see
+/// only some alerts, can use those marked with `obeying_scope`.
 fn users() -> Vec<Endpoint> {
     vec![
         route(GET, "/users", "List users", ManageUsers, users::list),

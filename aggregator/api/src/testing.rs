@@ -50,7 +50,7 @@ impl FakeCluster {
         })
     }
 
-    /// Adds the alerts of [`records`] to the state.
+    /// Adds the alerts of [`records`] to the state, as one batch from the spool of agent `web-1`.
     pub fn admit(&self, count: u64) {
         let AlertId {
             spool,

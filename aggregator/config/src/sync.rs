@@ -40,6 +40,7 @@ pub fn start(
     file: &Path,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
+    // SIGHUP requests a reload. Each task needs its own listener for it.
     let hangup = || signal(SignalKind::hangup()).context("failed to listen for SIGHUP");
     let watcher = FileWatcher {
         cluster: cluster.clone(),
@@ -51,7 +52,7 @@ pub fn start(
         unsubmitted: Some(config.shared.clone()),
     };
 
-    report(cluster, current);
+    report_health(cluster, current);
     tokio::spawn(follow_versions(
         cluster.clone(),
         current.clone(),
@@ -81,12 +82,12 @@ async fn follow_versions(
             () = stop.cancelled() => return,
         };
         use_version(&cluster, &current, is_reload).await;
-        report(&cluster, &current);
+        report_health(&cluster, &current);
     }
 }
 
 /// Reports the health of the configuration of this node.
-fn report(cluster: &Cluster, current: &CurrentConfig) {
+fn report_health(cluster: &Cluster, current: &CurrentConfig) {
     let is_outdated = cluster.read(|state| state.config().is_outdated(cluster.node()));
 
     // The lock is held until the health is set, because both tasks call this function.
@@ -196,11 +197,12 @@ impl FileWatcher {
                 () = stop.cancelled() => return,
             };
             self.check(is_reload).await;
-            report(&self.cluster, &self.current);
+            report_health(&self.cluster, &self.current);
         }
     }
 
-    /// Reads the file, and submits its shared sections if they are new.
+    /// Reads the file, and submits its shared sections if they are new. `is_reload` says that
+    /// SIGHUP has caused this check.
     async fn check(&mut self, is_reload: bool) {
         match tokio::fs::read_to_string(&self.file).await {
             Ok(text) if text == self.text => {}
@@ -223,8 +225,10 @@ impl FileWatcher {
             }
         }
 
+        // Parsing a valid text sets `unsubmitted`. After a failed submission it is put back, so
+        // that the next check retries.
         if !self.is_parsed {
-            self.read().await;
+            self.parse().await;
         }
         if let Some(config) = self.unsubmitted.take()
             && !self.submit(&config).await
@@ -235,7 +239,7 @@ impl FileWatcher {
 
     /// Parses the changed text. An invalid text is parsed again at each check, because the error
     /// may be a missing file that appears later.
-    async fn read(&mut self) {
+    async fn parse(&mut self) {
         let file = self.file.clone();
         let text = self.text.clone();
         let read =
@@ -277,6 +281,8 @@ impl FileWatcher {
     async fn submit(&self, config: &SharedConfig) -> bool {
         let node = self.cluster.node();
         let digest = config.digest();
+
+        // The cluster stores the digest of the file that each member has last submitted.
         let (has_version, is_known) = self.cluster.read(|state| {
             let versions = state.config();
             (

@@ -737,7 +737,7 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
     for (parent, key) in keys {
         // Replaces the key or, with `None`, removes it. Returns the place of the marker `WRONG` and
         // the errors. The marker becomes a nested list, which is the wrong type for every key.
-        let with = |key_and_value: Option<(&str, Value)>| {
+        let parse_with = |key_and_value: Option<(&str, Value)>| {
             let mut changed = example.clone();
             let entries = changed
                 .pointer_mut(&parent)
@@ -764,16 +764,16 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
         };
 
         // A missing key may be fine, but each error about it must name the file.
+        let (_, errors_without_key) = parse_with(None);
         problems.extend(
-            with(None)
-                .1
+            errors_without_key
                 .into_iter()
                 .filter(|error| !error.starts_with("aggregator.yaml:")),
         );
 
         // A wrong type and a misspelt key must each be reported in their line.
         for name in [key.clone(), format!("{key}x")] {
-            let (place, errors) = with(Some((&name, json!("WRONG"))));
+            let (place, errors) = parse_with(Some((&name, json!("WRONG"))));
             if !errors.iter().any(|error| error.starts_with(&place)) {
                 problems.push(format!(
                     "{parent}/{name}: expected {place}, found {errors:?}"

@@ -62,7 +62,7 @@ pub(super) fn time_intervals(
 }
 
 /// Returns the time intervals that a route names, and reports unknown names.
-pub(super) fn find(
+pub(super) fn find_intervals(
     names: &[Located<String>],
     intervals: &[Arc<TimeInterval>],
     document: &mut Document,
@@ -82,6 +82,8 @@ pub(super) fn find(
     found
 }
 
+/// Parses one period of a time interval. The text in each call of `ranges` says what was expected,
+/// for the error message about an invalid value.
 fn period(raw: RawPeriod, document: &mut Document) -> Period {
     Period {
         times: raw

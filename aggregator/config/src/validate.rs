@@ -24,7 +24,7 @@ use crate::raw::{
     RawInhibitRule, RawListen, RawMember, RawNoQuorum, RawOidc, RawOidcRole, RawRateLimit,
     RawRoute, RawSharedConfig, RawToken, RawWatchdog,
 };
-use crate::time_intervals::{find, time_intervals};
+use crate::time_intervals::{find_intervals, time_intervals};
 use crate::{
     ApiProxy, ApiSettings, ApiToken, BackupRetention, Cluster, Config, HttpInputTls, Listen,
     NoQuorum, OidcRole, OidcSettings, Schedule, SharedConfig, TlsFiles, Watchdog,
@@ -38,7 +38,7 @@ const SHORTEST: TimeSpan = TimeSpan(Duration::from_millis(1));
 /// Limit for windows and intervals. It bounds memory, because findings are kept for twice as long
 /// as their window or interval.
 const LONGEST: TimeSpan = seconds(24 * 3600);
-const WINDOWS: RangeInclusive<TimeSpan> = SHORTEST..=LONGEST;
+const WINDOW_RANGE: RangeInclusive<TimeSpan> = SHORTEST..=LONGEST;
 
 /// The defaults of heartbeat and election timeout are long, because an unnecessary election costs
 /// more than a late one: a slow fsync or a busy machine must not cause one.
@@ -94,6 +94,7 @@ const NO_QUORUM_AFTER_DEFAULT: TimeSpan = seconds(90);
 pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Document) -> Config {
     check_node_id(raw.node.id.as_ref(), &raw.cluster, document);
 
+    // The token with which agents join is loaded like an API token, but its role is never used.
     let agent_token_file = raw.agent_ca.as_ref().and_then(|ca| ca.token_file.clone());
     let agent_token = agent_token_file.map(|token_file| ApiToken {
         name: "agent_ca.token_file".to_owned(),
@@ -140,6 +141,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
             key: ca.key_file,
         }),
         notes: raw.notes,
+        // The caller fills in the text of the file.
         text: String::new(),
         shared: Arc::new(shared),
         keys: document.part::<RawConfig>().keys,
@@ -272,6 +274,8 @@ fn listen(raw: RawListen, document: &mut Document) -> Listen {
         if !address.value.ends_with(":0") && listeners.count() > 1 {
             document.error(&address, "another listener has the same address");
         }
+
+        // This reports an address that is not host:port. Its result is not needed.
         self::address(address, document);
     }
 
@@ -306,6 +310,7 @@ fn templated_fields(
     fields
 }
 
+/// Checks the section `cluster`, and fills in its defaults. Errors are reported to `document`.
 fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
     let TimeSpan(interval) = document.in_range(
         raw.heartbeat_interval,
@@ -365,14 +370,14 @@ fn policy(dedup: RawDedup, limit: RawRateLimit, document: &mut Document) -> Poli
     Policy {
         dedup_window_ms: milliseconds(document.in_range(
             dedup.window,
-            WINDOWS,
+            WINDOW_RANGE,
             DEDUP_WINDOW_DEFAULT,
         )),
         rule_rate_per_minute: document.in_range(limit.per_minute, 1.., RATE_LIMIT_DEFAULT),
         rule_burst: document.in_range(limit.burst, 1.., RATE_LIMIT_DEFAULT),
         summary_interval_ms: milliseconds(document.in_range(
             limit.summary_interval,
-            WINDOWS,
+            WINDOW_RANGE,
             SUMMARY_INTERVAL_DEFAULT,
         )),
     }
@@ -480,8 +485,8 @@ fn route(
             Some(names) => Some(labels(&names, document)),
         },
         wait: document.in_range(raw.group_wait, ..=LONGEST, parent.wait),
-        interval: document.in_range(raw.group_interval, WINDOWS, parent.interval),
-        repeat: document.in_range(raw.repeat_interval, WINDOWS, parent.repeat),
+        interval: document.in_range(raw.group_interval, WINDOW_RANGE, parent.interval),
+        repeat: document.in_range(raw.repeat_interval, WINDOW_RANGE, parent.repeat),
         incidents: raw.incidents.or(parent.incidents),
     };
 
@@ -496,12 +501,12 @@ fn route(
         condition: raw
             .condition
             .and_then(|text| condition(&text, &definitions.lists, document)),
-        active_time_intervals: find(
+        active_time_intervals: find_intervals(
             &raw.active_time_intervals,
             &definitions.time_intervals,
             document,
         ),
-        mute_time_intervals: find(
+        mute_time_intervals: find_intervals(
             &raw.mute_time_intervals,
             &definitions.time_intervals,
             document,
@@ -512,6 +517,7 @@ fn route(
             interval_ms: milliseconds(own.interval),
             repeat_interval_ms: milliseconds(own.repeat),
         }),
+        // By default, receivers that people read get one thread for each incident.
         incidents: own
             .incidents
             .unwrap_or_else(|| definitions.receivers.receivers.is_for_people(&own.receiver)),
@@ -593,7 +599,7 @@ fn inhibit_rule(raw: RawInhibitRule, document: &mut Document) -> InhibitRule {
         equal_if_missing: raw.equal_if_missing,
         for_ms: milliseconds(document.in_range(
             raw.resolve_timeout,
-            WINDOWS,
+            WINDOW_RANGE,
             RESOLVE_TIMEOUT_DEFAULT,
         )),
     }
@@ -735,6 +741,7 @@ fn client_role(raw: RawClientRole) -> ClientRole {
     }
 }
 
+/// Checks the settings for single sign-on, and fills in their defaults.
 fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
     // Only TLS proves that the keys for ID tokens come from the provider.
     let issuer_url = raw.issuer_url.value.parse();
@@ -780,6 +787,8 @@ fn oidc_role(raw: RawOidcRole, document: &mut Document) -> OidcRole {
     }
 }
 
+/// Parses the addresses of the trusted proxies, and checks that `user_header` is not set without
+/// any.
 fn api_proxy(raw: RawApiProxy, document: &mut Document) -> ApiProxy {
     let RawApiProxy {
         addresses: texts,

@@ -42,7 +42,7 @@ fn main() {
         numbers.next().unwrap_or(REPETITIONS),
     );
 
-    // The retention is large enough to keep all alerts.
+    // The retention is large enough to keep all alerts: 250 bytes for each, and at least 1 GiB.
     let directory = tempfile::tempdir().expect("a temporary directory");
     let retention = Retention {
         age_max: Duration::MAX,
@@ -67,10 +67,12 @@ fn main() {
             .collect();
         history.record(first + 1, records);
         let began_at = Instant::now();
-        writer.catch_up(false);
+        let must_flush = false;
+        writer.catch_up(must_flush);
         writing += began_at.elapsed();
     }
-    writer.catch_up(true);
+    let must_flush = true;
+    writer.catch_up(must_flush);
 
     let totals = history.stats().totals;
     let micros = writing.as_secs_f64() * 1e6 / alerts as f64;
@@ -144,8 +146,10 @@ fn main() {
             history.query(query).expect("a readable history");
         });
         measure("histogram", &|query| {
+            let steps_max = 180;
+            let with_baseline = true;
             history
-                .histogram(query, until, 180, true)
+                .histogram(query, until, steps_max, with_baseline)
                 .expect("a readable history");
         });
         measure("facets", &|query| {
@@ -171,16 +175,16 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
             .random_range(0..count)
             .min(random.random_range(0..count))
     };
-    let (rule, host, user, tool, item) = (
-        choose(40),
-        choose(200),
-        choose(50),
-        choose(30),
-        choose(20_000),
-    );
+    let rule = choose(40);
+    let host = choose(200);
+    let user = choose(50);
+    let tool = choose(30);
+    let item = choose(20_000);
 
     // The rules have the priorities from error to informational.
     let priority = Priority::ALL[3 + rule % 4];
+
+    // The factors and divisors are arbitrary. They only set how many different values a field has.
     let command = format!(
         "tool-{tool} --user user-{user} --input /var/log/app-{}.log item-{item}",
         item % 900

@@ -116,11 +116,12 @@ impl Filter {
             .iter()
             .map(|field| part.search_column(field, &self.findings))
             .collect();
-        let (groups, examples) = group(&columns, &rows);
-        let matches = condition.matches(examples.len(), |alert, field| {
-            columns[field].value(examples[alert])
+        let (groups, example_rows) = group(&columns, &rows);
+        let matches = condition.matches(example_rows.len(), |group, field| {
+            columns[field].value(example_rows[group])
         });
 
+        // `groups` has the group of each row, in the order of `rows`.
         let mut groups = groups.into_iter();
         rows.retain(|_| groups.next().is_some_and(|group| matches[group as usize]));
         rows

@@ -300,9 +300,13 @@ fn copy(
         segments.insert(blocks, &[])?;
         progress();
     }
-    segments.trim(SystemTime::now().into(), 0)?;
 
-    // An empty span at `latest` makes the alerts after the last block a gap too.
+    // The retention applies to the copy too. No other files count towards its size.
+    let other_bytes = 0;
+    segments.trim(SystemTime::now().into(), other_bytes)?;
+
+    // Gaps are found only between spans. An empty span at `latest` therefore makes the alerts after
+    // the last block a gap too.
     let blocks = segments.blocks();
     let is_behind = blocks
         .last()

@@ -39,6 +39,7 @@ pub(crate) struct Row {
 }
 
 impl Row {
+    /// Converts an accepted alert. `offset` is its index among the alerts of the log entry.
     pub(crate) fn new(log_index: u64, offset: u32, record: Record) -> Self {
         let Record {
             id: alert_id,

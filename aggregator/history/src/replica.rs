@@ -200,6 +200,8 @@ impl<M: Members> Replica<M> {
                 .ask::<Option<Digest>>(node, Request::Digest(own.span))
                 .await;
             match response {
+                // Only the first difference is reported. A member that lacks alerts of the span
+                // sends no digest.
                 Ok(Some(other)) if Some(other) != own.digest && check.difference.is_none() => {
                     let alerts = Span::describe(&[own.span]).unwrap_or_default();
                     let difference = format!(
@@ -355,7 +357,8 @@ fn verify_next(store: &Store, after: ArchiveCursor) -> Result<Option<Verified>, 
     block.read(|reader| reader.verify())?;
 
     // If the retention has removed alerts of the block, only its newest alert is compared. Each
-    // member that has removed none must have that alert too.
+    // member that has removed none must have that alert too. A span excludes its start, so it
+    // begins one number earlier.
     let span = match block.summary.ends {
         Some((_, newest)) if !block.is_complete() => Span {
             after: ArchiveCursor {
@@ -412,6 +415,8 @@ impl PageBuilder {
                         rows.push(row);
                         count += 1;
                         bytes += entry.size;
+
+                        // Ending the span here excludes all later alerts and blocks.
                         if count >= self.alerts_max || bytes >= bytes_max {
                             self.span.through = entry.cursor;
                         }
@@ -420,7 +425,8 @@ impl PageBuilder {
                 reader.alerts(&rows)
             })?;
 
-            // The block is now marked as damaged, so the next attempt treats it as a gap.
+            // `None` means that `read` has marked the block as damaged, so the next attempt treats
+            // it as a gap.
             let damaged = || HistoryError::Unavailable {
                 reason: "a block of the history is damaged".to_owned(),
             };

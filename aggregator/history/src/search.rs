@@ -181,7 +181,8 @@ impl Store {
             .map(|alert| alert.cursor)
             .or(stopped_at);
 
-        // Only gaps in the period that this page has covered are reported.
+        // Only gaps in the period that this page has covered are reported. `cursor` is the newer
+        // end of the period of a query, and `after` is the older end.
         let mut searched = query.clone();
         if query.is_oldest_first {
             searched.cursor = next_cursor.or(query.cursor);
@@ -190,6 +191,7 @@ impl Store {
         }
         let missing = self.missing_in(&blocks, &searched);
 
+        // The head is the position of the newest alert in the history, whether it matches or not.
         let head = blocks
             .iter()
             .rev()
@@ -241,7 +243,7 @@ fn describe(mut gaps: Vec<Span>, query: &Query) -> Option<String> {
 }
 
 /// Calls `visit` for each block with matching rows, in the order of the query, until `visit`
-/// breaks.
+/// breaks. `visit` gets the matching rows, and a part with the `columns` of their block.
 ///
 /// If the search is cancelled or takes longer than `time_max`, it returns the position at which it
 /// has stopped. It always reads at least one block.
@@ -253,12 +255,12 @@ fn search(
     mut visit: impl FnMut(&Block, Part, Vec<u32>) -> Result<ControlFlow<()>, HistoryError>,
 ) -> Result<Option<Cursor>, HistoryError> {
     let started = Instant::now();
-    let names: Vec<_> = query.filter.columns().collect();
+    let filter_columns: Vec<_> = query.filter.columns().collect();
     let wanted = blocks_within(blocks, query);
 
     // Returns the matching rows of a block and its columns, or `None` if no row matches.
     let select = &|reader: &mut Reader| {
-        let part = reader.part(&names)?;
+        let part = reader.part(&filter_columns)?;
         let rows = query.filter.select(&part, query.rows_within(&part.keys));
         if rows.is_empty() {
             return Ok(None);
@@ -276,7 +278,8 @@ fn search(
             channels.push(results);
         }
 
-        for ((block, last), results) in wanted.iter().zip(channels.iter().cycle()) {
+        // Reading the channels in the same turns keeps the blocks in order.
+        for ((block, last_position), results) in wanted.iter().zip(channels.iter().cycle()) {
             // `recv` fails only after a panic, which ends the process: see `profile.release`.
             let matching = results.recv().unwrap_or(Ok(None))?.flatten();
             if let Some((rows, part)) = matching
@@ -285,7 +288,7 @@ fn search(
                 break;
             }
             if query.cancelled.load(Ordering::Relaxed) || started.elapsed() > time_max {
-                return Ok(Some(*last));
+                return Ok(Some(*last_position));
             }
         }
         Ok(None)

@@ -138,7 +138,7 @@ impl Segments {
     }
 
     /// Copies the alerts of these blocks into new segments, except alerts that lie in an existing
-    /// segment or in one of the `reserved` spans.
+    /// segment or in one of the `reserved` spans. A span is a range of positions in the history.
     pub(crate) fn insert(
         &self,
         blocks: &[Arc<Block>],
@@ -158,18 +158,24 @@ impl Segments {
             .chain([end]);
 
         for hole in Span::between(known.collect()) {
-            let mut new = Vec::new();
+            // Writes those alerts of `batch` that lie in the hole, and removes no old segment.
+            let write = |batch: &[Arc<Block>]| {
+                let inside_hole = self.rewrite(batch, hole, |_| true)?;
+                self.replace(&[], &inside_hole)
+            };
+
+            let mut batch = Vec::new();
             let mut bytes = 0;
             for block in blocks.iter().filter(|block| block.span().overlaps(hole)) {
-                new.push(Arc::clone(block));
+                batch.push(Arc::clone(block));
                 bytes += block.length;
                 if bytes >= self.retention.segment_bytes() {
-                    self.replace(&[], &self.rewrite(&new, hole, |_| true)?)?;
-                    new.clear();
+                    write(&batch)?;
+                    batch.clear();
                     bytes = 0;
                 }
             }
-            self.replace(&[], &self.rewrite(&new, hole, |_| true)?)?;
+            write(&batch)?;
         }
         Ok(())
     }
@@ -203,6 +209,9 @@ impl Segments {
                 .zip(&entries)
                 .filter(|(_, entry)| span.contains(entry.cursor) && is_kept(entry));
             let rows: Vec<u32> = kept.map(|(row, _)| row).collect();
+
+            // The part of the block that lies in `span`. It excludes `after` and includes
+            // `through`.
             let part = Span {
                 after: block.span().after.max(span.after),
                 through: block.span().through.min(span.through),
@@ -217,7 +226,9 @@ impl Segments {
                 continue;
             }
 
-            // The alerts of other blocks are encoded again. A gap before them must remain a gap.
+            // The alerts of other blocks are encoded again. A gap before them must remain a gap, so
+            // `jump_to` begins a new block there. `extend_to` makes the block cover all of `part`,
+            // so that removed alerts do not count as a gap.
             let Some(alerts) = block.read(|reader| reader.alerts(&rows))? else {
                 continue;
             };
@@ -250,7 +261,8 @@ impl Segments {
             }
         }
 
-        // A segment has no gap, so each run of consecutive blocks gets its own file.
+        // A segment has no gap, so each run of consecutive blocks gets its own file. Two blocks are
+        // consecutive if the span of the second begins at the alert where the first ends.
         let runs = intact.chunk_by(|(left, _), (right, _)| {
             left.span().through.number == right.span().after.number
         });
@@ -259,7 +271,8 @@ impl Segments {
             new.push(self.write_segment(run)?);
         }
 
-        // All new files are written, so from now on they are kept instead of the old ones.
+        // All new files are written, so from now on they are kept instead of the old ones. A file
+        // that is marked as obsolete is deleted when its last reader has finished.
         for segment in &new {
             segment.file.is_obsolete.store(false, Ordering::Relaxed);
         }

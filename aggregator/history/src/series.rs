@@ -130,7 +130,8 @@ impl SeriesTable {
         bytes
     }
 
-    /// Counts the next alerts, except those that were already counted before a crash.
+    /// Adds alerts, in the order of the history, to the counts of their metric series. Alerts up to
+    /// `self.through` are skipped: they are counted already, and were replayed after a crash.
     pub(crate) fn count(&mut self, alerts: &[(ArchiveCursor, AlertView<'_>)]) {
         let first_new = alerts.partition_point(|(cursor, _)| *cursor <= self.through);
 
@@ -155,6 +156,8 @@ impl SeriesTable {
 
         for ((texts, priority, tags), more) in counts {
             let [rule, hostname, source, k8s_ns_name, k8s_pod_name] = texts.map(label);
+
+            // Tags become `,a,b,`, so that a regular expression can match `,a,`.
             let tags = if tags.is_empty() {
                 String::new()
             } else {
@@ -173,6 +176,7 @@ impl SeriesTable {
             let count = match self.counts.get_mut(&labels) {
                 Some(count) => count,
                 None => {
+                    // If there are too many series, some labels are replaced by `other`.
                     let labels = self.fit_labels(labels, more.alerts);
                     self.counts.entry(labels).or_default()
                 }
@@ -284,7 +288,9 @@ mod tests {
             );
         }
 
-        // The alerts beyond the limit share one further series.
+        // The first `SERIES_MAX` series have all labels. Further series, up to
+        // `SERIES_WITH_OVERFLOW_MAX`, lose the pod but keep the rule. The last 500 new alerts lose
+        // the rule too, and so share one more series.
         assert_eq!(table.counts.len(), SERIES_WITH_OVERFLOW_MAX + 1);
         assert_eq!(
             table.counts.values().map(|count| count.alerts).sum::<u64>(),
@@ -302,6 +308,8 @@ mod tests {
                 .alerts,
             2
         );
+
+        // Every alert that has lost a label counts as overflow.
         assert_eq!(table.overflow, total - SERIES_MAX as u64);
     }
 

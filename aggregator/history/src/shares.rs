@@ -60,6 +60,8 @@ fn class(entry: &Entry) -> usize {
 ///
 /// Only senders above their [fair share](fair_share) lose alerts. They lose their oldest alerts,
 /// and critical alerts last.
+///
+/// A [`Usage`] maps each sender to its bytes in two classes: `[below critical, critical]`.
 pub(super) fn excess(parts: &[&Usage], bytes_max: u64) -> Vec<Usage> {
     let mut total = Usage::default();
     for part in parts {
@@ -68,7 +70,8 @@ pub(super) fn excess(parts: &[&Usage], bytes_max: u64) -> Vec<Usage> {
     let by_sender = total.0.values().map(|bytes| bytes.iter().sum()).collect();
     let share = fair_share(by_sender, bytes_max);
 
-    // What each sender has to lose in each class.
+    // What each sender has to lose in each class. Its excess is taken from the first class, and
+    // only the rest from the critical one.
     let mut to_lose = total.0;
     for classes in to_lose.values_mut() {
         let mut excess = classes.iter().sum::<u64>().saturating_sub(share);

@@ -138,11 +138,14 @@ impl Store {
         0
     }
 
-    /// Moves the recent alerts to a segment if there are enough, or in any case if `must_flush` is
-    /// set. Only the writer calls it.
+    /// Moves the recent alerts from memory to a segment file if there are enough or the oldest is
+    /// overdue for removal, or in any case if `must_flush` is set. Only the writer calls it.
     pub(crate) fn write(&self, must_flush: bool, now: UnixMillis) -> Result<(), HistoryError> {
         let retention = &self.segments.retention;
         let mut recent = lock(&self.recent);
+
+        // `recent` has finished blocks, whose `ends` are their oldest and newest alert, and an open
+        // block with the alerts in `cursors()`.
         let oldest = recent
             .blocks
             .iter()
@@ -263,6 +266,8 @@ impl Store {
         let bytes = segment_bytes + lock(&self.series).file_bytes;
         let missing = self.gaps().iter().map(|gap| gap.alerts()).sum();
 
+        // The newest alerts, in `recent.cursors()`, are not in a finished block yet. `head` is the
+        // position of the newest alert of all.
         let recent = lock(&self.recent);
         let blocks = self.finished_blocks(&recent);
         let records = blocks.iter().map(|block| block.summary.rows).sum::<u64>()

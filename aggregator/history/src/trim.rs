@@ -48,6 +48,8 @@ impl Segments {
                     |entry: &Entry| entry.cursor.received_at >= self.retention.oldest_kept(now);
                 removed.expired += self.retain(std::slice::from_ref(segment), is_kept)?;
             } else if let Some((at, mut excess)) = self.next_eviction(&segments, other_bytes)? {
+                // `excess` has the bytes that each sender must lose in segment `at`. `take`
+                // subtracts an alert from them, and returns false if nothing was left.
                 removed.top_sender = excess.largest_sender().cloned();
                 removed.evicted += self.retain(&segments[at..=at], |entry| !excess.take(entry))?;
             } else if let Some(pair) = segments

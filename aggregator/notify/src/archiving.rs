@@ -168,6 +168,7 @@ mod tests {
     async fn check(
         is_rejected: fn(usize, &str, &ArchiveAlert) -> bool,
     ) -> (Vec<&'static str>, String) {
+        // The server keeps the number of its requests, and the names of the stored alerts.
         let seen = Arc::new(Mutex::new((0, String::new())));
         let keep = seen.clone();
         let url = testing::serve(0, move |_, body| {

@@ -98,7 +98,8 @@ impl TestServer {
                 }
             };
             let head = String::from_utf8(received.drain(..head_length).collect()).unwrap();
-            // `policy_report` first asks whether its report exists.
+            // The receiver `policy_report` first asks whether its report exists. That request is
+            // not recorded.
             if head.starts_with("GET ") {
                 stream
                     .write_all(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n")
@@ -127,6 +128,7 @@ impl TestServer {
                 )
             };
             let response = match behaviour {
+                // The client has followed the redirect of `MovedOnHost`.
                 _ if has_moved => respond("200 OK", "", ACCEPTED),
                 Behaviour::Accepts => {
                     respond("200 OK", "content-type: application/json\r\n", ACCEPTED)
@@ -329,6 +331,8 @@ fn credentials(head: &str, body: &str, secrets: &[String]) -> String {
     let has_secret = |text: &str| {
         text.contains("my-token") || secrets.iter().any(|secret| text.contains(secret))
     };
+
+    // The only line of the head without `: ` is the request line, which has the URL.
     let found = head.lines().find(|line| has_secret(line));
     match found.map(|line| line.split_once(": ").map_or("URL", |(name, _)| name)) {
         Some(place) => place.to_owned(),
@@ -414,6 +418,8 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         .collect();
     let (head, body) = server.requests.lock().unwrap().pop().unwrap_or_default();
     let text = String::from_utf8_lossy(&body).into_owned();
+
+    // The method and the path, such as `POST /api`, are shown in the table.
     let request = head
         .split(['?', '\r'])
         .next()
@@ -443,6 +449,8 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         "",
     );
     let content = content.unwrap_or_default();
+
+    // The table shows whether the body has an ID by which a service can detect duplicates.
     let ids = [
         examples::finding().key.to_string(),
         examples::archived(1).alert_id.to_string(),
@@ -501,6 +509,9 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         .collect();
     expect("body with hostile text", &invalid, "");
     let sent = sent.unwrap_or_default();
+
+    // Each limit applies to the value at a JSON pointer, or to the whole body if the pointer is
+    // empty. A missing value counts as too long.
     let mut size = format!("{} KiB", body.len().div_ceil(1024));
     for (_, pointer, limit) in LIMITS.into_iter().filter(|(limited, ..)| *limited == name) {
         let length = match sent.first().and_then(|value| value.pointer(pointer)) {
@@ -520,6 +531,9 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         let part = if pointer.is_empty() { "body" } else { pointer };
         write!(size, ", {part} {length} of {limit}").unwrap();
     }
+
+    // The columns `retry` and `Retry-After` are always `yes` and `7s`, because `EXPECTED` requires
+    // that of every receiver.
     let template = if has_text { "yes" } else { "-" };
     let line = format!(
         "{name:16}{request:76}{value_count:>4}  yes    7s           {auth:14}{template:10}{batch:7}{id:12}{resolve:9}{size}\n"

@@ -175,13 +175,13 @@ pub fn build(
         }
 
         names.push(name.value);
-        check_fields(document, entry);
+        warn_of_unknown_fields(document, entry);
     }
     (receivers, names)
 }
 
 /// Warns of output fields in templates that no alert has: they are printed as an empty text.
-fn check_fields(document: &mut Document, entry: &Section) {
+fn warn_of_unknown_fields(document: &mut Document, entry: &Section) {
     for text in document.texts(entry) {
         for name in output_fields(&text.value) {
             let is_common = label::COMMON.contains(&name);
@@ -251,6 +251,8 @@ fn build_entry(
             ),
         );
     }
+
+    // The first mode of a kind is its default.
     let mode = mode
         .map(|mode| mode.value)
         .or(kind.modes().first().copied())?;
@@ -491,6 +493,8 @@ documentation of the service. No test uses an account of a hosted service.
                 .filter(|(_, line)| line.starts_with(char::is_alphabetic))
             {
                 let (key, _) = line.split_once(':').unwrap();
+
+                // The value ends before the next key, or with the example.
                 let end = (index + 1..).find(|next| {
                     lines
                         .get(*next)

@@ -197,7 +197,7 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
     // If the service has a fixed URL, its path is kept and only its host is replaced.
     let path = preset.and_then(Preset::service_path).unwrap_or_default();
     let mut lines = vec![format!("url: {url}{path}"), "timeout: 5s".to_owned()];
-    if [
+    let aws_kinds = [
         "cloudwatch_logs",
         "kinesis",
         "lambda",
@@ -205,9 +205,8 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
         "security_lake",
         "sns",
         "sqs",
-    ]
-    .contains(&kind.name())
-    {
+    ];
+    if aws_kinds.contains(&kind.name()) {
         lines.push("credentials_file: /etc/tiercel/secrets/aws-credentials".to_owned());
     }
     let example = kind

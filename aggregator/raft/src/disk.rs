@@ -71,7 +71,8 @@ impl DiskTrend {
         }
     }
 
-    /// Updates the current hour, and begins a new one if necessary.
+    /// Records the mean duration of writes and the used disk space for the current hour, and begins
+    /// a new hour if necessary.
     fn record(&self, now: UnixMillis, writes: WriteStats, disk: Option<DiskSpace>) {
         let mut trend = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let hour = now.0 / HOUR_MS;

@@ -139,7 +139,7 @@ impl Service {
 
     /// Decodes a message of openraft. Such messages are rejected until this node has verified its
     /// membership with the peers that respond.
-    fn consensus<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, WireError> {
+    fn decode_raft_message<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, WireError> {
         if !*self.cluster.inner.is_known.borrow() {
             return Err(WireError::new(
                 ErrorCode::Unavailable,
@@ -157,7 +157,7 @@ impl v1::raft_server::Raft for Service {
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
         let message: AppendEntriesRequest<TypeConfig> =
-            self.consensus(&request.into_inner().body)?;
+            self.decode_raft_message(&request.into_inner().body)?;
         self.cluster.record_leader_contact(&message.vote);
         answer(&self.raft().append_entries(message).await)
     }
@@ -166,10 +166,12 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let message = self.consensus(&request.into_inner().body)?;
+        let message = self.decode_raft_message(&request.into_inner().body)?;
         answer(&self.raft().vote(message).await)
     }
 
+    /// Receives a snapshot from the leader in chunks, writes it to a file, and installs it. The
+    /// first chunk also has the header.
     async fn install_snapshot(
         &self,
         request: Request<Streaming<v1::SnapshotChunk>>,
@@ -179,7 +181,7 @@ impl v1::raft_server::Raft for Service {
             .message()
             .await?
             .ok_or_else(|| Status::invalid_argument("snapshot is empty"))?;
-        let SnapshotHeader { vote, meta } = self.consensus(&first.header)?;
+        let SnapshotHeader { vote, meta } = self.decode_raft_message(&first.header)?;
         info!(snapshot = %meta.snapshot_id, "receiving snapshot");
 
         let receiving = self.raft().begin_receiving_snapshot().await;
@@ -188,8 +190,8 @@ impl v1::raft_server::Raft for Service {
 
         let mut next = Some(first.data);
         while let Some(data) = next {
-            let file = (*file).clone();
-            let written = tokio::task::spawn_blocking(move || file.append(&data)).await;
+            let same_file = (*file).clone();
+            let written = tokio::task::spawn_blocking(move || same_file.append(&data)).await;
             let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
             written.map_err(|error| {
                 let message = format!("failed to write snapshot: {error}");
@@ -259,7 +261,7 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let () = self.consensus(&request.into_inner().body)?;
+        let () = self.decode_raft_message(&request.into_inner().body)?;
         let asked = self.raft().trigger().elect().await;
         asked.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
         answer(&())

@@ -46,21 +46,23 @@ impl Cluster {
         };
         let raft = Raft::new(config.node, settings, network, log.clone(), machine)
             .await
-            .map_err(consensus)?;
+            .map_err(consensus_error)?;
 
-        let is_new = !raft.is_initialized().await.map_err(consensus)?;
-        // A new node has no votes or entries yet, so it need not verify its membership first.
-        let (is_known, is_known_seen) = watch::channel(is_new);
-        let (cluster, failure) = Self::new(config, credentials, raft, log, peers, is_known_seen);
+        let is_new = !raft.is_initialized().await.map_err(consensus_error)?;
+
+        // The node rejects Raft messages until the peer monitor has verified that the other members
+        // know it. A new node has no votes or entries yet, so it counts as known from the start.
+        let (set_known, is_known) = watch::channel(is_new);
+        let (cluster, failure) = Self::new(config, credentials, raft, log, peers, is_known);
 
         if is_new && !config.members.is_empty() {
             tokio::spawn(cluster.bootstrap(config, failure.clone()).run());
         }
-        tokio::spawn(cluster.peer_monitor(is_known, failure).run());
+        tokio::spawn(cluster.peer_monitor(set_known, failure).run());
 
         let inner = &cluster.inner;
-        let trend = cluster.inner.disk_trend.clone();
-        tokio::spawn(trend.run(inner.log.clone(), inner.data.clone(), inner.stop.clone()));
+        let disk_trend = inner.disk_trend.clone();
+        tokio::spawn(disk_trend.run(inner.log.clone(), inner.data.clone(), inner.stop.clone()));
         let elections = cluster.clone().schedule_elections();
         tokio::spawn(inner.stop.clone().run_until_cancelled_owned(elections));
         Ok(cluster)
@@ -98,6 +100,6 @@ impl Cluster {
     }
 }
 
-fn consensus(error: impl std::fmt::Display) -> StartError {
+fn consensus_error(error: impl std::fmt::Display) -> StartError {
     StartError::Consensus(error.to_string())
 }

@@ -22,7 +22,8 @@ impl AgentAlerts {
         Self { parser }
     }
 
-    /// Returns the alert for a change of an agent, if the change requires one.
+    /// Returns the alert for a change of an agent, if the change requires one. `known` is the agent
+    /// before the change, and `known.is_notified` means that it was reported as gone.
     pub(super) fn alert_for(
         &self,
         name: &Text,
@@ -64,8 +65,7 @@ impl AgentAlerts {
 
         let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
 
-        // `is_notified` means that the agent was reported as gone. The alert about its return names
-        // the heartbeat before the gap.
+        // The alert about the return of an agent names the heartbeat before the gap.
         let reported_heartbeat = if known.is_notified {
             &previous_heartbeat
         } else {

@@ -97,18 +97,23 @@ impl LivenessTracker {
         now: Now,
         alerts: &AgentAlerts,
     ) -> Vec<AgentUpdate> {
+        // After a long gap between checks, this node may have missed heartbeats, for example
+        // because it was not the leader. `now.here` is the local clock, `now.log` that of the log.
         let previous_check = self.checked_at.replace(now.here);
         if previous_check.is_none_or(|at| now.here.saturating_duration_since(at) > GAP_MAX) {
             self.restart_timeouts(agents, now.here);
         }
 
         // This pass collects the updates, and forgets the agents that need no more watching.
-        // `known` is what the replicated state has about an agent.
+        // `known` is what the replicated state has about an agent, and `last` is the last heartbeat
+        // that this leader has received from it, if any.
         let mut updates = Vec::new();
-        let since = self.since;
+        let watched_since = self.since;
         self.heartbeats.retain(|name, last| {
             let known = agents.get(name);
-            let last_seen = last.as_ref().map_or(since, |last| last.at.max(since));
+            let last_seen = last
+                .as_ref()
+                .map_or(watched_since, |last| last.at.max(watched_since));
             let is_missed = now.here.saturating_duration_since(last_seen) >= offline_after;
             let is_removed_or_reported = known.is_none_or(|known| known.is_notified);
             if is_missed && is_removed_or_reported {
@@ -120,6 +125,7 @@ impl LivenessTracker {
                 (Some(last), Some(known)) if last.is_stopping => {
                     (known.state == AgentState::Connected).then_some(AgentChange::Stopped)
                 }
+                // Not every heartbeat is written to the log: `is_due` limits how often.
                 (Some(last), known) if !last.is_stopping => {
                     is_due(last, known, now).then(|| AgentChange::Heartbeat(last.report.clone()))
                 }
@@ -251,19 +257,19 @@ mod tests {
             let updates =
                 self.liveness
                     .check(self.state.agents(), OFFLINE_AFTER, now, &self.alerts);
-            let describe = |updates: &AgentUpdate| {
-                let change = match &updates.change {
+            let describe = |update: &AgentUpdate| {
+                let change = match &update.change {
                     AgentChange::Heartbeat(_) => "heartbeat",
                     AgentChange::Stopped => "stopped",
                     AgentChange::Missed { .. } => "missed",
                 };
-                let notified = updates
+                let rule_end = update
                     .alert
                     .as_ref()
                     .map(|alert| format!(": {}", alert.rule.rsplit(": ").next().unwrap()));
-                format!("{} {change}{}", updates.agent, notified.unwrap_or_default())
+                format!("{} {change}{}", update.agent, rule_end.unwrap_or_default())
             };
-            let notified = updates.iter().map(describe).collect();
+            let descriptions = updates.iter().map(describe).collect();
 
             // The command needs a policy, whose values do not matter here.
             let policy = Policy {
@@ -277,7 +283,7 @@ mod tests {
                 policy,
                 updates,
             }));
-            notified
+            descriptions
         }
 
         /// Checks every second without new heartbeats.

@@ -98,6 +98,8 @@ impl AgentMonitor {
             log: self.cluster.now(),
         };
         let buffer = self.submitter.heartbeats();
+
+        // The buffer also tracks how long this node has been without a leader, so reset that time.
         buffer.reached_leader(now.here);
         let heartbeats = buffer.take(usize::MAX, now.here);
         self.liveness.record(heartbeats, now.here);

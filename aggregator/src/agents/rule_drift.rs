@@ -80,6 +80,7 @@ struct Outlier {
 
 impl RuleDrift {
     /// Returns the agents that have been outliers for the grace period and were not reported yet.
+    /// `self.0` has the companion of each agent: another agent that last had the same rules.
     fn check(&mut self, state: &State, grace: Duration, now: Instant) -> Vec<Outlier> {
         let agents = state.agents();
         self.0.retain(|name, _| agents.get(name).is_some());
@@ -106,7 +107,7 @@ impl RuleDrift {
                 bundle_of(name) == bundle_of(&companion.name)
                     && count_with_same_rules(agent) == 1
                     && count_with_same_rules(other) > 1
-                    && are_peers(agent, other)
+                    && are_connected_with_same_version(agent, other)
             });
             let Some((agent, other)) = drifting_pair else {
                 companion.agreed_at = now;
@@ -157,7 +158,7 @@ fn connected_agents_by_digest(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
 
 /// Returns whether the rules of two agents can be compared: both are connected and have the same
 /// version. Each version has its own default rules.
-fn are_peers(agent: &Agent, other: &Agent) -> bool {
+fn are_connected_with_same_version(agent: &Agent, other: &Agent) -> bool {
     agent.state == AgentState::Connected
         && other.state == AgentState::Connected
         && agent.report.version == other.report.version

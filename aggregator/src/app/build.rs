@@ -62,6 +62,7 @@ pub(super) async fn start(
     let settings = cluster_config(config, identity, &listeners);
     let core = Core::start(config, settings, &credentials, runtimes).await?;
 
+    // `within` makes the tasks that a part spawns run on the given runtime.
     within(&runtimes.consensus, || {
         core.serve_peers(listeners.raft, &credentials)
     })?;

@@ -45,6 +45,8 @@ pub(super) async fn identify(
     credentials: &Credentials,
 ) -> anyhow::Result<NodeIdentity> {
     let owner = find_owner(config)?;
+
+    // Without a log, `data_dir` may still have the history of a previous cluster, which is kept.
     if owner.is_none() {
         continue_history(config, tiercel_raft::wall_clock())?;
     }
@@ -61,6 +63,7 @@ pub(super) async fn identify(
         let is_unlisted = !founders.is_empty() && !founders.contains_key(&node);
         let has_joined = has_joined || is_unlisted;
         return Ok(NodeIdentity {
+            // A configured ID that differs from the stored one is rejected when the log is opened.
             node: config.node_id.unwrap_or(node),
             has_joined,
         });

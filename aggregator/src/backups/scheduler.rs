@@ -53,7 +53,7 @@ pub fn start(cluster: Cluster, history: Arc<History>, schedule: Schedule, stop: 
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
                 () = stop.cancelled() => return,
             }
-            if scheduler.is_chosen() && scheduler.is_due(wall_clock()) {
+            if scheduler.is_backup_writer() && scheduler.is_due(wall_clock()) {
                 scheduler.write().await;
             }
         }
@@ -81,7 +81,7 @@ impl BackupScheduler {
             .filter(|failure| Some(failure.at) > last);
         let (state, reason) = match (failure, overdue(age, self.schedule.interval)) {
             (Some(failure), _) => (State::Failed, failure.reason.clone()),
-            (None, Some(reason)) if self.is_chosen() => (State::Degraded, reason),
+            (None, Some(reason)) if self.is_backup_writer() => (State::Degraded, reason),
             (None, _) => (State::Ok, String::new()),
         };
 
@@ -104,7 +104,7 @@ impl BackupScheduler {
     /// Whether this member writes the backups. The leader is preferred, because it has the latest
     /// state. If it has no backup schedule, the member with a schedule and the lowest ID writes
     /// them.
-    fn is_chosen(&self) -> bool {
+    fn is_backup_writer(&self) -> bool {
         let records = self.cluster.backup_records();
         let own = self.cluster.node();
         match self.cluster.status().leader {

@@ -142,6 +142,9 @@ impl<M: Members> ArchiveWorker<M> {
         let Some(archive) = self.config.get().receivers.archive(&self.name).cloned() else {
             return Ok(POLL_INTERVAL);
         };
+
+        // The cursor is the position of the last archived alert, and a new archive has none. Its
+        // `number` counts alerts, as does `accepted`, the total of the cluster.
         let (cursor, accepted) = self.cluster.read(|state| {
             let progress = state.archives().get(&self.name);
             (
@@ -170,6 +173,8 @@ impl<M: Members> ArchiveWorker<M> {
         }
 
         let page = self.read(Some(after), self.batch_alerts_max).await?;
+
+        // A page without a last position is empty: the archive is up to date.
         let Some(through) = page.through else {
             self.record_success(&[]);
             return Ok(POLL_INTERVAL);

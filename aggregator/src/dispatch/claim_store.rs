@@ -105,6 +105,8 @@ impl ClaimStore {
             valid_ms: u64::try_from(valid.as_millis()).unwrap_or(u64::MAX),
             ids,
         };
+
+        // The state always answers a claim with `Claimed`. Any other reply grants nothing.
         match self.cluster.propose(command).await {
             Ok((_, Reply::Claimed(granted))) => granted,
             Ok((

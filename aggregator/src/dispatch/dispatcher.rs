@@ -165,12 +165,12 @@ impl Dispatcher {
 
             // An expired attempt may have arrived, so it is not repeated for at-most-once
             // receivers.
-            let (failed, attempts) = attempts
+            let (failed, retried) = attempts
                 .into_iter()
                 .partition(|(id, _)| self.is_at_most_once(*id));
             Command::ExpireClaims {
                 at,
-                attempts,
+                attempts: retried,
                 failed,
             }
         } else if tick_due {

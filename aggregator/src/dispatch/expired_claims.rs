@@ -75,7 +75,8 @@ mod tests {
         let mut expired_claims = ExpiredClaims::default();
 
         // The claim of the other leader expires 8,800 ms after this leader first sees it: its 8,000
-        // ms plus a tenth. The leader's own claim is never returned.
+        // ms plus a tenth. The leader's own claim is never returned. `find` returns the expired
+        // claims as notification and attempt.
         assert_eq!(expired_claims.find(claims, own, start), []);
         assert_eq!(
             expired_claims.find(claims, own, start + Duration::from_millis(8_799)),

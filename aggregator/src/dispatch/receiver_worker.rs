@@ -178,13 +178,15 @@ impl ReceiverWorker {
     }
 
     /// Claims due notifications in advance, so that the receiver stays busy while the next claim is
-    /// committed. All notifications of one call share a log entry.
+    /// committed. All notifications of one call share a log entry. The window is the number of
+    /// claims that this worker may hold, both `ready` to be sent and `under_way`.
     fn claim(&mut self, owner: Owner, ctx: &mut Context<Self>) {
         let config = self.config.get();
         let Some(notifier) = config.notifier(&self.receiver) else {
             return;
         };
 
+        // The circuit breaker allows fewer concurrent attempts while the receiver is failing.
         let attempts_max = self.circuit_breaker.attempts_max(Instant::now());
         // If this node fails, the results of all its claims are unknown. So nothing is claimed in
         // advance for a receiver that is failing, or that must not get a notification twice.
@@ -216,6 +218,9 @@ impl ReceiverWorker {
         let claim = self.claim_store.clone().claim(owner, valid, due);
         ctx.spawn(claim.into_actor(self).map(move |granted, worker, ctx| {
             worker.claiming = false;
+
+            // The window grows if the receiver has almost run out of work during this commit, and
+            // shrinks if much is left.
             if fills_window {
                 let uncompleted = worker.ready.len() + worker.under_way.len();
                 worker.window.granted(uncompleted);
@@ -265,10 +270,10 @@ impl ReceiverWorker {
             Err(failure) => failure,
         };
 
-        // `after` is the pause that the receiver has asked for. A rejected alert may be retried,
-        // because the receiver may be at fault. A rejected update of an earlier message is final.
+        // A rejected alert may be retried, because the receiver may be at fault. A rejected update
+        // of an earlier message is final.
         let error = cut(failure.to_string());
-        let (after, may_have_arrived, rejection) = match failure {
+        let (asked_pause, may_have_arrived, rejection) = match failure {
             DeliveryError::Retryable {
                 after,
                 may_have_arrived,
@@ -284,7 +289,8 @@ impl ReceiverWorker {
         // A repeated rejection must not pause the receiver: only other notifications can show
         // whether it works.
         if rejection != Some(Rejection::Repeated) {
-            self.circuit_breaker.failed(after, Instant::now(), random);
+            self.circuit_breaker
+                .failed(asked_pause, Instant::now(), random);
         }
 
         let receiver = &*self.receiver;
@@ -311,7 +317,7 @@ impl ReceiverWorker {
         } else {
             warn!(receiver, %id, attempt, %error, "failed to deliver notification, retrying");
             components.set(&component, State::Failed, &error);
-            let wait = after.unwrap_or_default().max(delay(attempt, random));
+            let wait = asked_pause.unwrap_or_default().max(delay(attempt, random));
             return AttemptResult::Retry {
                 due: now.plus(wait),
                 may_have_arrived,
@@ -498,6 +504,8 @@ async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Clai
         attempt,
         valid_until,
     } = claim;
+
+    // A notification whose stored alert cannot be decoded fails without being sent.
     let mut notification = match claim_store.notification(owner, id, attempt)? {
         Ok(notification) => notification,
         Err(error) => {
@@ -522,14 +530,16 @@ async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Clai
 
     // The claim is checked right before sending: once it has expired, another leader may send the
     // notification.
-    let left = valid_until
+    let time_left = valid_until
         .saturating_duration_since(Instant::now())
         .checked_sub(START_MARGIN)?;
     if claim_store.owner() != Some(owner) {
         return None;
     }
 
-    let result = notifier.deliver_within(left, &notification).await;
+    let result = notifier.deliver_within(time_left, &notification).await;
+
+    // A notifier skips updates that its receiver does not support, without contacting it.
     let is_sent = notifier.sends(&notification);
     let is_alert = notification.event == NotificationEvent::Alert;
     Some(End {

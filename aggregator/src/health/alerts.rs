@@ -132,6 +132,7 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     ];
 
     match owner {
+        // `node` is `None` for a receiver, which belongs to the whole cluster.
         Owner::Node(node) => {
             fields.extend(node.map(|node| text("component.owner", &format!("node {node}"))));
             Alert {

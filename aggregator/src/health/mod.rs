@@ -87,7 +87,9 @@ impl Monitor {
             .map(|(node, component)| (Owner::Node(node), component.clone()));
         self.outages.update(of_members.chain(of_agents));
 
-        // The leader raises all alerts, because a member that is stuck cannot raise its own.
+        // The leader raises all alerts, because a member that is stuck cannot raise its own. A
+        // follower only drops the outages that have ended. Without a leader, or if the alerts were
+        // not committed, the outages stay for the next round.
         match self.cluster.status().leader {
             Some(leader) if leader != self.cluster.node() => self.outages.forget_ended(),
             Some(_) if self.raise_alerts().await => self.outages.mark_reported(),

@@ -226,6 +226,8 @@ fn convert(
     })?;
     let mut alert = Alert::from_falco_value(&document)
         .map_err(|error| rejection(RejectionReason::Alert, &error.to_string(), &document))?;
+
+    // The parser adds this field if it had to store values that were not valid JSON as text.
     if alert.field(INVALID_JSON_FIELD).is_some() {
         input.metrics.inputs.count_corrected();
     }
@@ -235,6 +237,8 @@ fn convert(
     } else if alert.source.is_empty() {
         alert.source = SOURCE_DEFAULT.into();
     }
+
+    // A missing or invalid time has been parsed as 0.
     if alert.time == Timestamp(0) {
         alert.time = now(input);
     }

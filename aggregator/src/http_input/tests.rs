@@ -36,6 +36,7 @@ impl TestServer {
         Self::open_with(None, CustomData::default(), None)
     }
 
+    /// Starts the HTTP input on a free port, in front of a fake cluster that keeps the alerts.
     fn open_with(tls: Option<ServerConfig>, custom: CustomData, token: Option<Token>) -> Self {
         let cluster = FakeCluster::new();
         let (directory, history) = testing::history(0);
@@ -52,6 +53,8 @@ impl TestServer {
             metrics,
         };
         serve(listener, tls, Rejections::default(), input).unwrap();
+
+        // The client needs a crypto provider. Installing it fails if another test already has.
         drop(rustls::crypto::ring::default_provider().install_default());
         let client = Client::builder().tls_certs_only([]).build().unwrap();
         Self {
@@ -297,10 +300,8 @@ async fn any_path_accepts_an_alert() {
         .await
         .unwrap();
     assert_eq!(put.status(), StatusCode::BAD_REQUEST);
-    assert_eq!(
-        server.inputs.latest_rejections()[0].2.message,
-        "method PUT, expected POST"
-    );
+    let (_at, _sender, rejection) = server.inputs.latest_rejections().remove(0);
+    assert_eq!(rejection.message, "method PUT, expected POST");
 }
 
 #[tokio::test]
@@ -380,11 +381,8 @@ async fn rejected_alerts_are_reported() {
             text.starts_with("Please send a valid request body\n") && text.contains(error),
             "{text}"
         );
-        assert_eq!(
-            server.inputs.latest_rejections()[0].2.reason.name(),
-            reason,
-            "{body}"
-        );
+        let (_at, _sender, newest) = server.inputs.latest_rejections().remove(0);
+        assert_eq!(newest.reason.name(), reason, "{body}");
     }
     assert!(server.cluster.taken.lock().unwrap().is_empty());
 
@@ -397,6 +395,8 @@ async fn rejected_alerts_are_reported() {
     let text = server.post(partly).await.text().await.unwrap();
     assert!(text.contains("stored 2 alerts, rejected 1"), "{text}");
     assert_eq!(server.cluster.taken.lock().unwrap().len(), 2);
+
+    // The counters by reason add up the table above and the broken line, which is a `json` error.
     assert_eq!(
         server.inputs.rejected_alerts()[1..5],
         [("method", 0), ("body", 2), ("json", 2), ("alert", 2)]
@@ -468,10 +468,8 @@ async fn alert_of_any_size_is_stored() {
         response.is_err()
             || response.is_ok_and(|response| response.status() == StatusCode::BAD_REQUEST)
     );
-    assert_eq!(
-        server.inputs.latest_rejections()[0].2.message,
-        "the body is larger than 8388608 bytes"
-    );
+    let (_at, _sender, rejection) = server.inputs.latest_rejections().remove(0);
+    assert_eq!(rejection.message, "the body is larger than 8388608 bytes");
 }
 
 #[tokio::test]

@@ -92,6 +92,7 @@ impl BatcherActor {
             self.will_flush = true;
         }
 
+        // Each of `drains` is a caller that waits until nothing is pending any more.
         if self.batcher.is_idle() {
             for drain in self.drains.drain(..) {
                 // The caller may have timed out.

@@ -46,7 +46,8 @@ impl BundleSync {
     }
 
     /// Reports the agent's rule bundle to the cluster, and sends the agent its assigned bundle,
-    /// each only if it has changed. A status without labels is ignored.
+    /// each only if it has changed. A status without labels is ignored: the agent does not know the
+    /// labels of its node yet, and they decide which bundle it gets.
     async fn sync(&self, status: Option<&v1::BundleStatus>) -> anyhow::Result<()> {
         let has_no_labels = status.is_some_and(|status| status.labels.is_empty());
         if has_no_labels || self.changes(status) == Changes::default() {
@@ -98,6 +99,8 @@ impl BundleSync {
                 };
             };
 
+            // The agent names the last bundle that it has received by its signature. An empty
+            // signature and version 0 stand for no bundle.
             let assigned = bundles.assigned_to(&status.labels);
             let assigned_signature = assigned.map_or(&[][..], |rollout| &rollout.bundle.signature);
             let is_received = *status.received == *assigned_signature;

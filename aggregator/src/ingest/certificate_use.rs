@@ -66,6 +66,8 @@ impl CertificateUses {
         }
 
         let connection = (address, report.boot_id.clone());
+
+        // For a new agent, this connection is both the latest and the previous one.
         let connections = [connection.clone(), connection.clone()];
         let new = Uses {
             connections,
@@ -75,7 +77,7 @@ impl CertificateUses {
             fault: None,
         };
         let uses = self.by_agent.entry(agent.clone()).or_insert(new);
-        uses.see(connection, now);
+        uses.record_heartbeat(connection, now);
 
         if let Some(fault) = &uses.fault {
             report
@@ -89,7 +91,7 @@ impl CertificateUses {
 impl Uses {
     /// Records a heartbeat from this address and boot ID. A reconnecting agent does not return to
     /// its previous connection, so repeated returns prove that two machines share the certificate.
-    fn see(&mut self, connection: (SocketAddr, Text), now: Instant) {
+    fn record_heartbeat(&mut self, connection: (SocketAddr, Text), now: Instant) {
         if now > self.returned_at + REMEMBERED {
             self.returns = 0;
             self.fault = None;

@@ -151,6 +151,7 @@ impl PendingHeartbeats {
 /// Builds the report about an agent from the first message of its stream and its latest heartbeat.
 /// All texts and lists are cut to their limits.
 pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentReport {
+    // The capabilities list a BPF hook that could not be attached as `NAME=failed`.
     let failed_hooks = heartbeat
         .capabilities
         .iter()

@@ -47,7 +47,7 @@ impl Proposer {
                 let error = ProposeError::NotLeader {
                     leader: Some(leader.clone()),
                 };
-                send_back(&mut taken, |handle| handle.forwarded, &error);
+                reply_with_error(&mut taken, |handle| handle.forwarded, &error);
                 Some(leader)
             }
             Err(error) => {
@@ -58,7 +58,7 @@ impl Proposer {
                     batches,
                     self.heartbeats.alone_for(Instant::now()),
                 );
-                return send_back(&mut taken, |_| true, &error);
+                return reply_with_error(&mut taken, |_| true, &error);
             }
         };
         if taken.is_empty() {
@@ -71,6 +71,9 @@ impl Proposer {
             handles.push((submission.handle, submission.batches.len()));
             batches.extend(submission.batches);
         }
+
+        // Mark the receivers that this node has notified without a quorum, so that the cluster does
+        // not notify them again.
         self.no_quorum.mark(&mut batches);
 
         let result = match forward_to {
@@ -102,7 +105,7 @@ impl Proposer {
 }
 
 /// Replies to selected submissions with an error and removes them.
-fn send_back(
+fn reply_with_error(
     taken: &mut Vec<Submission<ReplyHandle>>,
     which: impl Fn(&ReplyHandle) -> bool,
     error: &ProposeError,

@@ -348,6 +348,7 @@ impl Address {
     }
 
     /// Converts the reply of the state to a committed batch into an ack or a request to retry.
+    /// `AT_ONCE` and `AFTER_CONFLICT` are the pauses that the agent makes before its retry.
     fn admitted(&self, node: &str, admitted: &Admitted) -> v1::forward_response::Kind {
         match admitted.replies.first() {
             Some(BatchReply::Accepted { through }) => v1::forward_response::Kind::Ack(v1::Ack {

@@ -40,7 +40,8 @@ pub fn start(cluster: Cluster, parser: Parser, history: Option<Arc<History>>) ->
     start_in(&Arbiter::new().handle(), cluster, parser, history)
 }
 
-/// Starts the batcher on this arbiter.
+/// Starts the batcher on the thread of this actix arbiter, and returns the handle that submits
+/// alerts to it. While `history` is congested, the leader proposes only critical alerts.
 pub fn start_in(
     arbiter: &ArbiterHandle,
     cluster: Cluster,

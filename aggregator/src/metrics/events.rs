@@ -50,6 +50,8 @@ fn write_sidekick(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCo
         } else {
             labels.hostname.as_str()
         };
+
+        // falcosidekick has the priority twice: as a number on its own scale, and as a name.
         let labels = [
             ("hostname", hostname),
             ("k8s_ns_name", labels.k8s_ns_name.as_str()),

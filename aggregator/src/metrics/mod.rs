@@ -495,6 +495,7 @@ fn write_ingest(exposition: &mut Exposition, stats: &IngestStats) {
         exposition.single(family, value);
     }
 
+    // `deferred` counts the deferred batches of all reasons, including `busy` and `unknown`.
     let other = stats.deferred.saturating_sub(stats.busy + stats.unknown);
     let deferred = [
         ("busy", stats.busy),

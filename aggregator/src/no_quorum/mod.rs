@@ -102,6 +102,8 @@ impl NoQuorumNotifier {
             error!(%receiver, rule = &*alert.rule, "failed to prepare notification without quorum");
             return;
         };
+
+        // The key is the same on every member, so a receiver can drop the copies of other members.
         let key = key(cluster_id, &alert, &receiver);
         let notification = Notification {
             key,
@@ -109,6 +111,7 @@ impl NoQuorumNotifier {
             ..notification
         };
 
+        // There is no claim that could expire, so the attempt needs no further deadline.
         let delivered = notifier.deliver_within(Duration::MAX, &notification).await;
         let has_arrived = match &delivered {
             Ok(_) => {

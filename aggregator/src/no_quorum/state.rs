@@ -104,6 +104,7 @@ impl NoQuorumState {
         let elapsed = now.saturating_duration_since(self.started_at);
         let bucket_time = Timestamp(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
 
+        // A smaller priority value is more severe, so this selects critical and above.
         let critical_alerts = batches
             .flat_map(alerts)
             .filter(|(_, alert)| alert.priority <= Priority::Critical);
@@ -356,9 +357,10 @@ mod tests {
         let mut batches = [batch("pager", 0..100)];
         let notifications = state.choose(&config, batches.iter(), AFTER, now);
         assert_eq!(notifications.len(), PER_MINUTE_MAX as usize);
-        notifications
-            .iter()
-            .for_each(|pending| state.done(&pending.alert, &pending.receiver, true, now));
+        let has_arrived = true;
+        for pending in &notifications {
+            state.done(&pending.alert, &pending.receiver, has_arrived, now);
+        }
 
         // A minute later, as many again are chosen. These attempts stay in progress.
         assert_eq!(
@@ -388,8 +390,11 @@ mod tests {
         let now = Instant::now();
         let (mut state, config) = (NoQuorumState::new(now), config());
         let batch = batch("pager", 0..1);
+
+        // `choose` and `poll` get the time without a leader. From `AFTER` on, the node sends alone.
         let notifications = state.choose(&config, [&batch].into_iter(), AFTER, now);
-        state.done(&notifications[0].alert, &"pager".into(), true, now);
+        let has_arrived = true;
+        state.done(&notifications[0].alert, &"pager".into(), has_arrived, now);
 
         // One notification was delivered. There is no summary while the node has no leader.
         assert_eq!(state.poll(&config, AFTER, now), None);

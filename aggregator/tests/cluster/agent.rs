@@ -175,7 +175,7 @@ impl Agent {
 
     /// Waits until the node has reported a member with this address, which it does without a
     /// request.
-    pub(crate) async fn hear_of(&mut self, address: &str) {
+    pub(crate) async fn wait_for_member(&mut self, address: &str) {
         while !self
             .members
             .addresses

@@ -82,7 +82,7 @@ fn only_agents_without_heartbeats_are_reported() {
         }
 
         // `killed` vanishes, and `stopped` says goodbye. Each notification is written as the last
-        // word of its rule and the name of the agent.
+        // word of its rule and the name of the agent, and the list is sorted.
         drop(killed);
         stopped.leave().await;
 
@@ -124,11 +124,10 @@ fn agent_that_restarts_with_other_rules_is_reported() {
         }
         let id = bench.settle().await;
         let node = bench.node(id);
-        let (parser, spool) = (
-            node.submitter.parser().clone(),
-            MemorySpool::start(node.submitter.clone()),
-        );
+        let parser = node.submitter.parser().clone();
+        let spool = MemorySpool::start(node.submitter.clone());
 
+        // Start the task that reports an agent if its rules stay unique for longer than `grace`.
         let grace = Duration::from_millis(300);
         report_rule_drift(
             node.cluster.clone(),

@@ -91,7 +91,7 @@ fn session_is_valid_on_every_member_until_it_ends() {
                 .unwrap()
                 .to_owned()
         };
-        let name = async |url: &str, session: &str| -> Value {
+        let logged_in_as = async |url: &str, session: &str| -> Value {
             let shown = browser
                 .get(format!("{url}/session"))
                 .header("cookie", session)
@@ -104,9 +104,9 @@ fn session_is_valid_on_every_member_until_it_ends() {
         let names = async |session: &str| {
             bench.agreed_state().await;
             [
-                name(&urls[0], session).await,
-                name(&urls[1], session).await,
-                name(&urls[2], session).await,
+                logged_in_as(&urls[0], session).await,
+                logged_in_as(&urls[1], session).await,
+                logged_in_as(&urls[2], session).await,
             ]
         };
 
@@ -114,7 +114,7 @@ fn session_is_valid_on_every_member_until_it_ends() {
         let session = log_in(&urls[0]).await;
         for url in &urls {
             assert_eq!(
-                name(url, &session).await,
+                logged_in_as(url, &session).await,
                 "ada",
                 "immediately, on every member"
             );
@@ -265,7 +265,7 @@ fn findings_and_streams_continue_on_another_member() {
                 .unwrap()
         };
 
-        // Open a stream of events on one follower.
+        // Open a stream of events on one follower. It begins at `head`, the current position.
         let start = get(&one, "/api/v1/findings").await;
         let mut stream = analyst
             .get(format!(

@@ -114,8 +114,9 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
         }
         let leader = bench.leader().await;
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
-        // The archive is down at first, and gets all 20 alerts when it is back. Archives also
-        // receive duplicates.
+
+        // The archive is down at first, and gets all 20 alerts when it is back. 19 of them are
+        // duplicates, which archives receive too. `set` also resets the count of requests.
         assert_eq!(agent.send(1, &["shell"; 20]).await, Answer::Ack(20));
         wait_until("a failed attempt", || {
             (archive.requests() > 0).then_some(())
@@ -141,6 +142,7 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
         let mut agent = Agent::connect(&bench, next, "web-1").await.unwrap();
         assert_eq!(agent.send(31, &["write"; 10]).await, Answer::Ack(40));
 
+        // Wait until the cursor of the archive, whose name is "audit", has passed all 40 alerts.
         let progress = wait_until("the cursor", || {
             let progress = bench
                 .node(next)
@@ -218,6 +220,8 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
                 (stats(&bench, new).totals.records == acked).then_some(())
             })
             .await;
+
+            // `dropped_records` counts the alerts whose log entries the member never had.
             assert!(
                 stats(&bench, new).dropped_records > 0,
                 "the log should have lacked some alerts"
@@ -281,7 +285,8 @@ fn last_member_with_the_whole_history_is_not_removed() {
         let node = bench.ids().into_iter().find(|id| *id != leader).unwrap();
         let received_at = tiercel_raft::wall_clock();
 
-        // Makes the history of a member skip the first `number` alerts, as a snapshot would.
+        // Makes the history of a member skip the first `number` alerts, as a snapshot would. The
+        // log index is made up: it only has to grow with `number`.
         let lose = |id, number| {
             let latest = ArchiveCursor {
                 received_at,

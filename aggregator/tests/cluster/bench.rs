@@ -229,6 +229,7 @@ impl Bench {
                         .unwrap(),
                     &credentials,
                     Arc::new(submitter.clone()),
+                    // Responds to members that request alerts from the history of this node.
                     {
                         let history = history.as_ref().map(Arc::downgrade).unwrap_or_default();
                         Arc::new(move |request| {
@@ -240,6 +241,8 @@ impl Bench {
                     },
                 )
                 .unwrap();
+
+            // The CA of the test also issues the certificates of agents that join or renew.
             let [certificate, key] = ["ca.pem", "ca.key"].map(|name| self.folder.path().join(name));
             let files = KeyPairFiles {
                 certificate: certificate.clone(),
@@ -514,7 +517,7 @@ impl Bench {
     }
 
     /// Gives a stopped node new addresses, and returns those for members and for agents.
-    pub(crate) fn rehouse(&mut self, id: NodeId) -> (String, String) {
+    pub(crate) fn assign_new_addresses(&mut self, id: NodeId) -> (String, String) {
         let member = new_member();
         self.members.insert(id, member.clone());
         (member.raft, member.ingest)
@@ -698,10 +701,11 @@ fn slow_listener(address: &str, round_trip: Duration) -> tokio::net::TcpListener
                 [&client, &server]
                     .iter()
                     .for_each(|socket| drop(socket.set_nodelay(true)));
-                let (client, server) = (client.into_split(), server.into_split());
+                let (from_client, to_client) = client.into_split();
+                let (from_server, to_server) = server.into_split();
                 tokio::join!(
-                    delay(client.0, server.1, round_trip / 2),
-                    delay(server.0, client.1, round_trip / 2)
+                    delay(from_client, to_server, round_trip / 2),
+                    delay(from_server, to_client, round_trip / 2)
                 );
             });
         }

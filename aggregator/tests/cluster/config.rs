@@ -75,13 +75,16 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         let (mut bench, leader, follower) = started("first").await;
         let all = bench.ids();
 
-        // Each configuration is named after its receiver. Editing the file of one member creates
-        // version 2 on all members.
+        // Each configuration is named after its receiver. `write` replaces the file of a member,
+        // and `agreed` waits until all members use a configuration and returns its version.
+        // Editing the file of one member creates version 2 on all members.
         write(&bench, follower, "second");
         assert_eq!(agreed(&bench, &all, "second").await, 2);
+
+        // The same edit on another member creates no further version.
         write(&bench, leader, "second");
 
-        // A faulty file changes nothing, and says why.
+        // A faulty file, whose route names the receiver `zecond`, changes nothing and says why.
         let faulty = std::fs::read_to_string(bench.config_file(follower))
             .unwrap()
             .replace("{receiver: s", "{receiver: z");
@@ -101,6 +104,7 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         // Through the API, a faulty text is rejected, a dry run only lists the changes, and a valid
         // text becomes version 3.
         let dry_run = true;
+        let for_real = false;
         let directory = tempfile::tempdir().unwrap();
         let url = serve(&bench, follower);
         let admin = client(&bench, ClientRole::Admin, "ada");
@@ -109,7 +113,7 @@ fn members_use_the_latest_change_of_a_file_or_user() {
             &admin,
             &url,
             &third.replace("{receiver: t", "{receiver: "),
-            false,
+            for_real,
         )
         .await;
         let message = error["error"]["message"].as_str().unwrap();
@@ -122,7 +126,7 @@ fn members_use_the_latest_change_of_a_file_or_user() {
             (change["version"].as_u64(), change["changes"][0].as_str()),
             (Some(2), Some("receivers[second]"))
         );
-        post(&admin, &url, &third, false).await;
+        post(&admin, &url, &third, for_real).await;
         assert_eq!(agreed(&bench, &all, "third").await, 3);
 
         // A member that was off and still has an earlier file adopts the version of the cluster.
@@ -156,7 +160,7 @@ fn members_use_the_latest_change_of_a_file_or_user() {
                 .unwrap()
         };
         let second = get("/api/v1/config?version=2").await;
-        post(&admin, &url, second["text"].as_str().unwrap(), false).await;
+        post(&admin, &url, second["text"].as_str().unwrap(), for_real).await;
         assert_eq!(agreed(&bench, &all, "second").await, 4);
 
         // The versions are listed with their authors, the newest first.
@@ -183,6 +187,8 @@ fn each_alert_is_notified_by_one_version() {
     /// Alerts in each batch.
     const BATCH: u64 = 10;
     run(async {
+        // All alerts go to the receiver `before`, until the edited file of a follower replaces it
+        // by the receiver `after`.
         let (bench, leader, follower) = started("before").await;
         write(&bench, follower, "after");
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();

@@ -72,7 +72,8 @@ fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
     run(async {
         let mut bench = Bench::new(1);
 
-        // The receiver rejects the first attempt, fails the second, and accepts the third.
+        // The receiver rejects the first attempt, fails the second, and accepts the third. Even the
+        // rejection is retried, because this receiver has not accepted any other notification.
         let receiver = Receiver::new([Behaviour::Reject, Behaviour::Fail]);
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;

@@ -60,7 +60,7 @@ fn member_that_the_leader_does_not_reach_reports_it_and_starts_no_election() {
         let moved = bench.ids().into_iter().find(|id| *id != leader).unwrap();
         bench.stop(moved).await;
         // Simulate a restarted pod whose name still resolves to its previous address.
-        bench.rehouse(moved);
+        bench.assign_new_addresses(moved);
         bench.start(moved).await;
         tokio::time::sleep(bench.election_timeout.end + Duration::from_millis(500)).await;
         let status = bench.node(moved).cluster.status();

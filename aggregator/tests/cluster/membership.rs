@@ -61,8 +61,8 @@ fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
         expected.remove(&leader);
         assert_eq!(voters(&bench, bench.leader().await), expected);
 
-        // The old leader learns that it was removed. The agent continues, and hears of the new
-        // node.
+        // The old leader learns that it was removed. The agent continues, and receives the address
+        // of the new node.
         let failure = bench.node(leader).cluster.failed().await;
         assert!(
             matches!(&failure, Failure::Removed(reason) if reason.contains("was removed")),
@@ -71,7 +71,7 @@ fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
         bench.kill(leader);
         bench.settle().await;
         assert_eq!(agent.send(3, &["c"]).await, Answer::Ack(3));
-        agent.hear_of(bench.ingest_address(new)).await;
+        agent.wait_for_member(bench.ingest_address(new)).await;
         bench.agreed_state().await;
         assert_eq!(
             bench.node(new).cluster.counters().accepted,
@@ -153,6 +153,7 @@ fn change_that_would_leave_no_quorum_is_rejected_with_the_reason() {
         let expected = "the change would need a quorum of 2 of 2 voters, but only 1 respond";
         assert!(reason.starts_with(expected), "{reason}");
 
+        // Removing the dead follower works, here through the living one.
         bench.operate(others[1], remove(others[0])).await;
         assert_eq!(
             voters(&bench, leader),
@@ -196,7 +197,7 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
 
         // The member stops, and gets unused addresses.
         bench.stop(moving).await;
-        let (raft, ingest) = bench.rehouse(moving);
+        let (raft, ingest) = bench.assign_new_addresses(moving);
         let done = bench
             .operate(
                 leader,
@@ -218,12 +219,12 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
             "the others go on"
         );
 
-        // It returns as the same voter, and the agent hears of its new address.
+        // It returns as the same voter, and the agent receives its new address.
         bench.start(moving).await;
         bench.settle().await;
         bench.agreed_state().await;
         assert_eq!(voters(&bench, leader), [1, 2, 3].into());
-        agent.hear_of(bench.ingest_address(moving)).await;
+        agent.wait_for_member(bench.ingest_address(moving)).await;
         let latest = bench
             .node(leader)
             .cluster
@@ -250,8 +251,8 @@ fn lead_is_handed_over_in_good_order() {
             "{done}"
         );
         // On a busy machine, another node may win the election.
-        let target = bench.settle().await;
-        assert_ne!(target, leader);
+        let new_leader = bench.settle().await;
+        assert_ne!(new_leader, leader);
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(
             agent.send(1, &["a"]).await,
@@ -260,10 +261,10 @@ fn lead_is_handed_over_in_good_order() {
         );
 
         // The new leader resigns, as it does before it stops.
-        bench.node(target).cluster.resign().await;
+        bench.node(new_leader).cluster.resign().await;
         assert_ne!(
             bench.leader().await,
-            target,
+            new_leader,
             "a node that stops hands over by itself"
         );
     });

@@ -48,7 +48,7 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
 
         // Only that follower is quarantined, and the leader warns about it.
         let first_sequence = 2;
-        let next = send_until_quarantine(&bench, &mut agent, wrong, first_sequence).await;
+        let next_sequence = send_until_quarantine(&bench, &mut agent, wrong, first_sequence).await;
         for id in bench.ids() {
             assert_eq!(
                 bench.node(id).cluster.quarantine_reason().is_some(),
@@ -99,18 +99,20 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
             .await;
         bench.stop(wrong).await;
         let mut agent = Agent::connect(&bench, new, "web-1").await.unwrap();
-        assert_eq!(agent.send(next, &["last"]).await, Answer::Ack(next));
+        let answer = agent.send(next_sequence, &["last"]).await;
+        assert_eq!(answer, Answer::Ack(next_sequence));
         bench.agreed_state().await;
         assert_eq!(
             bench.node(new).cluster.counters().accepted,
-            next,
+            next_sequence,
             "nothing acknowledged is missing"
         );
 
         // The data of the quarantined member cannot be used to recover a cluster.
         let is_log_lost = false;
+        let lost_members = bench.ids();
         let error = bench
-            .try_recover(wrong, &bench.ids(), is_log_lost)
+            .try_recover(wrong, &lost_members, is_log_lost)
             .await
             .unwrap_err()
             .to_string();

@@ -74,6 +74,8 @@ impl tiercel_notify::Receiver for Receiver {
 }
 
 impl Notifier for Receiver {
+    /// Records the attempt, and responds with the next behaviour of the script. After the end of
+    /// the script it accepts everything, but a finding of `rejected_rule` is always rejected.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,

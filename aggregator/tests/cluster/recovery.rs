@@ -171,6 +171,8 @@ fn recovered_cluster_rejects_previous_members() {
         for id in [1, 2, 3] {
             bench.stop(id).await;
         }
+
+        // Node 1 alone becomes a new cluster, which keeps both alerts.
         bench.recover(1).await;
         bench.start(1).await;
         bench.leader().await;
@@ -256,7 +258,8 @@ fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
             .to_string();
         assert!(error.contains("log.redb is missing or empty"), "{error}");
 
-        // A node with another name is not node 1, even if it uses its ID.
+        // A node with another name is not node 1, even if it uses its ID. So the error asks the
+        // operator to declare node 1 as lost; the empty list says that no member is.
         let error = bench
             .try_recover_as("aggregator-9", 1, &[], is_log_lost)
             .await

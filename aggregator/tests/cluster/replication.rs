@@ -345,7 +345,8 @@ fn item_that_is_no_alert_does_not_wedge_the_lane() {
             ),
             (1, 5, 0)
         );
-        // A batch with an invalid sequence ends the stream.
+
+        // Sequences start at 1, and a batch with an invalid sequence ends the stream.
         agent.submit_items(0, Vec::new()).await;
         let end = agent.try_answer().await.unwrap_err();
         assert_eq!(end, "failed to read batch: invalid sequence 0");
@@ -421,7 +422,7 @@ fn stopped_node_answers_what_it_took_and_hands_leadership_on() {
         .await;
         assert!(acknowledged > 0 && acknowledged <= accepted);
 
-        // The next leader leads in a later term than the first.
+        // The next leader leads in a later term than the first, whose term was at least 1.
         let next_term = wait_until("the others to follow", || {
             match bench.node(next).leadership() {
                 Leadership::Here { term } => Some(term),

@@ -31,6 +31,8 @@ fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
         let leader = bench.leader().await;
         let others: Vec<_> = bench.ids().into_iter().filter(|id| *id != leader).collect();
         let (follower, away) = (others[0], others[1]);
+
+        // Before its revocation, the agent `stolen` can renew its certificate and send alerts.
         assert_eq!(renew(&bench, away, "stolen").await, Code::Ok);
         bench.stop(away).await;
         let mut open = Agent::connect(&bench, follower, "stolen").await.unwrap();
@@ -88,6 +90,8 @@ fn one_certificate_on_two_machines_at_different_members_raises_an_alert() {
         bench.has_history = true;
         bench.start_all().await;
         let leader = bench.node(bench.leader().await);
+
+        // Start the health checks of the leader, which raise the alert.
         let (history, stop) = (
             leader.history.clone().unwrap(),
             tokio_util::sync::CancellationToken::new(),

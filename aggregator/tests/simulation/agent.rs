@@ -133,6 +133,7 @@ impl Agent {
     }
 
     /// Runs one process of the agent, which produces and sends alerts until it is asked to restart.
+    /// `generation` numbers the processes from 1, so process N ends with the Nth such request.
     async fn run(&self, lanes: &mut [VecDeque<Stream>; 3], generation: u64) {
         let (sender, mut events) = mpsc::channel(64);
         let addresses = self.nodes.iter().map(ToString::to_string).collect();
@@ -154,7 +155,7 @@ impl Agent {
                 next_alert_at += up_to(ALERT_MS_MAX);
             }
 
-            let has_sent = process.act(now);
+            let has_sent = process.tick_uplink(now);
             self.counts
                 .waiting
                 .store(process.waiting(), Ordering::Relaxed);
@@ -209,7 +210,7 @@ impl Process<'_> {
     }
 
     /// Ticks the uplink and executes its commands. Returns whether it asked to send a batch.
-    fn act(&mut self, now: Instant) -> bool {
+    fn tick_uplink(&mut self, now: Instant) -> bool {
         let unsent = Lane::ALL.map(|lane| self.lanes[lane.index()].iter().any(Stream::has_unsent));
         let commands = self.uplink.handle(Input::Tick { unsent }, now);
         let has_sent = commands
@@ -221,6 +222,8 @@ impl Process<'_> {
         has_sent
     }
 
+    /// Passes an event of the connection to the state machine of the uplink, and executes the
+    /// resulting commands. The checker learns of each ack and of each invalid response.
     fn receive(&mut self, event: ConnectionEvent) {
         let now = Instant::now();
         let input = match event {
@@ -233,7 +236,7 @@ impl Process<'_> {
                     "{} got for {:?}: {answer:?}",
                     self.agent.name, stream.lane
                 ));
-                match understand(stream, answer) {
+                match response_to_input(stream, answer) {
                     Ok(input) => input,
                     Err(violation) => {
                         return self
@@ -253,6 +256,7 @@ impl Process<'_> {
             .for_each(|command| self.carry_out(command, now));
     }
 
+    /// Executes a command of the uplink's state machine, with the simulated network and spool.
     fn carry_out(&mut self, command: Command, now: Instant) {
         match command {
             Command::Connect { address } => {
@@ -272,7 +276,9 @@ impl Process<'_> {
             Command::Send(lane) => self.send(lane, now),
             Command::SendHeartbeat => {}
             Command::Ack { stream, through } => self.acknowledge(stream, through),
+            // The cluster has named the sequence that it expects next.
             Command::Expect { stream, sequence } => self.expect(stream, sequence),
+            // All unacked alerts of the lane count as unsent again.
             Command::Rewind(lane) => {
                 self.lanes[lane.index()]
                     .iter_mut()
@@ -289,19 +295,15 @@ impl Process<'_> {
         else {
             return;
         };
-        let (first, end) = (
-            stream.sent,
-            stream.alerts.len().min(stream.sent + BATCH_ALERTS_MAX),
-        );
+        let first = stream.sent;
+        let end = stream.alerts.len().min(first + BATCH_ALERTS_MAX);
         stream.sent = end;
 
         let item = |alert: &Alert| v1::Item {
             kind: Some(v1::item::Kind::Alert(alert.into())),
         };
-        let (id, items) = (
-            stream.id,
-            stream.alerts[first..end].iter().map(item).collect(),
-        );
+        let id = stream.id;
+        let items = stream.alerts[first..end].iter().map(item).collect();
         let message = v1::Batch {
             spool_id: id.spool.0.to_vec().into(),
             generation: id.generation.0,
@@ -354,7 +356,9 @@ impl Process<'_> {
 /// Returns a random alert. Its fields have few possible values, so many alerts share a finding.
 pub(super) fn random_alert(hostname: &Text, rule: u64, number: u64) -> Alert {
     let random = &mut rand::rng();
-    // On the host, in a container, or in a workload that runs on all hosts.
+
+    // On the host, in a container, or in the workload `cart`, which has a pod on each host: host
+    // `web-1` runs the pod `cart-1`.
     let place = match random.random_range(0..3) {
         0 => vec![],
         1 => vec![("container.name", "db".to_owned())],
@@ -392,7 +396,10 @@ impl Stream {
 
 /// Converts a response to an input of the uplink. Returns an error for a response that a correct
 /// agent must never receive.
-fn understand(stream: StreamId, answer: Result<Admitted, ProposeError>) -> Result<Input, String> {
+fn response_to_input(
+    stream: StreamId,
+    answer: Result<Admitted, ProposeError>,
+) -> Result<Input, String> {
     let rejected = |after_ms, expected| {
         let after = Duration::from_millis(after_ms);
         Ok(Input::Rejected {

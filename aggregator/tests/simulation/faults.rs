@@ -24,13 +24,13 @@ pub(super) type Faults = BTreeMap<&'static str, u32>;
 
 impl Simulation {
     /// Causes a random fault or repairs one, and returns its name.
-    pub(super) async fn meddle(&mut self) -> &'static str {
+    pub(super) async fn inject_fault(&mut self) -> &'static str {
         let random = &mut rand::rng();
         tokio::time::sleep(up_to(PAUSE_MS_MAX)).await;
 
         // The width of each range is the weight of its fault.
         let fault = match random.random_range(0..23) {
-            20 => self.meddle_with_history().await,
+            20 => self.inject_history_fault().await,
             21..23 => {
                 let is_down = random.random();
                 self.setup.archive.mode.set(if is_down {
@@ -44,8 +44,8 @@ impl Simulation {
                     "repaired archive"
                 }
             }
-            0..6 => self.meddle_with_power().await,
-            6..12 => self.meddle_with_lan(),
+            0..6 => self.inject_power_fault().await,
+            6..12 => self.inject_network_fault(),
             12..16 => {
                 let receivers: Vec<_> = self.setup.receivers.iter().collect();
                 let (name, (mode, _)) = *receivers.choose(random).unwrap();
@@ -66,6 +66,7 @@ impl Simulation {
                     .fetch_add(1, Ordering::Relaxed);
                 "killed agent"
             }
+            // Only 19 is left.
             _ => {
                 tiercel_interpose::set_wall_clock_ahead(Duration::from_secs(
                     random.random_range(0..CLOCK_SECONDS_MAX),
@@ -77,7 +78,7 @@ impl Simulation {
         fault
     }
 
-    async fn meddle_with_power(&mut self) -> &'static str {
+    async fn inject_power_fault(&mut self) -> &'static str {
         let random = &mut rand::rng();
         if random.random_range(0..5) == 0 {
             // All nodes at once, as in a power failure of the building.
@@ -97,7 +98,7 @@ impl Simulation {
 
     /// Cuts the power of a random node. If the other nodes have copies of all its alerts, also
     /// damages its history or replaces the node. Returns the name of the fault.
-    async fn meddle_with_history(&mut self) -> &'static str {
+    async fn inject_history_fault(&mut self) -> &'static str {
         let at = rand::rng().random_range(0..self.nodes.len());
         self.nodes[at].cut_power(&self.setup).await;
 
@@ -125,6 +126,8 @@ impl Simulation {
             .iter()
             .all(|node| self.setup.members.contains_key(&node.id));
         if rand::rng().random() && has_only_original_members {
+            // An empty node with the next ID starts, and a task makes it a voter in place of the
+            // old one.
             let id = self.nodes.len() as NodeId + 1;
             self.nodes[at].replace(id);
             self.nodes[at].start(&self.setup).await;
@@ -161,7 +164,7 @@ impl Simulation {
     }
 
     /// Cuts, degrades or repairs the network at random, and returns the name of the fault.
-    fn meddle_with_lan(&mut self) -> &'static str {
+    fn inject_network_fault(&mut self) -> &'static str {
         let random = &mut rand::rng();
         let lan = &self.setup.lan;
         let ids: Vec<NodeId> = self.nodes.iter().map(|node| node.id).collect();
@@ -198,6 +201,7 @@ impl Simulation {
                 return "slow lan";
             }
             _ => {
+                // Each call of `cut` restores all connections that it does not name.
                 lan.cut([]);
                 lan.set_quality(0, 2);
                 return "repaired lan";

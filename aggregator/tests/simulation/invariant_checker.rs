@@ -133,7 +133,8 @@ impl InvariantChecker {
     }
 
     /// Records a notification that reached its receiver. Another arrival is valid only if it is
-    /// marked as a possible duplicate.
+    /// marked as a possible duplicate, and if the delivery guarantee of the receiver allows
+    /// duplicates (`may_duplicate`).
     pub(super) fn arrived(&self, notification: &Notification, may_duplicate: bool) {
         let mut memory = self.memory();
         let now = memory.state_time;
@@ -167,14 +168,15 @@ impl InvariantChecker {
         }
     }
 
-    /// Compares acked alerts with counted ones, after all work is done.
+    /// Compares the alerts that agents saw acked with those that the replicated state has counted
+    /// as accepted, after all work is done.
     pub(super) fn compare_alerts(&self) {
         let mut memory = self.memory();
         let mut last_counted: BTreeMap<StreamId, Sequence> = BTreeMap::new();
         let mut in_order: Vec<_> = memory
             .alerts
             .iter()
-            .map(|(id, (index, _))| (*index, *id))
+            .map(|(id, (log_index, _))| (*log_index, *id))
             .collect();
         in_order.sort_unstable();
 

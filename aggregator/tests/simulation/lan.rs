@@ -103,7 +103,7 @@ impl Lan {
     }
 
     /// Delays a message; returns whether it arrives.
-    async fn travel(&self, from: Run, to: NodeId) -> bool {
+    async fn transmit(&self, from: Run, to: NodeId) -> bool {
         let delay = {
             let wires = self.wires();
             let random = &mut rand::rng();
@@ -136,8 +136,10 @@ impl Lan {
         T: Send + 'static,
     {
         let lan = self.clone();
+
+        // The task returns `None` if the request or the response is lost.
         let journey = tokio::spawn(async move {
-            if !lan.travel(from, to).await {
+            if !lan.transmit(from, to).await {
                 return None;
             }
             let Some(host) = lan.host(to) else {
@@ -145,7 +147,7 @@ impl Lan {
             };
             let run = host.run;
             let answer = work(host).await;
-            lan.travel(run, from.node).await.then_some(Ok(answer))
+            lan.transmit(run, from.node).await.then_some(Ok(answer))
         });
         match journey.await.unwrap() {
             Some(answer) => answer,
@@ -233,6 +235,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         .await
     }
 
+    /// Sends a snapshot to the other node in one simulated message, and installs it there.
     async fn full_snapshot(
         &mut self,
         vote: Vote,
@@ -264,6 +267,9 @@ impl RaftNetwork<TypeConfig> for Connection {
             closed = cancel => return Err(closed.into()),
             answer = answer => answer,
         };
+
+        // From the outside in, the results are those of the timeout, the connection and the other
+        // node.
         match answer {
             Ok(Ok(answer)) => answer.map_err(|error| {
                 RemoteError::new_with_node(self.to, self.member.clone(), error).into()

@@ -70,7 +70,7 @@ const SECONDS_MAX: &str = "300";
 const FAILURES_MAX: usize = 3;
 
 /// Duration of the faults.
-const TROUBLE: Duration = Duration::from_secs(20);
+const FAULTS_DURATION: Duration = Duration::from_secs(20);
 
 /// Time limit for all remaining work after the faults: the pause for a failed receiver is up to a
 /// minute, and some notifications need several attempts.
@@ -101,6 +101,7 @@ struct Simulation {
     counts: Vec<Arc<Counts>>,
 }
 
+/// Creates a CA, and the credentials of an aggregator that all simulated nodes share.
 fn credentials() -> Credentials {
     let folder = tempfile::tempdir().unwrap();
     let validity = Validity::days(SystemTime::now(), 30);
@@ -131,7 +132,7 @@ fn credentials() -> Credentials {
 }
 
 /// Returns the route tree. `pager` and `siren` get one notification for each finding, `chat` gets
-/// severe alerts in groups, and `phone` gets one thread for each incident.
+/// severe alerts in groups, and `WITH_INCIDENTS` gets one thread for each incident.
 fn route() -> Route {
     let child = |name: &str| Route {
         continue_matching: true,
@@ -161,6 +162,7 @@ fn route() -> Route {
 }
 
 impl Simulation {
+    /// Starts and bootstraps a cluster of three nodes for an even seed, and of five for an odd one.
     async fn new(seed: u64) -> Self {
         let size = if seed.is_multiple_of(2) { 3 } else { 5 };
         let ids = 1..=size;
@@ -226,7 +228,7 @@ impl Simulation {
                 checker: self.setup.checker.clone(),
                 parser: self.setup.parser.clone(),
                 counts: counts.clone(),
-                busy_until: Instant::now() + TROUBLE,
+                busy_until: Instant::now() + FAULTS_DURATION,
             };
             actix::spawn(agent.live());
             self.counts.push(counts);
@@ -293,7 +295,7 @@ impl Simulation {
     }
 
     /// Waits until the cluster has been idle for longer than the interval of rate-limit summaries.
-    async fn calm_down(&mut self) {
+    async fn wait_until_idle(&mut self) {
         let times_out_at = Instant::now() + TIMEOUT_MAX;
         let mut calm_since = Instant::now();
         while calm_since.elapsed() < Duration::from_secs(12) && self.setup.checker.is_satisfied() {
@@ -330,6 +332,8 @@ impl Simulation {
                 .unwrap_or_default();
             alerts.sort();
             let health = node.cluster().unwrap().components().all();
+
+            // This component reports a difference as "it has ..., but node N has M other ones".
             let divergence = health
                 .iter()
                 .find(|it| it.name == "history_replica" && it.reason.contains("other ones"));
@@ -387,24 +391,29 @@ impl Simulation {
 
 /// Runs one simulation: causes faults for a while, repairs everything, waits until all work is
 /// done, and checks the result.
-async fn live(seed: u64) -> (Summary, Faults) {
+async fn run_simulation(seed: u64) -> (Summary, Faults) {
     let mut simulation = Simulation::new(seed).await;
     simulation.start_agents();
     let mut faults = Faults::new();
-    let ends_at = Instant::now() + TROUBLE;
+    let ends_at = Instant::now() + FAULTS_DURATION;
+
+    // Simulated users silence, acknowledge and resolve findings for as long as the faults last.
     actix::spawn(people::live(
         simulation.setup.lan.clone(),
         simulation.setup.checker.clone(),
         ends_at,
     ));
     while Instant::now() < ends_at && simulation.setup.checker.is_satisfied() {
-        *faults.entry(simulation.meddle().await).or_default() += 1;
+        *faults.entry(simulation.inject_fault().await).or_default() += 1;
     }
 
     // Repair the network, the receivers, the archive and the nodes.
     simulation.setup.checker.log("the trouble is over");
-    simulation.setup.lan.cut([]);
-    simulation.setup.lan.set_quality(0, 2);
+    let cut_connections = [];
+    let lost_percent = 0;
+    let delay_max_ms = 2;
+    simulation.setup.lan.cut(cut_connections);
+    simulation.setup.lan.set_quality(lost_percent, delay_max_ms);
     simulation
         .setup
         .receivers
@@ -412,14 +421,14 @@ async fn live(seed: u64) -> (Summary, Faults) {
         .for_each(|(mode, _)| mode.set(receiver::Behaviour::Well));
     simulation.setup.archive.mode.set(receiver::Behaviour::Well);
     simulation.power_on().await;
-    simulation.calm_down().await;
+    simulation.wait_until_idle().await;
 
     // Advance the clock so that waiting groups are sent. One round is not enough: when a finding
     // moves from a pending reply into a new thread, the other findings of that reply start to wait
     // again.
     for ahead in [LAST_GROUPS, 2 * LAST_GROUPS] {
         tiercel_interpose::set_wall_clock_ahead(ahead);
-        simulation.calm_down().await;
+        simulation.wait_until_idle().await;
     }
     (simulation.check(), faults)
 }
@@ -441,7 +450,7 @@ fn one_seed() {
                 .build()
                 .unwrap()
         };
-        actix::System::with_tokio_rt(runtime).block_on(live(seed))
+        actix::System::with_tokio_rt(runtime).block_on(run_simulation(seed))
     });
     let (summary, faults) = thread.join().unwrap();
     let Summary {
@@ -453,6 +462,8 @@ fn one_seed() {
         story,
         violations,
     } = summary;
+
+    // `story` is a checksum of all events and their times, so equal runs have the same one.
     // The test runner has already written the beginning of the current line.
     println!(
         "\nseed {seed}: {alerts} alerts, {entries} entries, {terms} terms, {messages} messages, {duplicates} repeats, story \
@@ -497,15 +508,18 @@ fn line(output: &Output) -> String {
         .to_owned()
 }
 
-fn number(name: &str, default: u64) -> u64 {
+fn number_from_env(name: &str, default: u64) -> u64 {
     env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
 #[test]
 fn cluster_keeps_its_promises_whatever_the_seed() {
-    let (first, count) = (number(FIRST, 1), number(SEEDS, SEEDS_DEFAULT));
+    let first = number_from_env(FIRST, 1);
+    let count = number_from_env(SEEDS, SEEDS_DEFAULT);
     let next = AtomicU64::new(first);
     let failed = Mutex::new(BTreeMap::new());
+
+    // One worker for each core takes the next seed, and simulates it in a child process.
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -515,7 +529,8 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
             let output = run(seed);
             println!("{}", line(&output));
             if !output.status.success() {
-                // `timeout` prints nothing, and exits with 124.
+                // The exit status is included, because it is the only sign of a child that the
+                // command `timeout` has killed: it is then 124.
                 let text = format!(
                     "{}seed {seed}: {}",
                     String::from_utf8_lossy(&output.stderr),

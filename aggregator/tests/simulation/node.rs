@@ -124,6 +124,8 @@ impl Node {
         // Open the storage, and start Raft on the simulated network.
         let log = DrivenLog::open(&self.disk, run);
         let snapshots = SnapshotFolder::open(self.snapshots.path()).unwrap();
+
+        // Cancelling this token simulates a power cut, which ends the tasks of this run.
         let power = CancellationToken::new();
         let sink = DrivenHistory::open(self.history.as_deref(), &setup.checker, &power);
         self.history = Some(sink.clone());
@@ -156,14 +158,14 @@ impl Node {
         .unwrap();
 
         // The node need not verify its membership with the other members first.
-        let is_known = watch::channel(true).1;
+        let (_, is_membership_verified) = watch::channel(true);
         let (cluster, _) = Cluster::new(
             &config,
             &setup.credentials,
             raft.clone(),
             store,
             peers,
-            is_known,
+            is_membership_verified,
         );
 
         // Start the services: ingest, replication of the history, archives and delivery.
@@ -200,10 +202,8 @@ impl Node {
             Duration::from_secs(5),
             power.clone(),
         );
-        let (archives, power_off) = (
-            archives::start(cluster.clone(), replica, config.clone()),
-            power.clone(),
-        );
+        let archives = archives::start(cluster.clone(), replica, config.clone());
+        let power_off = power.clone();
         actix::spawn(async move { power_off.cancelled().then(|()| archives.shutdown()).await });
         tiercel_aggregator::dispatch::start(cluster.clone(), config);
 

@@ -82,6 +82,9 @@ impl NotificationChecker {
                 .or_default()
                 .push(AcceptedAlert { record, alert });
         }
+
+        // A subject is a rule, a command and a resource. Each alert is checked together with the
+        // earlier alerts of its subject.
         let mut violations = Vec::new();
         for (subject, alerts) in &mut by_subject {
             alerts.sort_by_key(|accepted| accepted.record.number);
@@ -99,6 +102,8 @@ impl NotificationChecker {
                 }
             }
         }
+
+        // The summaries must also count all rate-limited alerts.
         for receiver in receivers {
             violations.extend(self.find_uncounted(by_subject.values().flatten(), receiver));
         }
@@ -140,11 +145,15 @@ impl NotificationChecker {
                             && *set_at <= now
                             && now < last_at.max(*set_at).plus_ms(*idle_timeout_ms))
                 });
+
+                // A smaller priority is more severe.
                 let is_escalation = earlier.iter().all(|it| it.alert.priority > alert.priority);
                 (is_acknowledged && !is_escalation)
                     .then_some(())
                     .ok_or_else(|| "no person acknowledged it".to_owned())
             }
+
+            // Nothing that the simulation configures or does can cause these outcomes.
             AlertOutcome::Inhibited { .. }
             | AlertOutcome::Muted { .. }
             | AlertOutcome::Expected { .. }
@@ -174,6 +183,7 @@ impl NotificationChecker {
         let now = record.received_at;
 
         // A notification or a summary covers the alert only if it is recent enough.
+        // The receiver with threads for incidents gets a finding repeated less often.
         let covers_ms = if receiver == WITH_INCIDENTS {
             THREAD_KNOWN_MS
         } else {
@@ -223,6 +233,7 @@ impl NotificationChecker {
         let mut uncounted: BTreeMap<&str, i64> = BTreeMap::new();
 
         // Add up the rate-limited alerts that the receiver has no other way to know about.
+        // Summaries count only the first alert of each deduplication window, for which `seen` is 1.
         for AcceptedAlert { record, alert } in
             alerts.filter(|it| it.record.seen == 1 && it.is_rate_limited(receiver))
         {

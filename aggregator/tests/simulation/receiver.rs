@@ -87,6 +87,8 @@ impl Receiver for SimulatedReceiver {
 }
 
 impl Notifier for SimulatedReceiver {
+    /// Simulates one attempt according to the current behaviour of the receiver, and reports its
+    /// arrival to the checker. `power` is cancelled when the sending node loses power.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,
@@ -102,7 +104,8 @@ impl Notifier for SimulatedReceiver {
                 _ if self.power.is_cancelled() => return std::future::pending().await,
                 Behaviour::Down => return failed(None, "connection refused"),
                 Behaviour::Busy => {
-                    return failed(Some(Duration::from_secs(2)), "too many requests");
+                    let retry_after = Duration::from_secs(2);
+                    return failed(Some(retry_after), "too many requests");
                 }
                 Behaviour::Well | Behaviour::Silent | Behaviour::Slow => {}
             }

@@ -13,7 +13,7 @@ use tiercel_state::{
 use super::agent::random_alert;
 use super::node::POLICY;
 use super::notification_checker::NotificationChecker;
-use super::{BEGINNING, FIRST, SEEDS, SEEDS_DEFAULT, VERBOSE, number, people, route};
+use super::{BEGINNING, FIRST, SEEDS, SEEDS_DEFAULT, VERBOSE, number_from_env, people, route};
 
 /// This test runs this many times as many seeds as the simulation of the whole cluster.
 const SEEDS_FACTOR: u64 = 20;
@@ -169,8 +169,8 @@ fn find_unnotified(seed: u64) -> Vec<String> {
 
 #[test]
 fn every_alert_is_notified_whatever_the_seed() {
-    let first = number(FIRST, 1);
-    for seed in first..first + SEEDS_FACTOR * number(SEEDS, SEEDS_DEFAULT) {
+    let first = number_from_env(FIRST, 1);
+    for seed in first..first + SEEDS_FACTOR * number_from_env(SEEDS, SEEDS_DEFAULT) {
         // Each thread has a generator of random numbers.
         let unnotified = std::thread::spawn(move || find_unnotified(seed))
             .join()

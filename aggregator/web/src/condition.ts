@@ -106,6 +106,8 @@ export function completionAt(text: string, caret: number): Completion {
     previous !== undefined &&
     /^[(,]$/.test(previous.text) &&
     /\bin\s*\([^)]*$/.test(text.slice(0, from));
+
+  // Parentheses, commas and `exists` are operator tokens too, but they compare with no value.
   const isCompared = previous?.kind === "operator" && !/^([(),]|exists)$/.test(previous.text);
   if (field && (isCompared || isInList)) return { kind: "value", from, prefix, field };
 

@@ -55,6 +55,11 @@ export function setParams(changes: Changes, replace = false): void {
   navigate(withParams(changes), replace);
 }
 
+/** Changes parameters without a new step for the Back button, as inputs do while being edited. */
+export function replaceParams(changes: Changes): void {
+  setParams(changes, true);
+}
+
 /** Joins a path and parameters to a URL. `/`, `,` and `:` are not escaped, to keep it readable. */
 export function link(path: string, params: URLSearchParams | Record<string, string>): string {
   const query = new URLSearchParams(params)

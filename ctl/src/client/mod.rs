@@ -104,7 +104,8 @@ impl Client {
         Self::anonymous(&connection)
     }
 
-    /// Like [`Self::new`], but the connection needs no credentials.
+    /// Creates a client that uses the certificate and the token file of the connection, if it has
+    /// them. Unlike [`Self::new`], it also works without credentials, as a login must.
     pub(crate) fn anonymous(connection: &Connection) -> anyhow::Result<Self> {
         let mut server: Url = connection.server.parse().with_context(|| {
             format!(
@@ -128,6 +129,8 @@ impl Client {
             .timeout(TIMEOUT)
             .connect_timeout(CONNECT_TIMEOUT)
             .user_agent(concat!("tiercelctl/", env!("CARGO_PKG_VERSION")));
+
+        // Without the URL of a proxy, the environment variables decide which one is used.
         let (builder, proxies) = Proxies::configure(builder, &server, None);
         let http = builder.build().context("failed to create HTTPS client")?;
 

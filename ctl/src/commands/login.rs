@@ -44,6 +44,8 @@ pub(crate) async fn log_in(
             (name.clone(), client.log_in(&login).await?)
         }
         (None, Some(token)) => {
+            // If the server does not accept the token, it identifies the sender by the client
+            // certificate instead.
             let Session { kind, name, .. } = client.get(SESSION, &[]).await?;
             ensure!(kind != AuthorKind::Certificate, "unknown or expired token");
             (name, Secret(token.to_owned()))

@@ -141,6 +141,7 @@ fn table(receivers: &[Receiver]) -> Table {
             &optional(receiver.health.as_ref().map(|health| &health.state)),
             &receiver.pending.to_string(),
             &optional(receiver.next_attempt_at.as_ref()),
+            // An archive counts stored alerts instead of delivered notifications.
             &(receiver.delivered + receiver.archived).to_string(),
             &optional(latency),
             &optional(receiver.last_error.as_ref()),

@@ -110,6 +110,8 @@ fn read(file: &Path) -> anyhow::Result<Value> {
     })
 }
 
+/// Formats the result of a route test: the outcome, the routes that the alert would take, and why
+/// it would not take the others.
 fn details(result: &RouteTest) -> Vec<String> {
     let mut lines = vec![format!(
         "{} on {}: {}",

@@ -75,6 +75,8 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
     }
 
     target["receivers"] = receivers.into();
+
+    // Every setting that was not read above is reported, with the reason for its top-level key.
     converter.leave_out_rest(&root, Reason::ByTopKey(&TABLE["left_out"]));
     Ok(target)
 }
@@ -113,6 +115,7 @@ fn convert_receiver(name: &str, receiver: &Section<'_>, converter: &mut Converte
 
 /// Returns the kind and the options of the receiver for one integration, such as an item of
 /// `slack_configs`. Reports an integration that Tiercel does not have, and returns `None`.
+/// `table` has the conversion rules for this type of integration.
 fn convert_integration<'t>(
     table: &'t Value,
     integration: &Section<'_>,
@@ -144,6 +147,7 @@ fn convert_integration<'t>(
 }
 
 /// Converts a route with its children. `parent_receiver` is `None` for the top route.
+/// `names` lists the receivers that each receiver of Alertmanager has become.
 fn convert_route(
     source: &Section<'_>,
     parent_receiver: Option<&str>,
@@ -151,7 +155,8 @@ fn convert_route(
     converter: &mut Converter,
 ) -> Value {
     let mut route = json!({});
-    let matchers = convert_matchers(source, "", converter);
+    let key_prefix = "";
+    let matchers = convert_matchers(source, key_prefix, converter);
     if !matchers.is_empty() {
         route["matchers"] = matchers.into();
     }
@@ -161,10 +166,14 @@ fn convert_route(
     let receivers = names.get(receiver).cloned().unwrap_or_default();
     route["receiver"] = receivers.first().map_or(receiver, String::as_str).into();
 
-    convert_grouping(source, parent_receiver.is_none(), converter, &mut route);
+    let is_top = parent_receiver.is_none();
+    convert_grouping(source, is_top, converter, &mut route);
     if converter.take_flag(source, "continue") {
         route["continue"] = true.into();
     }
+
+    // The time intervals belong to the route that has the receiver: this route, or each of the
+    // catch-all children that are added below.
     let time_intervals = take_time_intervals(source, converter);
 
     let mut children = Vec::new();

@@ -53,6 +53,8 @@ impl Check<'_> {
             if key == "route" || key == "receivers" {
                 continue;
             }
+
+            // Run the aggregator's check on the base configuration with only this section added.
             let Some(error) = self.error(json!({&key: section}))? else {
                 continue;
             };

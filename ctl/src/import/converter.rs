@@ -199,14 +199,19 @@ impl Converter {
             return true;
         }
 
+        // The path of a URL can be a secret, as in a webhook of Slack. The path is not checked with
+        // `Verb::Fill`, whose setting is only inserted into a pattern.
         let is_url = option == "url" && !matches!(verb, Verb::Fill { .. });
         let is_secret = |part: &String| has_credentials(part) || (is_url && has_secret_path(part));
         if !setting.list().iter().any(is_secret) {
             return false;
         }
 
+        // With `Verb::Path`, the setting is only the end of the URL, so it cannot become
+        // `url_file`.
         if is_url && verb != Verb::Path {
-            self.set_secret_file("url_file", setting, "", target);
+            let about = "";
+            self.set_secret_file("url_file", setting, about, target);
         } else {
             let reason = format!("it may be a secret; set `{option}` yourself");
             self.leave_out(&setting.path, &reason);
@@ -304,6 +309,7 @@ impl Converter {
             let path = format!("{}.{key}", setting.path);
             let name = key.to_ascii_lowercase();
 
+            // Outside of headers, falcosidekick reads the value `%NAME` from the environment.
             if value.starts_with('%') && !is_header {
                 let reason = format!("it is an environment variable; add its value to `{option}`");
                 self.leave_out(&path, &reason);

@@ -32,13 +32,15 @@ pub(super) fn convert(
         .partition(|(name, _)| name.starts_with("FALCOSIDEKICK_UI_"));
     convert_user(values, ui_variables, converter, target);
 
+    // Settings that are handled here are removed from this copy with `Value::take`, so that the
+    // conversion of the outputs below does not see them.
     let mut config = converter
         .take(values, "falcosidekick.config")
         .map_or_else(|| json!({}), |config| config.value.clone());
     let extra_variables = read_extra_env(&config["extraEnv"].take(), is_in_pod);
     let overrides = merge_variables(variables, extra_variables, converter);
     if is_in_pod {
-        // The variables of this Secret were read above.
+        // The content of this Secret is already in `variables`.
         config["existingSecret"].take();
     }
     remove_listener(&mut config, converter);

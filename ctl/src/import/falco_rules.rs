@@ -15,6 +15,12 @@ const AUDIT_ARTIFACT: &str = "k8saudit-rules:0";
 const AUDIT_FILE: &str = "k8s_audit_rules.yaml";
 const DEFAULT_INDEX: &str = "https://falcosecurity.github.io/falcoctl/index.yaml";
 
+/// The time between two pulls, unless the values set `follow.every`.
+const DEFAULT_INTERVAL: &str = "168h";
+
+/// The value of `rules.pull.interval` with which the agent does not repeat the pull.
+const NO_INTERVAL: &str = "0s";
+
 /// Where falcoctl installs the files of artifacts.
 const INSTALL_DIR: &str = "/etc/falco";
 
@@ -65,6 +71,7 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
     }
     set(target, "agent.config.rules.files", files.local.into());
 
+    // `rules` is a value of our own chart. With `builtin`, no rules of Falco are pulled.
     if values.value["rules"] == "builtin" {
         for path in ["falcoctl", "falco.rules_files"] {
             if let Some(unused) = values.get(path) {
@@ -103,6 +110,8 @@ fn select_files(
 }
 
 /// Converts the values of falcoctl to `rules.pull`, except for its option `files`.
+/// `files` are the names of the rule files to pull, and `mounts` are the paths of the volume
+/// mounts.
 fn convert_falcoctl(
     values: &Section<'_>,
     files: &[String],
@@ -113,9 +122,9 @@ fn convert_falcoctl(
     let follow = take_action(values, "follow", converter);
     let every = converter.take_text(values, "falcoctl.config.artifact.follow.every");
     let interval = if follow.is_enabled {
-        every.as_deref().unwrap_or("168h")
+        every.as_deref().unwrap_or(DEFAULT_INTERVAL)
     } else {
-        "0s"
+        NO_INTERVAL
     };
 
     let mut pull = json!({"at_start": install.is_enabled, "interval": interval});
@@ -129,7 +138,7 @@ fn convert_falcoctl(
     pull["artifacts"] = artifacts([&install, &follow], files, &plugins).into();
 
     report_custom_indexes(values, converter);
-    if !install.is_enabled && interval == "0s" && !files.is_empty() {
+    if !install.is_enabled && interval == NO_INTERVAL && !files.is_empty() {
         let reason =
             "the image has no rules of Falco, so each node pulls them once; see docs/air-gapped.md";
         converter.leave_out("falcoctl.artifact.install.enabled", reason);
@@ -179,6 +188,7 @@ fn artifacts(actions: [&Action; 2], files: &[String], plugins: &[String]) -> Vec
 
     // Falco's image ships `DEFAULT_FILE` and `AUDIT_FILE`, so the values may load them without
     // naming an artifact. Add their artifacts, unless a custom artifact may provide the files.
+    // An official artifact has a short name; a custom one names its registry before a `/`.
     let are_all_official = references.iter().all(|reference| !reference.contains('/'));
     let needs = |file: &str| files.iter().any(|listed| listed == file);
     if needs(DEFAULT_FILE) && (uses_defaults || are_all_official) {
@@ -363,6 +373,7 @@ impl RuleFiles {
                 .push(entry.replacen(FALCO_CUSTOM_DIR, CUSTOM_DIR, 1));
         }
 
+        // The entry is within a mount, or it is a directory into which something is mounted.
         let is_mounted = mounts
             .iter()
             .any(|mount| path.starts_with(mount) || Path::new(mount).parent() == Some(path));

@@ -203,6 +203,8 @@ fn report_unread(table: &Value, values: &Section<'_>, converter: &mut Converter)
 
 /// Converts the outputs of Falco itself, except for standard output and gRPC.
 fn convert_outputs(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
+    // `falco.json_output` applies to all outputs. It has already been converted to the format of
+    // standard output.
     let stdout = &target["agent"]["config"]["outputs"]["stdout"];
     let format = if stdout["format"] == "json" {
         "json"
@@ -223,6 +225,8 @@ fn convert_outputs(values: &Section<'_>, converter: &mut Converter, target: &mut
     if let Some(command) = program_output(values, converter) {
         outputs["program"] = json!({"enabled": true, "format": format, "command": command});
     }
+
+    // The certificates are read even if the output is not used, so that they are marked as read.
     let certificates = http_certificates(values, converter);
     if let Some(url) = http_output(values, converter) {
         outputs["http"] = json!({"enabled": true, "format": format, "url": url});
@@ -285,7 +289,8 @@ fn http_output(values: &Section<'_>, converter: &mut Converter) -> Option<String
         return None;
     };
 
-    // The aggregators replace the falcosidekick of this release.
+    // The aggregators replace the falcosidekick of this Helm release, whose Service is named
+    // `RELEASE-falcosidekick`. Our chart passes the name of the release as the value `release`.
     let goes_to_sidekick = if has_sidekick {
         url.contains("falcosidekick")
     } else {

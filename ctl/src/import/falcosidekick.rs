@@ -469,6 +469,7 @@ fn addresses(output: &Section<'_>, table: &Value) -> Option<Vec<String>> {
         return None;
     }
 
+    // The verb `Each` marks a setting that is a list, with one receiver for each item.
     let is_list = matches!(
         Rule::of(entry),
         Some(Rule::Set {

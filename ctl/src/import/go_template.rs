@@ -259,6 +259,7 @@ fn field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
 
 /// Returns the Jinja expression for a field path such as `.Labels.rule`, split into `names`.
 /// Returns `None` if Tiercel has no equivalent.
+/// `dot` is the object at which the path starts.
 fn variable(dot: Dot, names: &[&str]) -> Option<String> {
     Some(match (dot, names) {
         (Dot::Item, []) => "item".to_owned(),
@@ -323,6 +324,7 @@ mod tests {
 
     #[test]
     fn fields_blocks_and_functions_are_converted() {
+        // Each case is what the dot stands for, a Go template, and the equivalent in Jinja.
         for (dot, go, expected) in [
             (
                 Dot::Fields,

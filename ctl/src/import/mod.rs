@@ -90,6 +90,8 @@ enum ImportSource {
 /// Prints the converted configuration to standard output, or writes it to `--output-dir`. Prints
 /// what the user still has to do to standard error.
 pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::Result<()> {
+    // With `--program agent` or `--program aggregator`, the result is only the configuration file
+    // of that program instead of Helm values.
     let output_dir = arguments.output_dir.as_ref();
     let program = arguments.program.as_deref();
 
@@ -114,9 +116,9 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
     if let Some(directory) = output_dir {
         // The check of the aggregator reads the files with secrets, so they are written first.
         converter.write_secrets()?;
-        if let Some(program) = &arguments.check_with {
+        if let Some(aggregator_binary) = &arguments.check_with {
             let check = Check {
-                program,
+                program: aggregator_binary,
                 file: &directory.join("aggregator.yaml"),
                 base: &config,
             };
@@ -124,6 +126,7 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
         }
     }
 
+    // The settings that were not imported are also listed in the aggregator's configuration.
     if program == Some("aggregator") {
         converted["notes"] = notes(&config, &converter);
     }

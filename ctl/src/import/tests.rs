@@ -792,7 +792,7 @@ fn each_leaf_changes_the_result_or_is_named() {
             }
         }
     }
-    assert_eq!(silent, [""; 0]);
+    assert_eq!(silent, Vec::<String>::new());
 }
 
 #[test]

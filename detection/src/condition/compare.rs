@@ -166,6 +166,7 @@ impl Comparison {
                 patterns.extend(set.iter().map(Pattern::Exact))
             }
             TextTest::StartsWith(text) if !text.is_empty() => patterns.push(Pattern::Prefix(text)),
+            // There is no pattern for the end of a value, but such a value also contains the text.
             TextTest::EndsWith(text) if !text.is_empty() => patterns.push(Pattern::Within(text)),
             TextTest::Contains(finder) if !finder.needle().is_empty() => {
                 patterns.push(Pattern::Within(finder.needle()))
@@ -202,6 +203,8 @@ impl Comparison {
             (Self::FloatIn(set), Value::Float(value)) => set.contains(value),
             (Self::Bool(wanted), Value::Bool(value)) => wanted == value,
             (Self::BoolIn(set), Value::Bool(value)) => set.contains(value),
+            // The addresses and networks are sorted. `wanted` is false for `!=`, which holds if the
+            // address is not among them.
             (Self::Address(list, wanted), Value::Address(address)) => {
                 list.binary_search(address).is_ok() == *wanted
             }

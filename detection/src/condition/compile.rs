@@ -294,12 +294,14 @@ fn comparison(
             .map(|comparison| Quantified { every, comparison })
     };
     match modifier {
+        // With `anyof`, `oneof` or `allof`, each constant is compared on its own.
         Some(modifier) => {
             let each = literals
                 .iter()
                 .map(|literal| quantified(std::slice::from_ref(literal)));
             Ok(Check::Each(modifier, each.collect::<Result<_, _>>()?))
         }
+        // A value that is itself a list is compared as a whole with the list of constants.
         None if kind.list => {
             let items = literals
                 .iter()
@@ -399,6 +401,8 @@ fn supported(operator: Operator, kind: Type) -> Result<(), String> {
     };
 
     let equality = matches!(operator, Equal | NotEqual | In | Intersects);
+
+    // `family` is only the word for the type in the error message.
     let (allowed, family) = match kind.kind {
         _ if kind.list => (matches!(operator, In | Intersects), "list"),
         FieldType::Text | FieldType::Dynamic => {

@@ -24,6 +24,7 @@ pub(crate) fn constants(
     operator: Operator,
     literals: &[Literal],
 ) -> Result<Comparison, CompileError> {
+    // The labels of a matcher follow the rules of Alertmanager instead of those of Falco.
     if let Source::Field(field) = source
         && matches!(field.id, FieldId::AlertLabel | FieldId::AlertLabelNumber)
         && let Some(literal) = literals.first()
@@ -37,10 +38,10 @@ pub(crate) fn constants(
     let must_be_listed = operator != Operator::NotEqual;
 
     Ok(match kind {
-        FieldType::Text | FieldType::Dynamic => {
-            Comparison::Text(text_test(operator, literals, true)?)
+        FieldType::Text | FieldType::Dynamic | FieldType::Bytes => {
+            let is_text = !matches!(kind, FieldType::Bytes);
+            Comparison::Text(text_test(operator, literals, is_text)?)
         }
-        FieldType::Bytes => Comparison::Text(text_test(operator, literals, false)?),
         FieldType::Signed => match single_with_relation {
             Some((literal, relation)) => Comparison::Signed(relation, number(literal)?),
             None => Comparison::SignedIn(parse_each(literals, number)?),
@@ -62,6 +63,7 @@ pub(crate) fn constants(
         },
         FieldType::Bool => match single {
             Some(literal) if operator == Operator::Equal => Comparison::Bool(truth(literal)?),
+            // The operator is `!=`.
             Some(literal) => Comparison::Bool(!truth(literal)?),
             None => Comparison::BoolIn(parse_each(literals, truth)?),
         },

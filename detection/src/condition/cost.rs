@@ -43,13 +43,15 @@ impl Cost {
                     Modifier::AnyOf | Modifier::OneOf => probabilities.iter().sum::<f64>().min(0.9),
                     Modifier::AllOf => probabilities.iter().product(),
                 };
+
+                // The value is read again for each constant.
                 let cost = costs.iter().sum::<f64>() + value_cost * list.len() as f64;
                 (cost, probability)
             }
             Check::Values(_, _) => (40.0, 0.1),
         };
 
-        // A test of `tolower(...)` usually comes from a Sigma rule.
+        // A test of `tolower(...)` usually comes from a Sigma rule, whose tests rarely match.
         if predicate.source.is_lower_case() && predicate.patterns().is_some() {
             probability /= SIGMA_RARITY;
         }

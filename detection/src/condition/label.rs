@@ -94,6 +94,8 @@ pub(crate) fn comparison(
             Comparison::Float(relation, number)
         }
         None => {
+            // The operator is `regex`, and the pattern must match the whole label.
+            //
             // The pattern must also be valid without the anchors. Otherwise a pattern such as
             // `a)|(b` could close our group, and its parts would escape from the anchors.
             regex(&text).map_err(invalid)?;
@@ -111,7 +113,9 @@ fn regex(pattern: &str) -> Result<Regex, String> {
         .map_err(|error| format!("invalid regular expression: {error}"))
 }
 
-/// Converts a value of an alert to text or a number, or to a flat list of them.
+/// Converts a value of an alert to text, or to a number if `is_number` is set. A list becomes a
+/// flat list of them. As in Alertmanager, a missing value counts as the empty text, and so does an
+/// empty list. Returns `None` if a number is wanted and the text is not one.
 pub(crate) fn label_value(value: Option<Value<'_>>, is_number: bool) -> Option<Value<'_>> {
     let text = match value {
         Some(Value::List(items)) if !items.is_empty() => {

@@ -167,6 +167,8 @@ impl Program {
                 let costs = &self.costs;
                 let of = |link: &Link| costs[link.index()].negated_if(link.is_negated());
                 let parts = &mut self.parts[first as usize..end as usize];
+
+                // The lowest rank comes first: the part that is cheap and most likely to fail.
                 parts.sort_unstable_by(|left, right| of(left).rank().total_cmp(&of(right).rank()));
                 cost.nanoseconds = conjunction(parts.iter().map(of)).nanoseconds;
             }

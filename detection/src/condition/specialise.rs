@@ -60,6 +60,8 @@ impl Compiler {
             .collect();
         let nodes = plan.node_count();
         let tests = plan.tests().count();
+
+        // The first step of every program is `Always`, which is free and matches every event.
         let program = Program {
             plan,
             steps: vec![Operation::Always],
@@ -195,11 +197,13 @@ impl Compiler {
             return *only;
         }
 
+        // The lowest rank comes first: the part that is cheap and most likely to fail.
         links.sort_by(|left, right| self.cost(*left).rank().total_cmp(&self.cost(*right).rank()));
         if let Some(known) = self.known.get(links.as_slice()) {
             return *known;
         }
 
+        // The new operation refers to its parts as a range of `program.parts`.
         let cost = conjunction(links.iter().map(|link| self.cost(*link)));
         let first = index(self.program.parts.len());
         self.program.parts.extend_from_slice(&links);

@@ -24,6 +24,7 @@ fn holds(text: &str, fields: &FieldMap) -> bool {
 
 #[test]
 fn conditions_are_displayed_in_canonical_form() {
+    // Each case is a condition, and how it is displayed after parsing.
     prints(
         "proc.name=nginx and fd.name=/etc/passwd",
         "(proc.name = nginx and fd.name = /etc/passwd)",
@@ -43,6 +44,8 @@ fn conditions_are_displayed_in_canonical_form() {
         "a.b exists and a.c in (a, b) or d.e=cat",
         "((a.b exists and a.c in (a, b)) or d.e = cat)",
     );
+
+    // Consecutive negations cancel in pairs, but not across parentheses. `not_macro` is a name.
     prints(
         "not not not not not(not not(not not_macro))",
         "not not not_macro",

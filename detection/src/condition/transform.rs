@@ -89,6 +89,7 @@ impl Transform {
         let argument = |index: usize| self.arguments.get(index)?.value(fields);
         match self.function {
             Function::ToLower => match argument(0)? {
+                // A text that is already in lower case is not copied.
                 Value::Text(text) if !has_upper_case(&text) => Some(Value::Text(text)),
                 value @ (Value::Text(_) | Value::Bytes(_) | Value::List(_)) => {
                     map(&value, <[u8]>::to_ascii_lowercase)
@@ -187,7 +188,8 @@ impl Found {
 }
 
 /// Parses short options as `getopt` does, and skips long options. Parsing stops at `-`, at `--` and
-/// at the first word that is not an option.
+/// at the first word that is not an option. `known` lists the option letters, each with a `:` after
+/// it if it takes a value.
 fn parse_options(words: &[String], known: &str) -> Vec<Found> {
     let mut found = Vec::new();
     let mut words = words.iter();

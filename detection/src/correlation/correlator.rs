@@ -226,6 +226,9 @@ impl State {
     fn add_ordered_hit<F: Fields>(&mut self, hit: Hit, fields: &F, now: u64) -> Option<Match> {
         // The first step starts a partial match. A later step continues the one that waits for it.
         let is_first = hit.step == 0;
+
+        // With `proc.akey`, the event has one key for each ancestor. The closure selects the
+        // nearest ancestor for which a partial match is waiting.
         let key = self.key(hit.step, fields, |state, key| {
             is_first || state.time_of(slot(key, hit.step), now).is_some()
         })?;
@@ -264,7 +267,8 @@ impl State {
             return Some(now);
         };
         let is_distinct = !distinct.is_empty();
-        let Some(value) = hash(distinct, fields, None) else {
+        let ancestor = None;
+        let Some(value) = hash(distinct, fields, ancestor) else {
             self.counters.missing_key += 1;
             return None;
         };
@@ -290,7 +294,7 @@ impl State {
         }
 
         // A threshold is a correlation with only this step. After its alert it goes quiet, so that
-        // further events with the same key raise no more alerts.
+        // further events with the same key raise no more alerts until the entry expires.
         if started_at.is_some() && self.correlation.steps.len() == 1 {
             entry.content = Content::Quiet;
         }
@@ -306,6 +310,7 @@ impl State {
         names: &[F],
         now: u64,
     ) -> Option<Match> {
+        // The closure of `key` chooses among ancestors, which only ordered correlations use.
         let mut keyed_hits: SmallVec<[_; 2]> = SmallVec::new();
         for hit in hits {
             if let Some(key) = self.key(hit.step, &names[hit.name], |_, _| true) {
@@ -509,6 +514,7 @@ fn summary<F: Fields>(source: EventSource, fields: &F) -> Box<str> {
     };
 
     let value = |id| fields.value(&FieldRef::plain(id));
+    // The four parts are the action, up to two words for its object, and the actor.
     let parts = match source {
         EventSource::Syscall => {
             let object = [FsPathWritten, FsPathRemoved, FdName]
@@ -525,6 +531,8 @@ fn summary<F: Fields>(source: EventSource, fields: &F) -> Box<str> {
     for (part, separator) in parts.iter().zip(["", " ", " ", " by "]) {
         if let Some(Value::Text(text)) = part {
             summary.push_str(separator);
+
+            // Each part is cut, because the summary is stored with the partial match.
             summary.push_str(&text[..text.floor_char_boundary(STORED_BYTES_MAX / 2)]);
         }
     }

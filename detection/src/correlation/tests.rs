@@ -296,6 +296,7 @@ fn flood_evicts_only_its_own_entries_and_says_so_once_a_minute() {
         [1, 0, 1]
     );
 
+    // All but a few hundred of the 9,000 entries were evicted, and none was old enough to expire.
     let (_, counters) = engine.take_correlation_counters().next().unwrap();
     assert!(
         counters.bytes <= 64 << 10 && counters.evicted > 8_500 && counters.expired == 0,

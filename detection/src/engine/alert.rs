@@ -29,7 +29,8 @@ pub(super) fn alert<F: Fields>(
         .render_with(fields, &values)
         .expect("formats of rules accept missing fields");
 
-    // If a field is added twice, the first value wins.
+    // The alert also gets the fields of the output, those that the configuration adds to the rule,
+    // and the time. If a field is added twice, the first value wins, because the sort is stable.
     values.extend(rendered.fields);
     values.extend(rule.added_values(fields));
     values.push((

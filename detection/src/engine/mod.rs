@@ -112,6 +112,8 @@ impl Engine {
     /// a match of another one.
     pub fn evaluate_rules(&mut self, event: &Event, alerts: &mut Vec<Alert>) -> &[Hit] {
         self.evaluated += 1;
+
+        // From time to time, the tests are sorted again by how often they have matched.
         if self.evaluated >= self.reorder_at {
             self.reorder();
         }
@@ -126,7 +128,8 @@ impl Engine {
         } = self;
         let view = EventView::new(event, context);
         let mut round = Round::new(rules, context, rules_by_event, counters, scratch, &view);
-        if round.group.entries.is_empty() {
+        let no_rule_applies = round.group.entries.is_empty();
+        if no_rule_applies {
             return &[];
         }
 
@@ -314,6 +317,8 @@ impl Engine {
                 let Some(step) = entry.step else {
                     return true;
                 };
+
+                // The file of an example has only one name, which has the number 0.
                 hits.push(Hit {
                     rule,
                     step,
@@ -321,6 +326,7 @@ impl Engine {
                 });
             }
 
+            // The rule is a correlation if it has hits. It fires when they complete a match.
             for source in EventSource::ALL {
                 correlator.advance(source, event.time().0);
             }

@@ -151,7 +151,9 @@ fn open(process: Process, parents: &[&str], path: &str, aliases: &[&str]) -> Eve
         aliases: aliases.iter().map(|alias| Text::from(*alias)).collect(),
         ..FileDescriptor::default()
     };
-    let flags = ppm_open_flags(0, false, false, false);
+    let read_only = 0;
+    let (created, upper_layer, lower_layer) = (false, false, false);
+    let flags = ppm_open_flags(read_only, created, upper_layer, lower_layer);
     let parameters = [
         parameter(
             "fd",

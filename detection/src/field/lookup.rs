@@ -195,6 +195,7 @@ fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldE
     let row = id.field();
     match (row.argument, argument) {
         (ArgumentRule::None, Some(_)) => Err(FieldError::ArgumentUnexpected(row.name.to_owned())),
+        // `evt.abspath` is valid without `.src` or `.dst`. That form is stored with an empty key.
         (ArgumentRule::Required, None) if id == FieldId::EvtAbspath => with_key(id, ""),
         (ArgumentRule::Required, None) if id == FieldId::EvtArg => {
             Err(FieldError::ParameterNotNamed)

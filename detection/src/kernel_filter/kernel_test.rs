@@ -196,6 +196,7 @@ fn number(event: &Event, quantity: Quantity) -> Option<i64> {
 
     match quantity {
         Quantity::Result => event.result,
+        // A failed call counts as the descriptor -1, whatever its error is.
         Quantity::Descriptor => event.fd.as_ref().map(|fd| fd.number.max(-1)),
         Quantity::DescriptorKind => index_as_number(
             DESCRIPTOR_KINDS
@@ -203,6 +204,7 @@ fn number(event: &Event, quantity: Quantity) -> Option<i64> {
                 .position(|known| Some(*known) == kind()),
         ),
         Quantity::Protocol => {
+            // The protocol is unknown unless the type of the descriptor is known.
             kind()?;
             let socket = event.fd.as_ref().and_then(|fd| fd.socket.as_ref());
             let protocol = socket.map_or(L4Protocol::Unknown, |socket| socket.protocol);
@@ -225,6 +227,8 @@ fn number(event: &Event, quantity: Quantity) -> Option<i64> {
             let ParameterValue::Enum(number, known) = value(event, name)? else {
                 return None;
             };
+
+            // A number from another table has another meaning, so it counts as unknown.
             i64::try_from(*number).ok().filter(|_| *known == table)
         }
     }

@@ -269,6 +269,7 @@ impl Dice {
                 ParameterValue::Enum(self.row(SOCKET_FAMILIES), SOCKET_FAMILIES),
             )],
             kinds::PTRACE => {
+                // One in ten requests has the wrong table of names.
                 let table = if self.chance(90) {
                     PTRACE_REQUESTS
                 } else {

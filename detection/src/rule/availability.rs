@@ -20,6 +20,7 @@ impl Builder {
         expression: &Expression,
         options: &LoadOptions,
     ) {
+        // `recorded` has the event types that a live source captures. It is `None` for a file.
         let Some(recorded) = &options.recorded else {
             return;
         };
@@ -76,7 +77,8 @@ impl Builder {
     }
 }
 
-/// Returns a warning if live events never have the field.
+/// Returns a warning if live events never have the field. `consequence` ends its message. The
+/// warning has the offset 0, which the caller may replace.
 fn unavailable(id: FieldId, options: &LoadOptions, consequence: &str) -> Option<Problem> {
     let field = id.field();
     let name = field.name;

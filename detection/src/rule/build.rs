@@ -86,8 +86,8 @@ impl Builder {
 
         let mut rules = Vec::new();
         for item in &items {
-            // `min` picks the more severe priority, so an override that raises the priority of a
-            // Sigma rule also raises its level.
+            // A more severe priority is a smaller one, so `<=` means "at least as severe". `min`
+            // lets an override that raises the priority of a Sigma rule also raise its level.
             let sigma_level = item
                 .sigma
                 .as_ref()
@@ -111,7 +111,7 @@ impl Builder {
             rules.extend(rule);
         }
 
-        self.resolve_rest();
+        self.resolve_unused_macros();
         self.warn_unused();
         rules
     }
@@ -150,14 +150,17 @@ impl Builder {
 
     /// Builds one rule or correlation. If it is invalid, reports why and returns `None`.
     fn build_rule(&mut self, item: &RuleItem, options: &LoadOptions) -> Option<Rule> {
+        // A rule has one condition, and a correlation has one for each step. Each is paired with
+        // whether the exceptions of the item apply to it.
         let written = item.conditions();
         let known =
             EventSource::from_name(&item.source).filter(|source| options.sources.contains(source));
         let Some(source) = known else {
             let message = format!("Unknown source {}, skipping", item.source);
+            let (first_text, _) = written[0];
             self.report_rule(
                 item,
-                written[0].0,
+                first_text,
                 Problem::new(Code::UnknownSource, 0, message),
             );
             return None;
@@ -208,7 +211,8 @@ impl Builder {
         let expression = parse(condition.text(), DEPTH_MAX)
             .map_err(|error| Problem::new(Code::CompileCondition, error.offset, error.message))?;
 
-        // The author of a Sigma rule could not act on a warning about the translated text.
+        // Warnings about generated text are skipped. That text is the translation of a Sigma rule,
+        // whose author could not act on them.
         for warning in lint_warnings(&expression) {
             if !condition.is_generated_at(warning.offset) {
                 let warning = Problem::new(Code::of(warning.kind), warning.offset, warning.message);
@@ -250,6 +254,8 @@ impl Builder {
     ) -> Result<Rule, Problem> {
         let (output, format) = self.output(item, source, options)?;
         let added = added_fields(item, source, options)?;
+
+        // Report the warnings about each condition, and collect its paths and host names.
         for (condition, text) in conditions {
             self.use_condition(item, source, condition, text, options);
         }
@@ -308,6 +314,7 @@ impl Builder {
                 Some(correlation) => {
                     correlation.describe(canonical_conditions.iter().map(String::as_str))
                 }
+                // A plain rule has exactly one condition.
                 None => canonical_conditions.concat(),
             },
             output,
@@ -390,6 +397,7 @@ impl Builder {
             text.push_str(&format!(" author=%{}", sigma::AUTHOR));
         }
 
+        // `given_name` recognises names that are not fields of events, such as `step1.fd.name`.
         let format = parse_format(&text, source, |rest| given_name(item, source, rest))?;
         for field in format
             .fields()

@@ -69,6 +69,8 @@ impl RuleSet {
         let written = &rule.written;
         let conditions = written.conditions.iter().map(String::as_str);
         let parts = Parts::of(conditions.clone());
+
+        // A correlation is described by its steps. A plain rule has exactly one condition.
         let steps = rule
             .correlation
             .as_ref()

@@ -84,6 +84,8 @@ impl Index {
         let mut always = Vec::new();
         let mut builders: Vec<LookupBuilder<'_>> = Vec::new();
 
+        // `place` is the index of a rule. There is one builder for each field, which maps each text
+        // to the places of the rules that look for it.
         for (place, necessary) in (0..).zip(&indexed) {
             let Some(necessary) = necessary else {
                 always.push(place);

@@ -31,6 +31,9 @@ impl Builder {
         let Some(expression) = self.resolved(written) else {
             return;
         };
+
+        // With the macros expanded, look for two required tests that exclude each other. The offset
+        // is missing if both are in macros; the lint then points at the start of the condition.
         if let Some(found) = contradiction(&[], &requirements(&expression)) {
             let offset = found.offset.unwrap_or(0);
             let message = format!("the rule never matches: {}", found.message);
@@ -80,7 +83,8 @@ impl Builder {
     }
 }
 
-/// Finds rules that always or never match, and rules that are shadowed by an earlier one.
+/// Finds rules that always or never match, that are shadowed by an earlier one, or for which the
+/// kernel must report every open for reading.
 pub(crate) fn of_all(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
     let mut lints = Vec::new();
     for (index, reachability) in unreachable_rules(rules) {
@@ -105,13 +109,13 @@ pub(crate) fn of_all(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
         lints.push(about_rule(rule, files, lint));
     }
 
-    lints.extend(unfiltered(rules, files));
+    lints.extend(rules_that_need_every_read(rules, files));
     lints
 }
 
 /// Finds the rules for which the kernel must report every open for reading, which is the most
 /// frequent event of a host.
-fn unfiltered(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
+fn rules_that_need_every_read(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
     let mut compiler = Compiler::new(Arc::clone(rules.plan()), false);
     compiler.begin(Some(kinds::OPENAT));
 

@@ -137,14 +137,18 @@ fn conditions_that_always_or_never_match_are_reported() {
 
     // Other conditions that are never or always true are reported at the name of the rule.
     check(
-        &rule("r", "evt.type = open and evt.type = close")
-            .replace("evt.type = close", "(evt.type = close or evt.type = dup)"),
+        &rule(
+            "r",
+            "evt.type = open and (evt.type = close or evt.type = dup)",
+        ),
         "1:9 LINT_NEVER_TRUE the rule never matches",
     );
     check(
         &rule("r", "evt.type = open and user.uid = 0 and not user.uid = 0"),
         "1:9 LINT_NEVER_TRUE the rule never matches",
     );
+
+    // A rule that matches every event also gets the lint that the kernel cannot filter opens.
     check(
         &rule("r", "proc.name = cat or not proc.name = cat"),
         &format!("1:9 LINT_ALWAYS_TRUE the rule matches every event\n{UNFILTERED}"),

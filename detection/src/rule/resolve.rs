@@ -39,7 +39,8 @@ impl Builder {
         let mut used = Vec::new();
         for list in lists {
             let name = list.name.value().to_owned();
-            // An item refers to another list only if that list was defined before this one.
+            // An item refers to another list only if the first definition of that list (`index`) is
+            // before the last definition of this one (`visibility`).
             let visible_list = |item| {
                 let index = *index_by_name.get(item)?;
                 (lists[index].order.index < list.order.visibility).then_some(index)
@@ -138,7 +139,8 @@ impl Builder {
         Ok((expression, size))
     }
 
-    /// Expands the macros of a part and returns its new size.
+    /// Expands the macros in a part of a condition, and returns the result with its size. The part
+    /// can use only the macros whose position in the files is before `visibility`.
     fn resolve_part(
         &mut self,
         part: Expression,
@@ -173,7 +175,7 @@ impl Builder {
     }
 
     /// Resolves the macros that no rule uses, so that errors in them are reported too.
-    pub(crate) fn resolve_rest(&mut self) {
+    pub(crate) fn resolve_unused_macros(&mut self) {
         let names: Vec<Arc<str>> = self
             .merged
             .macros

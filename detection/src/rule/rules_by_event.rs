@@ -68,6 +68,8 @@ impl RulesByEvent {
         let mut compiler = Compiler::new(Arc::clone(rules.plan()), batches);
         let mut cache = NecessaryTestsCache::default();
         let rules = rules.rules();
+
+        // This group is for events of an unknown kind, so it has neither a kind nor a case.
         let any = Group::new(rules, None, None, &mut compiler, &mut cache);
 
         // Kinds of events that no rule tells apart share a group. The signature of a kind
@@ -150,7 +152,8 @@ impl Group {
     }
 
     /// Compiles the enabled rules for one kind of event, and indexes the rules that can match it.
-    /// `case` narrows the events further, for example to failed opens.
+    /// Without a `kind`, the group is for all events. `case` narrows the events further, for
+    /// example to failed opens.
     fn new(
         rules: &[Rule],
         kind: Option<EventKind>,

@@ -237,6 +237,8 @@ fn exceptions_are_added_to_the_condition() {
         "      fields: [proc.name, fd.name]\n      comps: [startswith oneof, startswith]\n      values: [[[sshd, sudo], /etc/]]\n",
         "(evt.type = open and not (proc.name startswith oneof (sshd, sudo) and fd.name startswith /etc/))",
     );
+
+    // Without `comps`, a single field is compared with `in`, and each field of a list with `=`.
     check_exception(
         "evt.type = open",
         "      fields: proc.name\n      values: [cat, \"a b\"]\n",
@@ -252,6 +254,9 @@ fn exceptions_are_added_to_the_condition() {
         "      fields: [proc.name]\n      comps: [startswith oneof]\n      values: [[sshd]]\n",
         "(evt.type = open and not proc.name startswith oneof (sshd))",
     );
+
+    // The name of a field is a plain text as a value, which causes a warning. A call of a
+    // transformer is evaluated.
     check_exception(
         "evt.type = open",
         "      fields: [proc.name]\n      values: [[proc.pname]]\n",
@@ -525,7 +530,8 @@ fn error_affects_only_its_rule() {
 fn error_in_a_folded_macro_has_its_original_position() {
     // The macro `opened` has the typo `opneat` in line 6, and the rule `s` has `fd.nmae` in line
     // 16. Both conditions are folded with `>` and use a list, which moves their text. The report
-    // must still point at these two lines.
+    // must still point at these two lines. The other typos are not reported, because each rule
+    // gets only its first error.
     let yaml = "- list: names\n  items: [aaaaaaaaaa, bbbbbbbbbb]\n- macro: opened\n  condition: >\n    evt.type in (open,\n      opneat) and proc.name in (names)\n- rule: r\n  desc: d\n  condition: opened and fd.nmae = /x\n  output: o\n  priority: INFO\n- rule: s\n  desc: d\n  condition: >\n    evt.type = open and\n    proc.name in (names) and fd.nmae = /x\n  output: o %proc.nmae\n  priority: INFO\n";
     let files = [RuleFile {
         name: "rules.yaml".into(),

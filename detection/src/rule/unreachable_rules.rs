@@ -19,7 +19,9 @@ pub(crate) enum Reachability {
 
 /// Returns what can be proved about the enabled rules, by their index.
 pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
-    let rules_by_event = RulesByEvent::new(rules, false);
+    // The conditions are compared test by test, so their tests must not be merged into batches.
+    let batches = false;
+    let rules_by_event = RulesByEvent::new(rules, batches);
 
     // `shadowed_by` has an entry for each rule that can match some kind of event. The value is the
     // earlier rule that shadows it, or `None` if no rule does.
@@ -34,6 +36,8 @@ pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
         }
     }
 
+    // The group without a kind has the conditions with their tests of the event type, so a
+    // condition that is always true there matches every event.
     let for_any_event = &rules_by_event.group(None).entries;
     let mut found = Vec::new();
     for (index, rule) in rules.rules().iter().enumerate() {

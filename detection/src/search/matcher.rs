@@ -64,6 +64,9 @@ impl Matcher {
     pub fn parse(text: &str) -> Result<Self, MatcherError> {
         let (key, operator, value) =
             split(text).ok_or_else(|| MatcherError::Shape(text.to_owned()))?;
+
+        // `!=` and `!~` are compiled like `=` and `=~`, and the result of the test is negated
+        // later.
         let compared = match operator {
             "=" | "!=" => Operator::Equal,
             "=~" | "!~" => Operator::Regex,
@@ -453,6 +456,9 @@ mod tests {
     #[test]
     fn matcher_that_matches_almost_every_alert_is_not_selective() {
         let selective = |text: &str| Matcher::parse(text).unwrap().is_selective();
+
+        // Each of these matchers leaves out many alerts. `priority >= warning` selects warnings and
+        // the less severe alerts.
         for text in [
             "rule = Shell",
             "rule =~ Read.*",
@@ -462,22 +468,20 @@ mod tests {
         ] {
             assert!(selective(text), "{text}");
         }
-        let broad = [
-            "priority <= debug",
-            "priority <= warning",
-            "source = syscall",
-            "source =~ sys.*",
-        ];
+
+        // These matchers accept almost every alert that matters: any value, all but one value, a
+        // missing field, all severe priorities, or a whole source.
         for text in [
             "rule =~ .*",
             "rule =~ .+",
             "hostname != web-1",
             "rule !~ x",
             "fd.name = \"\"",
-        ]
-        .into_iter()
-        .chain(broad)
-        {
+            "priority <= debug",
+            "priority <= warning",
+            "source = syscall",
+            "source =~ sys.*",
+        ] {
             assert!(!selective(text), "{text}");
         }
     }

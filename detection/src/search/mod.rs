@@ -231,6 +231,7 @@ impl SearchField {
                         .collect(),
                 ))
             }
+            // The other properties, such as `outcome`, are not stored in the alert itself.
             name if is_property(name) => None,
             name => label_of(alert, name),
         }
@@ -636,6 +637,7 @@ fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchErr
         }
     }
 
+    // Priorities are always compared by their numbers.
     let internal = if as_number || name == "priority" {
         FieldId::AlertNumber
     } else {

@@ -45,7 +45,10 @@ fn line_break_in_a_command_hides_it_from_no_operator() {
 #[test]
 fn searches_test_properties_of_alerts_and_text() {
     // `finds` searches one alert: the warning "Terminal shell" of the host web-2, with the output
-    // "Terminal shell in web-1 (file=/etc/shadow)" and `proc.name` sh. These searches find it.
+    // "Terminal shell in web-1 (file=/etc/shadow)" and the tags container, T1059 and
+    // mitre_execution. Its fields are `proc.name` sh, `proc.pid` 42, `fd.sip` 10.0.0.1, `fd.sport`
+    // 443, `evt.is_open_write` true, `ct.name` GetObject and `ct.size` 900. The list `shells` has
+    // sh and bash. A word without an operator is searched as text. These searches find the alert.
     for text in [
         "priority <= warning",
         "priority >= warning and priority < notice",
@@ -78,7 +81,8 @@ fn searches_test_properties_of_alerts_and_text() {
         assert!(finds(text), "{text}");
     }
 
-    // These searches do not find the alert.
+    // These searches do not find the alert. It has `fd.name` as null and `container.id` as `<NA>`,
+    // which both count as missing. Every comparison with a missing field is false, even `!=`.
     for text in [
         "priority < warning",
         "priority > warning",

@@ -139,13 +139,16 @@ impl<'a> Parser<'a> {
 
     /// Reads the name of a selection and translates that selection. After a quantifier such as `1
     /// of`, `keyword` is `or` or `and`. The name is then a pattern or `them`, and all matching
-    /// selections are joined with `keyword`.
+    /// selections are joined with `keyword`. `is_negated` says whether they are below `not`.
     fn selections(
         &mut self,
         keyword: Option<&str>,
         is_negated: bool,
     ) -> Result<String, SigmaError> {
         let pattern = self.peek();
+
+        // Every key of `detection` except `condition` and `timeframe` is a selection. In Sigma,
+        // `them` means all selections whose names do not begin with `_`.
         let all = self
             .detection
             .entries()
@@ -169,6 +172,7 @@ impl<'a> Parser<'a> {
             ));
         }
 
+        // The name has only been peeked so far. `bytes` lets the parser limit the translated size.
         self.take(pattern);
         self.bytes += parts.iter().map(String::len).sum::<usize>();
         Ok(join(parts, keyword.unwrap_or("and")))

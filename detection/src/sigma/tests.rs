@@ -72,6 +72,7 @@ fn evaluate(engine: &mut Engine, category: &str, event: &Value) -> Vec<Alert> {
             "TargetFilename" => &["fs.path.written"],
             "DestinationIp" => &["fd.sip", "fd.snet"],
             "DestinationPort" => &["fd.sport"],
+            // `Initiated` needs no field: it is true for every `connect`.
             "Initiated" => &[],
             ours => &[ours],
         };
@@ -123,6 +124,8 @@ fn texts_ignore_case_and_have_wildcards() {
     check(": ''", &[""], &["a"]);
     check(": '*'", &["", "a"], &[]);
     check(": 'a*c?'", &["acd", "A/\nCé"], &["ac", "xacd", "acde"]);
+
+    // In Sigma, `\*` is a star, `\\` is one backslash, and any other backslash stands for itself.
     check(
         r"|contains: 'a\*\\\b.['",
         &[r"xa*\\b.[x"],
@@ -137,6 +140,9 @@ fn texts_ignore_case_and_have_wildcards() {
     check("|contains|all: [a, 'b c']", &["b c a"], &["a b"]);
     check(r"|re: '\s-(?:a|b)$'", &["ls -a"], &["ls -A", "ls -a\nx"]);
     check("|re|i|m|s: '^a.b$'", &["x\nA\nB\ny"], &["xa b"]);
+
+    // `neq` means that the field differs from all values. With `fieldref`, the value names another
+    // field.
     check("|neq: [a, b]", &["c"], &["a", "B"]);
     check("|fieldref: User", &["ANN"], &["User"]);
     check("|fieldref|endswith: User", &["su ann"], &["ann x"]);
@@ -341,7 +347,8 @@ fn report_says_what_has_become_of_each_rule() {
 
     // Each text is a file, named by its index. Both rules `same` are loaded, and so is `raised`,
     // whose priority the last file raises. `low` is below the minimum level, `audit` and `windows`
-    // have other log sources, and `hashes` is rejected for its field.
+    // have other log sources, and `hashes` is rejected for its field. The second `same` gets its ID
+    // added to its name. The override lowers the priority of the first `same`, but not its level.
     let texts = [
         &selecting("same", "User: a"),
         &selecting("same", "User: a").replace("id-same", "other"),
@@ -462,7 +469,8 @@ fn mistakes_have_a_position_and_a_hint() {
         .chain(["title: f\nfilter: {rules: [a]}".to_owned()]);
 
     // The snapshot has one line per file, in the same order: the severity, the first 10 characters
-    // at the reported position, the message, and the start of the hint.
+    // at the reported position, the message, and the start of the hint. A feature that is valid but
+    // unsupported may be only a warning, so that it does not prevent a reload of the other rules.
     let describe = |text: String| {
         let (_, report) = load_with(&[&text], LoadOptions::default());
         assert_eq!(report.sigma.rejected, 1, "{text}");

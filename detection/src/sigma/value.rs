@@ -88,6 +88,8 @@ pub(super) fn test(
         per_value.push(alternatives);
     }
 
+    // One matching value is enough, unless the modifier `all` requires each of them. The modifier
+    // `neq` negates the result, but never matches a missing field.
     let test = if field.has("all") {
         join(per_value.into_iter().map(any_of).collect(), "and")
     } else {
@@ -137,6 +139,7 @@ fn any_of(comparisons: Vec<Comparison>) -> String {
 
     let mut tests = Vec::new();
     for ((left, operator), rights) in groups {
+        // A constant is quoted. Any other right side refers to a field, or is empty.
         let are_several_constants =
             rights.len() > 1 && rights.iter().all(|right| right.starts_with('"'));
         match operator {
@@ -180,6 +183,9 @@ impl<'a> Field<'a> {
             .copied()
             .filter(|word| COMPARISONS.contains(word));
         let comparison = comparisons.next().unwrap_or_default();
+
+        // `i`, `m` and `s` are flags of a regular expression. `fieldref` makes the value the name
+        // of another field.
         let incompatible_modifiers: &[&str] = match comparison {
             "re" => &["fieldref"],
             "cidr" | "exists" => &["fieldref", "i", "m", "s"],
@@ -242,6 +248,7 @@ impl<'a> Field<'a> {
     fn alternatives(&self, node: &Node) -> Result<Vec<Comparison>, SigmaError> {
         let value = match &node.value {
             NodeValue::Scalar(value) => value,
+            // In Sigma, `Field: null` means that the field does not exist.
             NodeValue::Null if self.comparison.is_empty() && !self.has("fieldref") => {
                 return Ok(vec![self.exists(false)]);
             }
@@ -252,16 +259,21 @@ impl<'a> Field<'a> {
         let is_plain = !value.contains(['*', '?']) && !self.has("fieldref");
 
         let comparison = match (self.comparison, self.kind) {
+            // A field of `Type::True`, such as `Initiated`, is true for all our events. It is
+            // mapped to a field that always exists.
             ("exists", _) | (_, Type::True) => {
                 let wanted = value.to_ascii_lowercase().parse();
                 self.exists(wanted.map_err(|_| wrong_value(node, "true or false"))?)
             }
+
+            // The only field with an address is the destination, whose network is `fd.snet`.
             ("cidr", Type::Address) => Comparison::new("fd.snet", "=", quote(value)),
             ("cidr", _) => return Err(wrong_value(node, "a field with an address for cidr")),
             ("lt", _) => self.number_comparison("<", value, node)?,
             ("lte", _) => self.number_comparison("<=", value, node)?,
             ("gt", _) => self.number_comparison(">", value, node)?,
             ("gte", _) => self.number_comparison(">=", value, node)?,
+            // An empty comparison means equality.
             ("", Type::Number | Type::Address) if is_plain => {
                 Comparison::new(self.name, "=", quote(value))
             }
@@ -327,13 +339,13 @@ impl<'a> Field<'a> {
 
         // On the right side, a field needs `val()` unless it is inside a transformer.
         let (other, other_kind) = self.category.field(other, node)?;
-        let mut right = self.folded(as_text(other, other_kind));
+        let mut right = self.lowercase_unless_cased(as_text(other, other_kind));
         if !right.ends_with(')') {
             right = format!("val({right})");
         }
 
         Ok(Comparison::new(
-            self.folded(as_text(self.name, self.kind)),
+            self.lowercase_unless_cased(as_text(self.name, self.kind)),
             operator,
             right,
         ))
@@ -341,7 +353,7 @@ impl<'a> Field<'a> {
 
     /// Translates a text that may contain wildcards.
     fn text_alternatives(&self, value: &str) -> Vec<Comparison> {
-        let left = self.folded(as_text(self.name, self.kind));
+        let left = self.lowercase_unless_cased(as_text(self.name, self.kind));
         let glob = if self.has("cased") {
             wildcards(value)
         } else {
@@ -370,6 +382,9 @@ impl<'a> Field<'a> {
             (false, false) => "=",
         };
         let mut alternatives = vec![Comparison::new(left, operator, quote(&text))];
+
+        // `Image|endswith: /sh` also matches a process with the name `sh`, because the path of the
+        // executable has its links resolved.
         if operator == "endswith" {
             alternatives.extend(self.process_name_comparison(&text));
         }
@@ -391,14 +406,14 @@ impl<'a> Field<'a> {
 
         let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
         Some(Comparison::new(
-            self.folded(name_field.to_owned()),
+            self.lowercase_unless_cased(name_field.to_owned()),
             "=",
             quote(name),
         ))
     }
 
     /// Wraps an operand in `tolower()`, unless the field has the modifier `cased`.
-    fn folded(&self, operand: String) -> String {
+    fn lowercase_unless_cased(&self, operand: String) -> String {
         if self.has("cased") {
             operand
         } else {

@@ -98,6 +98,8 @@ fn compat_description_of_rules() {
 
 #[test]
 fn compat_description_of_macros_and_lists() {
+    // `RULES` defines one macro and two lists. `info` repeats each as written. `details` has what
+    // it uses, and its content with the lists put in.
     let all = described(RULES);
     assert_eq!(
         all["macros"],

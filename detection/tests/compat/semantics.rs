@@ -52,7 +52,9 @@ fn check_invalid(cases: &[(&str, &str)]) {
 
 #[test]
 fn compat_constants_are_parsed_by_field_type() {
-    // Each condition is paired with its result for `EVENT`.
+    // Each condition is paired with its result for `EVENT`, which connects 192.168.0.7:50000 with
+    // the server 10.1.2.3:443. `fd.ip`, `fd.net` and `fd.port` have the values of both ends. The
+    // result of the call is -2, the user ID is 2^32 - 1, and the buffer has the bytes `00 ff 10`.
     check(&[
         ("fd.num = -1", true),
         ("evt.rawres < 0", true),
@@ -167,6 +169,7 @@ fn compat_operators_depend_on_the_type() {
         ("fd.types intersects (file)", true),
         ("fd.types intersects (ipv6)", false),
         ("fd.types exists", true),
+        // Texts are ordered by their bytes, and letters come after digits.
         ("proc.name < 9", false),
         ("proc.name > 9", true),
         ("proc.name >= 9", true),
@@ -299,6 +302,8 @@ fn compat_transformers_return_the_values_of_falco() {
         ("toupper(concat(proc.name, proc.name)) = MYEXEMYEXE", true),
         ("toupper(fd.types) intersects (FILE)", true),
         ("proc.name = concat(\"my\", \"exe\")", true),
+        // `getopt` parses arguments as in C: `ab:` means that `-b` takes a value and `-a` does not.
+        // An option without a value yields its own letter.
         (
             "getopt((\"-a\", \"-b\", \"v\"), \"ab:\") intersects (v)",
             true,

@@ -72,7 +72,10 @@ __noinline u32 generation_of(u64 inode_address)
 	return BPF_CORE_READ(inode, i_generation);
 }
 
-/* Describes a file and appends its path. `file` is null for a directory that is not open. */
+/*
+ * Describes a file and appends its path. `file` is null for a directory that is not open. The mount
+ * and the file system of the file stay in `scratch`, where origin.h reads them later.
+ */
 static __always_inline void fill_file(struct file_object *out, const struct path *path,
 				      struct inode *inode, struct file *file)
 {
@@ -84,6 +87,7 @@ static __always_inline void fill_file(struct file_object *out, const struct path
 	if (!scratch || !inode)
 		return;
 
+	/* The start of the inode is copied once, which is cheaper than reading each member. */
 	head = &scratch->head;
 	READ_HEAD(head, inode);
 	scratch->mount = BPF_CORE_READ(path, mnt);

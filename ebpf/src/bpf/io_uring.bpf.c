@@ -107,7 +107,7 @@ __noinline int finish(u64 address, s64 result, u32 outcome)
  * kernel reports completions only at the end of the batch, and by then a later request may have
  * closed the file that an earlier request opened.
  */
-static __always_inline void record_ended(struct io_ring_ctx *ring)
+static __always_inline void record_previous_of_batch(struct io_ring_ctx *ring)
 {
 	struct io_wq_work_node *last;
 	struct io_kiocb *request;
@@ -162,7 +162,10 @@ static __always_inline void fill_submission(struct scratch *scratch, struct io_k
 	submission->tail_bytes = scratch->tail_bytes;
 }
 
-/* Stores the request until it completes. Returns false if there is no space. */
+/*
+ * Stores the request until it completes, with its kernel `address` as the key. Its paths and other
+ * texts are the tail of the record in `scratch`. Returns false if there is no space.
+ */
 static __always_inline bool store_request(struct scratch *scratch, struct io_kiocb *request,
 					  u64 address)
 {
@@ -174,6 +177,9 @@ static __always_inline bool store_request(struct scratch *scratch, struct io_kio
 		return false;
 
 	name.ring = kept->ring = (u64)BPF_CORE_READ(request, ctx);
+	/*
+	 * `user_data`, the ID that the program gave to the request, is the first member of `cqe`.
+	 */
 	bpf_probe_read_kernel(&kept->user_data, sizeof(kept->user_data), &request->cqe);
 	name.user_data = kept->user_data;
 	kept->call = scratch->call;
@@ -219,7 +225,9 @@ static __always_inline int record_submission(u64 *ctx)
 	u64 address;
 
 	bpf_probe_read_kernel(&request, sizeof(request), &ctx[0]);
-	record_ended(BPF_CORE_READ(request, ctx));
+	record_previous_of_batch(BPF_CORE_READ(request, ctx));
+
+	/* The row is that of the equivalent system call, and is missing if that is not captured. */
 	row = row_of_operation(BPF_CORE_READ(request, opcode));
 	if (!row)
 		return 0;
@@ -236,7 +244,10 @@ static __always_inline int record_submission(u64 *ctx)
 	finish(address, 0, OUTCOME_UNKNOWN);
 
 	scratch->call.plan = row->plan;
-	/* The result is not known yet, and io_uring is rare: no kernel filter is applied. */
+	/*
+	 * Setting `values` to 0 disables the kernel filter: the result is not known yet, and
+	 * io_uring is rare.
+	 */
 	scratch->call.plan.values = 0;
 	scratch->call.result = 0;
 	scratch->call.connecting = 0;

@@ -65,7 +65,11 @@ static __always_inline void read_compat_message_header(struct message *out, u64 
 	out->data_length = iov[1];
 }
 
-/* Finds the address and the data of a socket call, in its arguments or in its message header. */
+/*
+ * Finds the address and the data of a socket call, in its arguments or in its message header. The
+ * plan has the position of each among the arguments, or a negative number if the call has none. A
+ * call with PLAN_MANY, such as sendmmsg, has an array of headers, of which one is read.
+ */
 static __always_inline void read_arguments(struct message *out, struct scratch *scratch)
 {
 	struct call_plan *plan = &scratch->call.plan;

@@ -101,6 +101,7 @@ static __always_inline int record_fork(u64 *ctx)
 	record->child_pid = BPF_CORE_READ(child, tgid);
 	record->child_tid = BPF_CORE_READ(child, pid);
 
+	/* The child inherits being captured, and having left a container for the host. */
 	inherit_scope(record->child_pid);
 	inherit_joined_host(child, record->child_pid);
 	emit(sizeof(*record), CLASS_PROCESS);
@@ -177,6 +178,10 @@ static __always_inline int record_exit(void)
 	 */
 	record->last_thread = BPF_CORE_READ(task, signal, live.counter) == 0;
 
+	/*
+	 * The process leaves the captured tree. `scope_exited` lets threads that reach this program
+	 * later still be recorded.
+	 */
 	if (config_scope_tree && record->last_thread) {
 		bpf_map_update_elem(&scope_exited, &pid, &record->header.started_boot_ns, BPF_ANY);
 		bpf_map_delete_elem(&scope_tree, &pid);

@@ -27,7 +27,10 @@ int process_iter(struct bpf_iter__task *context)
 	struct running_process process = {};
 	struct inode *inode;
 
-	/* The kernel calls the program once more at the end, without a task. */
+	/*
+	 * The kernel calls the program once more at the end, without a task. Threads other than the
+	 * main one, and kernel threads, are skipped.
+	 */
 	if (!task || task->pid != task->tgid || task->flags & PF_KTHREAD)
 		return 0;
 	/*

@@ -418,13 +418,18 @@ static __always_inline int check_open(s64 result, bool is_read_only)
 	char name[16] = {};
 	bool writes;
 
-	/* Most opens end here: they only read, and the file is not the memory of a process. */
+	/*
+	 * Most opens end here: they only read, and the file is not the memory of a process. Every
+	 * /proc/<pid>/mem has the file operations `memory_operations`, which are null until known.
+	 */
 	if (is_read_only && memory_operations && BPF_CORE_READ(file, f_op) != memory_operations)
 		return 0;
 
 	inode = BPF_CORE_READ(file, f_inode);
 	if (!file || BPF_CORE_READ(inode, i_sb, s_magic) != PROC_SUPER_MAGIC)
 		return 0;
+
+	/* An inode of /proc is embedded in a `proc_inode`, which names the process. */
 	entry = (void *)inode - bpf_core_field_offset(struct proc_inode, vfs_inode);
 	if (!is_agent(BPF_CORE_READ(entry, pid)))
 		return 0;
@@ -432,7 +437,7 @@ static __always_inline int check_open(s64 result, bool is_read_only)
 	writes = BPF_CORE_READ(file, f_mode) & FMODE_WRITE;
 	bpf_probe_read_kernel_str(name, sizeof(name),
 				  BPF_CORE_READ(file, f_path.dentry, d_name.name));
-	if (!writes && __builtin_memcmp(name, "mem", 4))
+	if (!writes && __builtin_memcmp(name, "mem", sizeof("mem")) != 0)
 		return 0;
 
 	fill_event(&event, TAMPER_PROC_FILE, writes, result);
@@ -580,7 +585,10 @@ int BPF_PROG(on_call, struct pt_regs *regs, long result)
 	if (call == CALL_OTHER || (call == CALL_OPEN && result < 0))
 		return 0;
 
-	/* The agent's own calls are not reported. Its opens only set `memory_operations`. */
+	/*
+	 * The agent's own calls are not reported. It opens its own /proc/<pid>/mem at the start, so
+	 * that this program learns how to recognise such files.
+	 */
 	if (current_pid() == config_own_pid)
 		return call == CALL_OPEN ? store_memory_operations(result) : 0;
 	if (call == CALL_OPEN)
@@ -594,9 +602,9 @@ int BPF_PROG(on_call, struct pt_regs *regs, long result)
 	case CALL_TRACE:
 		return check_trace(arguments, result);
 	case CALL_READ_MEMORY:
-		return check_memory(arguments, result, false);
+		return check_memory(arguments, result, /* writes */ false);
 	case CALL_WRITE_MEMORY:
-		return check_memory(arguments, result, true);
+		return check_memory(arguments, result, /* writes */ true);
 	case CALL_TAKE_DESCRIPTOR:
 		return check_descriptor(arguments, result);
 	case CALL_BPF:

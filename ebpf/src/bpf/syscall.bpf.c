@@ -105,6 +105,7 @@ static __always_inline int record_call(struct pt_regs *regs, long result)
 		row = compat_row(row, &scratch->call, regs);
 	} else {
 		read_native_arguments(scratch->call.arguments, regs);
+		/* The calls that only the x32 ABI has use 32-bit structures. */
 		scratch->call.header_flags = number >= X32_OWN_NUMBERS ? HEADER_COMPAT : 0;
 	}
 	if (!row || !row->plan.handler)
@@ -114,10 +115,15 @@ static __always_inline int record_call(struct pt_regs *regs, long result)
 	scratch->call.result = result;
 	scratch->call.connecting = row->plan.flags & PLAN_CONNECTS ? take_connecting() : 0;
 
+	/*
+	 * The fixed filter of the call always applies. The filter that is derived from the rules
+	 * does not apply to a call that has replaced a standard stream.
+	 */
 	if (!passes_filter(&scratch->call) ||
 	    (!changes_streams(scratch) && is_filtered_by_values(scratch)))
 		return 0;
 
+	/* The call may have moved the process from a container into namespaces of the host. */
 	if (scratch->call.plan.flags & PLAN_JOINS_HOST && result >= 0)
 		mark_joined_host(current_pid());
 	return run_handler(scratch->call.plan.handler, scratch->call.plan.flags);

@@ -158,6 +158,7 @@ impl FieldName {
 
     /// Guesses the meaning from the words of the name, mostly from the last two.
     fn meaning_of_words(&self, is_number: bool) -> Meaning {
+        // The words of a name are in lower case, and separated by dots.
         let mut words = self.0.rsplit('.').skip_while(|word| is_index_or_unit(word));
         let last = words.next().unwrap_or_default();
         let second_last = words.next().unwrap_or_default();
@@ -165,18 +166,23 @@ impl FieldName {
         if is_time(last) || self.0.contains("duration") || is_occurrence(second_last, last) {
             return Meaning::Changing;
         }
+
+        // A first word `n` marks a counter, as in `n_drops`.
         if is_number && (NUMBERS.contains(last) || self.0.starts_with("n.")) {
             return Meaning::Changing;
         }
 
         match (second_last, last) {
             ("pod" | "sandbox", "id" | "uid" | "ip") => Meaning::Instance,
+            // A token for one request and the port of a client are chosen anew each time.
             ("request" | "client", "token") => Meaning::Changing,
             (_, "cport" | "srcport" | "spt") | ("client" | "source" | "src", "port")
                 if is_number =>
             {
                 Meaning::Changing
             }
+
+            // A local or remote port may be that of the client or that of the server.
             (_, "lport" | "rport") | ("local" | "remote" | "peer", "port") if is_number => {
                 Meaning::Port
             }

@@ -123,7 +123,8 @@ struct Description<'a> {
 }
 
 impl Description<'_> {
-    /// Adds a field. The members of JSON objects are fields of their own.
+    /// Adds a field. The members of JSON objects are fields of their own, and `depth` is the number
+    /// of lists and objects around the value.
     fn add(&mut self, key: &str, value: &FieldValue, depth: usize) {
         let name = FieldName::new(key);
         let number = number(value);
@@ -139,6 +140,8 @@ impl Description<'_> {
             // The resource already identifies the pod or, outside a pod, the container.
             Meaning::Pod => self.is_in_pod,
             Meaning::Container => !self.is_in_pod,
+            // A port is left out if another field has the whole connection, or if it is so high
+            // that it is probably a client's.
             Meaning::Port => {
                 self.is_connected || number.is_some_and(|port| port >= CLIENT_PORT_MIN)
             }
@@ -205,6 +208,9 @@ impl Description<'_> {
             .rsplit_once(':')
             .map_or(client, |(address, _)| address);
         let port = server.rsplit_once(':').map_or("", |(_, port)| port);
+
+        // `fd.lport` is the local port and `fd.rport` the remote one. The field that has the port
+        // of the server shows which end the resource is.
         let is_server_port = |name| {
             self.alert
                 .field(name)
@@ -249,6 +255,7 @@ impl Description<'_> {
             return self.add_without_hostname(&normalise(self.alert.message()));
         }
 
+        // `NA` comes from `<NA>`, which the output shows for a missing value.
         let mut known: FxHashSet<&str> = words(hostname).chain(words(rule)).chain(["NA"]).collect();
         for (_, value) in fields {
             known.extend(texts(value).into_iter().flat_map(words));

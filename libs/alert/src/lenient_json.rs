@@ -81,12 +81,14 @@ pub fn correct_within(text: &str, values_max: usize) -> Result<CorrectedJson, Un
         match token.as_str() {
             "{" | "[" => corrector.begin(token.start()),
             "}" | "]" => corrector.end(token.range())?,
-            // The end of a string is missing.
+            // A quote is a token of its own only if the end of its string is missing.
             "\"" => break,
             _ => corrector.add_value(token.range())?,
         }
         corrector.limit_values()?;
 
+        // The outermost object or array has ended. The text since the last correction is copied,
+        // and anything after the closing bracket is ignored.
         if corrector.open.is_empty() {
             let mut corrected = corrector.corrected;
             corrected
@@ -240,7 +242,8 @@ impl Corrector<'_> {
 
 /// Returns a string, number or literal as valid JSON with the same content.
 fn corrected_value(token: &str) -> Cow<'_, str> {
-    // In a string, a lone backslash and a control character are escaped.
+    // In a string, `ESCAPES` finds each escape sequence and each character that lacks one. A lone
+    // backslash and a control character are escaped, and valid sequences stay.
     if token.starts_with('"') {
         return ESCAPES.replace_all(token, |found: &Captures<'_>| match found[0].as_bytes() {
             [b'\\'] => r"\\".to_owned(),

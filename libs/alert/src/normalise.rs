@@ -113,6 +113,8 @@ pub(super) fn without_times(text: &str) -> Cow<'_, str> {
 
 /// Returns the text without the parts that change at every repetition.
 pub(super) fn normalise(text: &str) -> String {
+    // UUIDs, hashes and ports of clients are removed, unless the text around them shows that they
+    // name something.
     let text = GENERATED.replace_all(text, |found: &Captures<'_>| {
         let (before, after) = found.get(0).map_or(("", ""), |part| {
             (&text[..part.start()], &text[part.end()..])
@@ -125,7 +127,9 @@ pub(super) fn normalise(text: &str) -> String {
     });
     let text = without_times(&text);
 
-    // Paths and numbers are examined word by word. Each piece is a word with its delimiter.
+    // Paths and numbers are examined word by word. Each piece is a word with its delimiter. A
+    // number stays if the previous word gives it a meaning, as in `chmod 755`, or if it continues
+    // a list such as `105,109,112`, which may be encoded text.
     let mut normal = String::with_capacity(text.len());
     let mut previous = "";
     for piece in text.split_inclusive(is_delimiter) {
@@ -251,6 +255,7 @@ fn push_path(path: &str, normal: &mut String) {
         // directory that the process sees, a new path begins.
         let is_process_root = is_below_process && name == "root";
         is_below_process = if parent == "proc" {
+            // `self` and `thread-self` stand for a PID.
             is_number || name.ends_with("self")
         } else {
             is_below_process && !is_process_root
@@ -267,7 +272,7 @@ fn push_path(path: &str, normal: &mut String) {
 /// `tmp.aB3xY9`, `tmpk3_x9qzw`, `ssh-Zq81pLx` or `agent.977`. `is_temporary` says whether the name
 /// is in a temporary directory.
 fn stem_of_temporary(name: &str, is_temporary: bool) -> Option<&str> {
-    // The names of `mktemp` are recognised in any directory.
+    // The names of `mktemp`, with six or more random characters, are recognised in any directory.
     if name
         .strip_prefix("tmp.")
         .is_some_and(|rest| rest.len() >= 6)
@@ -279,11 +284,12 @@ fn stem_of_temporary(name: &str, is_temporary: bool) -> Option<&str> {
     }
 
     // Python's `tempfile` appends eight characters to `tmp`.
-    if name.len() == 11 && name.starts_with("tmp") {
+    if name.len() == "tmp".len() + 8 && name.starts_with("tmp") {
         return Some("tmp");
     }
 
-    // Some names end with a PID, such as `agent.977`.
+    // Some names end with a PID, such as `agent.977`. Five or more digits need no case here,
+    // because the caller removes all such numbers in a temporary directory.
     let stem = name.trim_end_matches(|character: char| character.is_ascii_digit());
     let digits = name.len() - stem.len();
     if (3..5).contains(&digits)

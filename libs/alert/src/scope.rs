@@ -6,6 +6,9 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::resource::workload;
 use super::{Alert, Origin, ProcessSummary, Text};
 
+/// The seed of the hash that makes a [`ScopeKey`].
+const KEY_SEED: u64 = 1;
+
 /// Limit for names in bytes. Senders choose them, and the replicated state keeps them.
 const NAME_BYTES_MAX: usize = 200;
 
@@ -99,7 +102,8 @@ impl Alert {
     ) -> Option<Scope> {
         // `kind` and `id` identify a scope, while `name` and `pod` are only shown.
         let scope = |kind: &str, id: &str, name: &str, pod: &str| {
-            let key = xxh3_128_with_seed([sender_kind, kind, id].join("\0").as_bytes(), 1);
+            let identity = [sender_kind, kind, id].join("\0");
+            let key = xxh3_128_with_seed(identity.as_bytes(), KEY_SEED);
             let [name, pod] =
                 [name, pod].map(|text| text[..text.floor_char_boundary(NAME_BYTES_MAX)].into());
             Some(Scope {

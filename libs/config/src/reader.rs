@@ -214,8 +214,8 @@ impl<'a> Reader<'a> {
             readers.push((name, self.child(Some(child.value), child.key)));
         }
 
-        // A field whose error was reported gets an empty value. Otherwise serde would report the
-        // field again, as missing.
+        // A field whose error was reported gets an empty value (`None`), and so do all fields of a
+        // mapping that is itself `None`. Otherwise serde would report the field again, as missing.
         for name in fields {
             let key = join(&self.key, name);
             if self.node.is_none() || self.reported.contains(&key) {

@@ -35,6 +35,7 @@ pub fn is_file(text: &str) -> bool {
 /// # Errors
 /// If a directory cannot be read.
 pub fn find(top: &Path) -> io::Result<Vec<PathBuf>> {
+    // `top` and its parents count as seen from the start, so that links to them are ignored.
     let mut seen: BTreeSet<_> = top
         .canonicalize()?
         .ancestors()

@@ -68,7 +68,7 @@ pub(crate) fn parse_with(
             // Errors of the scanner have an offset in characters, but none in bytes.
             let characters = error
                 .location()
-                .map_or(0, |location| bytes(Some(location.span().offset())));
+                .map_or(0, |location| usize_or_zero(Some(location.span().offset())));
             let offset = text
                 .char_indices()
                 .nth(characters)
@@ -161,8 +161,8 @@ impl<'de> Deserialize<'de> for Placed {
         let spanned = Spanned::<Parsed>::deserialize(deserializer)?;
         let span = spanned.defined.span();
         Ok(Self {
-            offset: bytes(span.byte_offset()),
-            length: bytes(span.byte_len()),
+            offset: usize_or_zero(span.byte_offset()),
+            length: usize_or_zero(span.byte_len()),
             parsed: spanned.value,
         })
     }
@@ -202,7 +202,7 @@ fn node(placed: Placed, text: &str) -> Node {
     }
 }
 
-fn bytes(number: Option<u64>) -> usize {
+fn usize_or_zero(number: Option<u64>) -> usize {
     number
         .and_then(|number| usize::try_from(number).ok())
         .unwrap_or(0)

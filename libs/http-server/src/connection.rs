@@ -238,6 +238,8 @@ impl Shared {
             has_had_request: AtomicBool::new(false),
         });
 
+        // Two limits can end the connection early. The ledger sends `evicted` when it needs room
+        // for others, and an anonymous connection also gives way to newer anonymous ones.
         let served = connection.clone().run(stream, has_chosen_http2);
         let excess = tokio::select! {
             result = served => result.err().and_then(|error| connection.classify(&*error)),
@@ -378,7 +380,8 @@ impl Connection {
         serving.await
     }
 
-    /// Charges a request to the account of the connection, and passes it to the router.
+    /// Charges the memory of a request to the account of the connection, and passes the request to
+    /// the router. Each `Charge` counts towards the memory limit until it is dropped.
     fn respond(
         self: Arc<Self>,
         request: Request<Incoming>,
@@ -400,6 +403,8 @@ impl Connection {
             }
 
             let Shared { limits, router, .. } = &*self.shared;
+            // The charge for the body grows while the handler reads it, and ends with the handler.
+            // The closure is called if the client sends the body too slowly.
             let body_charge = Arc::new(Charge::new(self.account.clone(), 0));
             let connection = self.clone();
             let body = RequestBody::new(body, limits, body_charge.clone(), move || {
@@ -417,6 +422,7 @@ impl Connection {
             Ok(response.map(|inner| ResponseBody {
                 inner,
                 account: self.account.clone(),
+                // With this cap, a response above the memory limit can still be sent.
                 charge_max: limits.buffered_bytes_max / 4,
                 _request: head_charge,
             }))

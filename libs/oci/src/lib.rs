@@ -232,6 +232,8 @@ async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
             && *response.url() == url
             && !has_tried_credentials
         {
+            // The registry itself, and not the target of a redirect, asks for a login. It wants
+            // either a token from its token service or the password.
             has_tried_credentials = true;
             match header(&response, WWW_AUTHENTICATE).strip_prefix("Bearer ") {
                 Some(challenge) => {

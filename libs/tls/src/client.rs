@@ -214,6 +214,9 @@ impl Target {
             address,
             reason: HandshakeError::of(&error),
         };
+
+        // In TLS 1.3, only the first bytes of the server prove that it has accepted our
+        // certificate. `greeted` waits for them.
         let greeting = async { greeted(connector.connect(server_name, socket).await?).await };
         greeting.await.map(TokioIo::new).map_err(failed)
     }

@@ -191,7 +191,8 @@ pub(super) struct LoadedCertificates {
 }
 
 impl LoadedCertificates {
-    /// Verifies our certificate as peers do.
+    /// Verifies our certificate as peers do. `address` is the `host:port` at which peers connect to
+    /// us, if known. A client without a certificate has nothing to verify.
     fn verify(&self, role: Role, address: Option<&str>) -> Result<(), TlsError> {
         let Some((leaf, intermediates)) = self
             .key_pair

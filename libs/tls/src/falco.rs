@@ -67,8 +67,8 @@ impl FalcoClientVerifier {
         Ok(Self { ca, ca_keys })
     }
 
-    /// Verifies validity and signature of a certificate of version 1, which contains nothing else
-    /// to verify.
+    /// Verifies validity and signature of a certificate of X.509 version 1. That version has no
+    /// extensions, so there is nothing else to verify.
     fn verify_version_1(
         &self,
         certificate: &X509Certificate<'_>,

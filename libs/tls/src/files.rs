@@ -96,6 +96,7 @@ pub(super) struct CaVerifiers {
 }
 
 impl CaVerifiers {
+    /// Reads the CA certificates in a PEM file, and builds verifiers that trust all of them.
     pub(super) fn load(path: &Path) -> Result<Self, TlsFileError> {
         let wrong = |reason: String| TlsFileError::Content {
             what: CA,
@@ -234,6 +235,7 @@ pub(super) struct KeyPair {
 }
 
 impl KeyPair {
+    /// Reads our certificate and its key, and checks that the certificate has this role.
     pub(super) fn load(certificate: &Path, key: &Path, role: Role) -> Result<Self, TlsFileError> {
         let certified = read_key_pair(certificate, key)?;
         let leaf = &certified.cert[0];

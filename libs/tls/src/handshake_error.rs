@@ -145,6 +145,7 @@ impl HandshakeError {
             CertificateError::UnsupportedSignatureAlgorithmContext { .. } => Self::UnsupportedKey(
                 "certificate has an unsupported signature; sign it with SHA-256".to_owned(),
             ),
+            // Our own verifiers pass their reason through rustls inside `Other`.
             CertificateError::Other(other) => match other.0.downcast_ref::<Self>() {
                 Some(error) => error.clone(),
                 None => Self::Other(error.to_string()),

@@ -74,9 +74,11 @@ impl Handshakes {
             .set_nodelay(true)
             .map_err(|error| HandshakeError::of(&error))?;
 
+        // A browser that uses `http://` is sent to `https://`, which ends this connection.
         if self.redirects {
             let redirecting = redirect(&mut socket);
-            if first_step(&mut peer, redirecting).await? {
+            let was_plain_http = first_step(&mut peer, redirecting).await?;
+            if was_plain_http {
                 return Err(HandshakeError::Plaintext);
             }
         }

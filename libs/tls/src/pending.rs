@@ -145,6 +145,9 @@ impl Table {
 
     /// Returns the connection to evict for a new connection from the network `newcomer`. Returns
     /// `None` if the new connection must be rejected instead.
+    ///
+    /// A network is known if its last peer has authenticated. A connection is protected for a
+    /// short time while its handshake is under way.
     fn victim(&self, newcomer: IpAddr, now: Instant) -> Option<(IpAddr, u64)> {
         // Unspared networks rank above spared ones, and then more connections rank higher. The
         // highest rank loses a connection. In a tie, the network with the oldest connection loses.

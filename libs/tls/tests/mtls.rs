@@ -854,10 +854,14 @@ fn certificate_that_peers_reject_does_not_replace_a_valid_one() {
 /// handshake.
 #[tokio::test]
 async fn silent_connections_do_not_keep_out_agents() {
+    // The test needs more sockets than the usual limit for open files allows.
     let (_, open_files_max) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, open_files_max, open_files_max).unwrap();
+
     let pki = Pki::new("tiercel");
     let mut listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
+
+    // A client that is never connected provides the bytes of a real `ClientHello`.
     let mut client_hello = Vec::new();
     let files = pki.issue(Role::Agent, "scanner", Validity::days(SystemTime::now(), 1));
     let config = Arc::new(trusting_client(&files));

@@ -85,7 +85,7 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
                 .map(|number| alert(producer, number))
                 .collect();
             anyhow::ensure!(
-                alertmanagers.post(&alerts).await == 3,
+                alertmanagers.post(&alerts).await == hosts.len(),
                 "an Alertmanager rejected alerts"
             );
             taken += BATCH;
@@ -123,6 +123,7 @@ impl Alertmanagers {
         let mut peers: Vec<String> = Vec::new();
         let mut nodes = Vec::new();
         for (number, host) in hosts.iter().enumerate() {
+            // A host with its own network can use the default ports of Alertmanager.
             let [web, gossip] = match &host.network {
                 Some(_) => [9093, 9094].map(|port| SocketAddr::new(host.address, port)),
                 None => [free_address()?, free_address()?],

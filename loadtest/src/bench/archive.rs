@@ -119,6 +119,8 @@ fn run_outage(
 
     servers.begin_outage()?;
     let down_at = Instant::now();
+
+    // The growth of memory is measured over the last three quarters of the outage.
     sleep(outage / 4);
     let mib_before = memory(cluster)?;
 
@@ -234,7 +236,9 @@ fn fill_rate(alerts: f64, stored: impl Fn() -> Option<f64>) -> anyhow::Result<f6
 fn insert_singly(database: &Postgresql, directory: &Path) -> anyhow::Result<f64> {
     database.query("CREATE TABLE single (LIKE falco_alerts INCLUDING ALL)")?;
 
-    // Each connection gets a file with one INSERT statement for each of its alerts.
+    // Each connection gets a file with one INSERT statement for each of its alerts. The database
+    // writes these itself: it quotes each row as a text, which the statement casts back to a row
+    // and expands to its columns with `.*`.
     let mut files = Vec::new();
     for connection in 0..CONNECTIONS {
         let count = SINGLE / CONNECTIONS;

@@ -219,6 +219,7 @@ impl Stage<'_> {
             (self.highest(HISTORY_QUEUED).ok()? == 0).then_some(())
         })?;
 
+        // Neither metric may have grown. Each election increases the term.
         for (what, metric, before) in [
             ("elections", TERM, term_before),
             (
@@ -377,6 +378,9 @@ impl Stage<'_> {
     /// restart of a follower.
     fn store_findings(&mut self, findings: u64) -> anyhow::Result<()> {
         self.wait_ready()?;
+
+        // Each alert of these benchmarks is a finding of its own, so the count of accepted alerts
+        // is that of the findings so far.
         let known = self.counter("accepted")?;
         let missing = findings.saturating_sub(known);
         // Round up, so that each agent sends the same number of alerts, and at least one.

@@ -180,7 +180,10 @@ fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notificati
                 Fault::Isolated => isolate(&network, 0)?,
             }
         }
-        let taken = runtime.block_on(alertmanagers.post(&[alert(0, number)]));
+
+        // Each alert is posted to all three nodes, and only the faulty one may fail to accept it.
+        let producer = 0;
+        let taken = runtime.block_on(alertmanagers.post(&[alert(producer, number)]));
         anyhow::ensure!(taken >= 2, "only {taken} Alertmanagers accepted an alert");
     }
 

@@ -49,6 +49,7 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
     let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
 
+    // The load lasts for one pause before each change, and for one after the last change.
     let alerts = rate * PAUSE.as_secs() * (CHANGES as u64 + 1);
     let amount = Amount {
         alerts,

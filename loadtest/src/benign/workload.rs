@@ -76,6 +76,8 @@ impl Workload {
             .tempdir_in(directory)
             .context("failed to create a directory")?;
 
+        // Bash defines the functions of `PRELUDE`, and then sources the script, which it gets as
+        // `$0`. `$T` is the work directory.
         let mut command = Command::new("bash");
         command
             .args(["-c", &format!("{PRELUDE}\n. \"$0\" > \"$T/output\" 2>&1")])
@@ -89,6 +91,7 @@ impl Workload {
         let output = run_bounded(&mut command, WORKLOAD_LIMIT)
             .with_context(|| format!("failed to run {}", self.name))?;
 
+        // A script that cannot run here writes the reason to the file `skipped`.
         if let Ok(why) = fs::read_to_string(work_directory.path().join("skipped")) {
             return Ok(Outcome::Skipped(why.trim().to_owned()));
         }

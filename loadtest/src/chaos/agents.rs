@@ -115,13 +115,14 @@ impl Fleet<'_> {
             batch: 50,
             window: 200,
             rules: RULES,
-            // Each finding occurs twice.
+            // With this many files, each alert of an agent is a finding of its own.
             files: RATE * self.duration.as_secs().max(1) / RULES,
             rate,
         };
 
-        // Each agent reports files in its own directory. If agents had the same findings, only the
-        // first would cause a notification, and the others would be collected in a group.
+        // Each agent reports files in its own directory, whose name is the start of the spool ID
+        // written in letters. If agents had the same findings, only the first would cause a
+        // notification, and the others would be collected in a group.
         let directory: String = spool.0[..8]
             .iter()
             .map(|byte| char::from(b'a' + byte % 26))

@@ -112,6 +112,8 @@ impl Evidence {
         for contradiction in contradictions {
             note(1, format!("contradiction: {contradiction}"));
         }
+
+        // `copy` is the agent that reuses the alert IDs of another one, so it must get no ack.
         note(
             self.copy.acked,
             "alerts with copied IDs accepted".to_owned(),
@@ -121,6 +123,8 @@ impl Evidence {
 
     /// Returns the counts for the report.
     pub(super) fn counts(&self) -> Counts {
+        // `accepted` returns the requests that the receiver accepted. Several requests with one ID
+        // are deliveries of the same notification.
         let notified = self
             .accepted()
             .map(|arrival| &arrival.id)
@@ -151,7 +155,8 @@ impl Evidence {
     }
 
     /// Checks that a member has each acked alert exactly once and unchanged, that it has no alert
-    /// that was never sent, and that its counters are consistent.
+    /// that was never sent, and that its counters are consistent. `note` takes a number of errors
+    /// with their description, and ignores zero.
     fn check_member(&self, member: &Member, note: &mut impl FnMut(u64, String)) {
         let name = &member.name;
         let sent = self.ids(|agent| agent.alerts);
@@ -183,6 +188,8 @@ impl Evidence {
             format!("acked alerts missing in the history of {name}"),
         );
 
+        // The cluster raises alerts of its own about the injected faults. All other alerts must
+        // come from the agents.
         let agent_alerts = || {
             in_history
                 .iter()
@@ -237,7 +244,8 @@ impl Evidence {
     }
 
     /// Checks that each expected notification was delivered or is counted as failed, and that no
-    /// other notification arrived.
+    /// other notification arrived. `note` takes a number of errors with their description, and
+    /// ignores zero.
     fn check_notifications(&self, note: &mut impl FnMut(u64, String)) {
         let Some(member) = self.members.first() else {
             return;
@@ -249,6 +257,8 @@ impl Evidence {
             "notifications still pending".to_owned(),
         );
 
+        // The receiver confirms a request only in the mode `Good`. In most other modes it accepts
+        // the request, but the cluster sees a failure.
         let confirmed: BTreeSet<_> = self
             .arrivals
             .iter()
@@ -467,6 +477,7 @@ mod tests {
                 alert(2, "rate_limited"),
                 alert(1, "notified"),
             ],
+            // The log index and the checksum of the state.
             replica: json!([7, "sum"]),
         };
         let arrival = |id: &str, alert_id: Option<String>| Arrival {
@@ -574,6 +585,8 @@ mod tests {
                 .alerts
                 .push(json!({"id": "0-0-1-1", "source": "internal", "output_fields": fields}));
         });
+
+        // So does an alert that a history differs, unless the run has corrupted a state.
         check("never sent", |evidence| {
             let (fields, output) = (
                 json!({"component.name": "history_replica"}),

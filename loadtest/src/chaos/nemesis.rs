@@ -66,7 +66,8 @@ pub(super) enum PermanentFault {
 }
 
 impl Nemesis<'_> {
-    /// Injects a fault; `leader` is the position of the current leader.
+    /// Injects a fault; `leader` is the position of the current leader. A fault that does not end
+    /// with a restart or a restored network is noted in `permanent_fault`, for [`Self::recover`].
     pub(super) fn inject(&mut self, fault: Fault, leader: usize) -> anyhow::Result<()> {
         let members = self.cluster.len();
         let follower = (leader + 1) % members;
@@ -86,6 +87,7 @@ impl Nemesis<'_> {
                 .and_then(|()| self.cut_incoming(position(target))),
             Fault::CutOutgoing(target) => self.cut_outgoing(position(target)),
             Fault::CutIncoming(target) => self.cut_incoming(position(target)),
+            // Only the third member still reaches both others.
             Fault::Bridge => {
                 self.network()?.cut(leader, follower)?;
                 self.network()?.cut(follower, leader)

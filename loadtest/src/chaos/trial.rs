@@ -78,6 +78,7 @@ pub(super) struct Setting<'a> {
 pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
     let capabilities = Capabilities {
         network: setting.network.is_some(),
+        // A clock can be skewed only if libfaketime is installed.
         clock: SkewedClock::new(0).is_some(),
     };
     let plan = draw(seed, setting.duration, capabilities);
@@ -106,7 +107,7 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         grace_period: DELIVERY_LIMIT,
     };
     let running = fleet.start(seed, |spool| {
-        let is_known = || knows(&cluster, spool).then_some(());
+        let is_known = || has_alert_of(&cluster, spool).then_some(());
         wait_for("the first alerts of an agent", RECOVERY_LIMIT, is_known)
     })?;
 
@@ -135,7 +136,7 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         observer.set_endpoints(cluster.api_addresses());
         recovered_at = seen.recovered_at;
         recovery = recovery.max(seen.recovery);
-        faults.push(describe(episode, seen.was_notified));
+        faults.push(describe(episode, seen.was_retried));
         if !seen.had_effect {
             findings.push(Finding {
                 count: 1,
@@ -146,7 +147,7 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
 
     // After the last fault, everything that was sent, stored and received is collected and
     // compared.
-    let (agents, copy) = running.finish()?;
+    let (agents, agent_with_copied_spool) = running.finish()?;
     let observations = observer.finish()?;
     let acked: u64 = agents.iter().map(|agent| agent.acked).sum();
     let end = collect_end_state(&mut cluster, &receiver, acked, recovered_at, &mut findings)?;
@@ -157,7 +158,7 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
 
     let evidence = Evidence {
         agents,
-        copy,
+        copy: agent_with_copied_spool,
         observations,
         members: end.members,
         arrivals: end.arrivals,
@@ -203,6 +204,8 @@ fn collect_end_state(
         let replicas = wait_for_delivery(cluster, acked.max(accepted_before), time_left);
         let delivered_after = recovered_at.elapsed();
 
+        // `replicas` has the log index and the checksum of each member. After a timeout, they are
+        // read as they are now.
         let has_failed = replicas.is_err();
         let replicas = replicas.unwrap_or_else(|error| {
             findings.push(Finding {
@@ -288,7 +291,7 @@ struct Effects {
     /// Time until all members responded.
     recovery: Duration,
     /// Whether a delivery was retried while the receiver was failing.
-    was_notified: bool,
+    was_retried: bool,
 }
 
 /// Injects one fault while the receiver fails, ends it, and waits until the cluster has recovered.
@@ -326,12 +329,12 @@ fn run_episode(
         had_effect,
         recovered_at,
         recovery,
-        was_notified: retried.is_ok(),
+        was_retried: retried.is_ok(),
     })
 }
 
 /// Returns whether the history contains an alert of this spool.
-fn knows(cluster: &Cluster, spool: SpoolId) -> bool {
+fn has_alert_of(cluster: &Cluster, spool: SpoolId) -> bool {
     let page = cluster
         .get(0, "/api/v1/alerts?limit=1000")
         .unwrap_or_default();
@@ -372,9 +375,9 @@ fn counters(cluster: &Cluster, member: usize) -> Option<Value> {
         .ok()
 }
 
-fn describe(episode: &Episode, was_notified: bool) -> String {
+fn describe(episode: &Episode, was_retried: bool) -> String {
     let seconds = episode.duration.as_secs_f64();
-    let receiver = if was_notified {
+    let receiver = if was_retried {
         episode.mode.name()
     } else {
         "not used"

@@ -181,7 +181,8 @@ impl<'a> Step<'a> {
 }
 
 impl Activity {
-    /// Returns the alerts of one occurrence of the activity, on a random host at a random time.
+    /// Returns the alerts of one occurrence of the activity, on a random host at a random time in
+    /// the day before `end_ms`. `attack` is the number of the attack, if the activity is one.
     fn happen(&self, random: &mut StdRng, end_ms: u64, attack: Option<usize>) -> Vec<DayAlert> {
         let kinds: Vec<_> = FLEET
             .iter()
@@ -194,6 +195,7 @@ impl Activity {
         let login = self.logins.choose(random);
 
         let mut steps: Vec<&String> = self.steps.iter().collect();
+        // With `pick`, at most that many of the steps happen, in a random order.
         if let Some(count) = self.pick {
             steps.shuffle(random);
             steps.truncate(random.random_range(1..=count));
@@ -218,6 +220,8 @@ impl Activity {
                 host,
             );
             alert.hostname = format!("{kind}-{host}").into();
+
+            // Alerts of Falco have no list of processes.
             if kind == "falco" {
                 alert.processes.clear();
             }
@@ -239,11 +243,14 @@ impl Activity {
             (None, None) => ("/usr/bin/containerd-shim", "/usr/bin/tini".to_owned()),
         };
 
-        // The list is built from systemd downwards and reversed at the end. The PID of the service
-        // and both start times are arbitrary.
+        // The list is built from systemd downwards and reversed at the end. These values are
+        // arbitrary.
+        let service_pid = 812;
+        let systemd_started_ms = 1;
+        let service_started_ms = 2;
         let mut processes = vec![
-            process(1, 1, "/usr/lib/systemd/systemd", "root"),
-            process(812, 2, service, "root"),
+            process(1, systemd_started_ms, "/usr/lib/systemd/systemd", "root"),
+            process(service_pid, service_started_ms, service, "root"),
         ];
         let origin = match login {
             Some(login) => Origin::Login {
@@ -256,6 +263,7 @@ impl Activity {
             },
         };
 
+        // `below` has the command lines of the processes between the root and the command.
         let lines = std::iter::once(&root_command).chain(&self.below);
         for (pid, line) in (pid..).zip(lines) {
             processes.push(process(pid, start_ms, line, user));
@@ -284,7 +292,7 @@ impl Activity {
         } = ancestors;
         if step.rule.starts_with("Shell started") {
             // A web shell is the direct child of the server's worker, so remove the processes in
-            // between.
+            // between. They are those of `below`, and come first because the parent is first.
             processes.drain(..self.below.len());
         }
         let own = process(

@@ -310,6 +310,7 @@ impl Storm {
         &mut self,
         responses: &mut Streaming<v1::ForwardResponse>,
     ) -> Option<()> {
+        // While batches wait for an ack, the timeout runs from the last response.
         let timeout = if self.in_flight.is_empty() {
             self.response_timeout
         } else {
@@ -325,7 +326,8 @@ impl Storm {
         let response =
             match tokio::time::timeout(timeout.min(until_next_batch), responses.message()).await {
                 Ok(response) => response.ok()??,
-                // The connection is fine if only the next batch is due, or if no response is expected.
+                // The connection is fine if only the next batch is due, or if no response is
+                // expected.
                 Err(_) => {
                     return (until_next_batch <= timeout || self.in_flight.is_empty())
                         .then_some(());
@@ -345,6 +347,9 @@ impl Storm {
                     let pause_ms = retry.after_milliseconds.min(RETRY_PAUSE_MAX_MS);
                     tokio::time::sleep(Duration::from_millis(pause_ms)).await;
                     self.retransmit();
+
+                    // The batches that are still unanswered will be sent again too, so further
+                    // requests to retry them are ignored.
                     self.outdated = self.unanswered;
                 }
             }

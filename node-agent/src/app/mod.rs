@@ -46,6 +46,8 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
             .context("failed to install the metrics recorder")?;
 
         let mut supervision = Supervision::new(failure);
+
+        // `watches` exists only with capture from the kernel, which also starts the helper process.
         if watches.is_some() {
             supervision.add_probe(helper::report_health);
         }

@@ -106,6 +106,7 @@ impl Parts {
         detector.set_metadata_timeout(config.containers.metadata_timeout);
         let detect = DetectActor::new(detector, dependencies);
 
+        // Self-protection needs both its BPF programs and the watches on its files.
         let monitor = self_protection
             .zip(watches)
             .map(|(programs, watches)| MonitorOptions {
@@ -134,7 +135,7 @@ impl Parts {
 /// Loads the saved bundle if there is one, otherwise the configured rules.
 fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
     let watch = RuleWatch::of(&config.rules);
-    let recorded = rules::recorded_by(&config.capture.source);
+    let recorded_kinds = rules::recorded_by(&config.capture.source);
 
     let mut pulled = match config.rules.pull.clone() {
         Some(pull) => Artifacts::open(pull, config.state_directory()).start()?,
@@ -142,7 +143,8 @@ fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
         None => watch::channel(Pulled::Unused).1,
     };
 
-    let mut loader = RuleLoader::new(config.rules.clone(), recorded, config.state_directory())
+    let state_directory = config.state_directory();
+    let mut loader = RuleLoader::new(config.rules.clone(), recorded_kinds, state_directory)
         .with_pulled(pulled.borrow_and_update().clone())
         .with_kubernetes_api(config.containers.kubernetes_api.is_some());
 

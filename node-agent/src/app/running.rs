@@ -71,6 +71,7 @@ impl Running {
             monitor,
         } = parts;
 
+        // `express` lets the reloader pass rules to detection ahead of the events in its mailbox.
         let express = detect.express();
         let detect = start_on_arbiter(c"detect", detect);
         if let Some(uplink) = &uplink {
@@ -135,6 +136,7 @@ impl Running {
             audit.stop().await;
         }
         if let Some(actor) = self.self_protection {
+            // This step precedes the grace period, so the constant is only a timeout here.
             shutdown::step(
                 "self_protection",
                 Instant::now() + AFTER_DETECT,
@@ -205,10 +207,12 @@ async fn start_capture(
     detect: &Addr<DetectActor>,
     supervision: &mut Supervision,
 ) -> anyhow::Result<Addr<CaptureActor>> {
+    let recipient_of_events = detect.clone().recipient();
+    let recipient_of_drop_counts = detect.clone().recipient();
     let capture = CaptureActor::new(
         source,
-        detect.clone().recipient(),
-        detect.clone().recipient(),
+        recipient_of_events,
+        recipient_of_drop_counts,
         supervision.failure.clone(),
     );
     let capabilities = capture.capabilities();

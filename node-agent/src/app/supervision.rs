@@ -134,6 +134,7 @@ async fn watch(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
         };
         is_stuck.store(stalled_rounds >= STALLED_ROUNDS_MAX, Ordering::Relaxed);
 
+        // For systemd, `1` means that the agent is alive, and `trigger` that it must be restarted.
         let message = if stalled_rounds < STALLED_ROUNDS_MAX {
             "WATCHDOG=1"
         } else {

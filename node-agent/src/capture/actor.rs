@@ -182,6 +182,8 @@ impl CaptureActor {
     /// next turn should start immediately.
     fn turn(&mut self) -> Option<Duration> {
         for _ in 0..TURN_BATCHES_MAX {
+            // `pending` is the batch that was read last. Sending it fails while the mailbox of
+            // detection is full. Then only critical events are read, so that they are not dropped.
             if !self.send_pending() {
                 self.source.buffer_critical_events();
                 return Some(RETRY);

@@ -71,7 +71,8 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let is_waiting = uplink.is_some_and(|uplink| is_waiting_to_join(uplink, file, name));
     let uplink = uplink.filter(|_| !is_waiting);
 
-    // `None` means that there is a certificate, but no aggregator has said whether it is revoked.
+    // A certificate is needed if there is none, or if it is revoked. `None` means that there is a
+    // certificate, but no aggregator has said whether it is revoked; it is then kept.
     let needs_certificate = match uplink {
         Some(uplink) if has_certificate(&tls, name) => is_revoked(uplink).await,
         Some(_) | None => Some(true),
@@ -150,6 +151,8 @@ fn keep_certificate(
 ) -> anyhow::Result<String> {
     let file = tls.certificate.display();
     let own_ca = fs::read_to_string(&tls.ca).unwrap_or_default();
+
+    // A token can contain the CA certificate of its cluster. Without one, nothing is checked.
     let token_ca = arguments
         .token()
         .ok()

@@ -132,6 +132,8 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
     }
 
     let at_start = at_start.unwrap_or(true);
+
+    // An interval of zero means that the agent never checks for updates.
     let interval = interval
         .map(|interval| interval.0)
         .filter(|interval| *interval > Duration::ZERO);

@@ -231,6 +231,8 @@ outputs:
             format: Format::Text
         })
     );
+
+    // `socket` is opened in addition to `listen`, whose default is Falco's socket.
     assert_eq!(
         outputs.grpc,
         ["/run/falco/falco.sock", "/run/second.sock"].map(|path| GrpcOutput::Unix(path.into()))
@@ -291,6 +293,7 @@ fn kubernetes_audit_webhook_has_the_path_of_falco() {
 
 #[test]
 fn fallback_is_one_output() {
+    // Returns an otherwise valid configuration with these keys in `uplink.fallback`.
     let with = |fallback: &str| {
         let tls = "tls: {ca_file: /dev/null, cert_file: /dev/null, key_file: /dev/null}";
         format!("uplink: {{aggregators: [\"one:5050\"], {tls}, fallback: {{{fallback}}}}}")

@@ -78,6 +78,7 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
             uplink.as_ref(),
             document,
         ),
+        // 0 becomes `None`, which selects the number of threads by the number of cores.
         threads: usize::from(raw.rules.threads).try_into().ok(),
         rules: rules(raw.rules, kubernetes_audit.is_on(), document),
         capture: capture(raw.capture, document),
@@ -266,6 +267,8 @@ fn audit_webhook(raw: RawAuditWebhook, document: &mut Document) -> Option<Webhoo
     })
 }
 
+/// Checks the section `containers`. `api` is also set if only the labels of the node need the
+/// Kubernetes API, so containers use it only if this section enables it.
 fn containers(
     raw: RawContainers,
     api: Option<ApiServer>,

@@ -56,6 +56,7 @@ mod tests {
                 "sha256:ab",
             ),
             ("web@sha256:ab", "web", "", "sha256:ab"),
+            // An image ID is not a reference, so all parts are empty.
             ("sha256:0123", "", "", ""),
         ] {
             let expected = ImageReference {

@@ -128,6 +128,7 @@ impl DetectActor {
             shutdown_report,
         } = dependencies;
         let (express, requests) = Express::new();
+        let dropped_so_far = 0;
         Self {
             detector,
             context,
@@ -141,7 +142,7 @@ impl DetectActor {
             must_notify_capture: false,
             metrics: DetectMetrics::default(),
             statistics: Statistics::default(),
-            usage: UsageMeter::start(0),
+            usage: UsageMeter::start(dropped_so_far),
             express,
             requests,
             ticked_at: Instant::now(),

@@ -160,6 +160,8 @@ impl EnginePool {
 }
 
 impl Workers {
+    /// Starts `count` threads. Each has its own copy of the engine, and evaluates chunks of events
+    /// from a shared queue.
     fn start(engine: &Engine, count: NonZeroUsize) -> Self {
         // One queued chunk per worker keeps all of them busy and limits the memory.
         let (queue, unstarted) = bounded::<Chunk>(count.get());

@@ -140,7 +140,9 @@ impl DropLog {
             .saturating_sub(self.reported.captured());
         let ratio = dropped.total() as f64 / captured.max(1) as f64;
 
-        // Drops below the threshold count as reported, so that they do not add up over time.
+        // Drops below the threshold count as reported, so that they do not add up over time. The
+        // threshold does not apply if there are `untracked` processes, which are not monitored at
+        // all.
         if dropped.untracked == 0 && ratio <= self.threshold {
             self.reported = self.latest.clone();
             self.reported_at = now;
@@ -253,6 +255,8 @@ impl Interval {
         message
     }
 
+    /// Returns the alert about all drops of the interval. It also names the cgroup with the most
+    /// drops, which is the first of `cgroups`.
     fn drop_alert(&self, context: &OutputContext) -> Alert {
         let dropped = self.dropped;
         let mut fields = vec![

@@ -268,8 +268,9 @@ impl Containers {
     ) -> Option<Arc<Container>> {
         let path = process.cgroup;
 
-        // The cached result is used, except for an expired one if `process.confirm` is set. Only
-        // results for plain container names expire.
+        // Only the entry of a cgroup with a plain name, such as `web`, expires, because such a name
+        // can be reused. An expired entry is still used unless `process.confirm` asks for a new
+        // confirmation by the runtime.
         if let Some(cgroup) = self.cgroups.get_mut(path)
             && (!process.confirm
                 || cgroup
@@ -413,6 +414,9 @@ impl Containers {
             } else {
                 (self.seconds - known.added_at).is_multiple_of(REPEAT_SECONDS)
             };
+
+            // `Pending::Remainder` means that an answer is outstanding, but events do not wait for
+            // it. `self.pending` counts the containers with any outstanding answer.
             if is_due
                 && known.pending != Pending::Remainder
                 && host.repeat_request(full_id, engine, has_metadata)

@@ -164,6 +164,10 @@ impl FileIdentities {
         let Some(known) = self.files.get_mut(&key) else {
             return false;
         };
+
+        // `names` has the paths in the rules, and `verified` has other paths that were found to
+        // lead to the same file. When `verified` is full, further paths are accepted without a
+        // check.
         let is_expected = known.names.contains(&file.path) || known.verified.contains(&file.path);
         if is_expected || file.links > 1 || known.verified.len() >= VERIFIED_MAX {
             return false;
@@ -195,7 +199,8 @@ impl FileIdentities {
         let files = if self.paths.is_empty() {
             Vec::new()
         } else {
-            host.named_files(&self.paths, None)
+            let created_until_ns = None;
+            host.named_files(&self.paths, created_until_ns)
         };
 
         if host.timeouts() > timeouts {

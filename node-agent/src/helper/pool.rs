@@ -144,10 +144,13 @@ impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
     /// equal for requests that would hang for the same reason, such as requests about one process
     /// or one mount namespace.
     pub(crate) fn call(&self, subject: u32, request: Q) -> Option<A> {
+        // In a program that has not started the helper, the lookup runs on this thread.
         if LOOKUPS.get().is_none() {
             return Some((self.run)(request));
         }
 
+        // A lookup is omitted if similar ones hang, or if slow lookups have used up the time
+        // budget.
         let is_admitted = pool().admits(self.name, subject);
         let answer = is_admitted
             .then(|| self.call_worker(subject, &request))
@@ -178,6 +181,7 @@ impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
             .and_then(|worker| self.attempt(worker, request))
             .or_else(|| self.attempt(new_worker()?, request));
 
+        // `charge` counts the time against the budget for slow lookups.
         let mut pool = pool();
         match attempt? {
             Attempt::Answered {

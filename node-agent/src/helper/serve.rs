@@ -80,6 +80,8 @@ pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
     ])
     .thread_block()?;
 
+    // The socket to the agent is the standard input. Each role keeps only the capabilities that it
+    // needs.
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     match role {
         Role::Supervisor => keep_only(READING | CapabilitySet::SYS_CHROOT)?,
@@ -94,6 +96,7 @@ pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
         }
     }
 
+    // The kernel kills this process when its parent exits.
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
     if role == Role::Supervisor {
         supervise(&socket)

@@ -99,6 +99,8 @@ impl Artifacts {
 
     /// Pulls until an attempt succeeds, and then at the configured interval, if there is one.
     async fn run(mut self, sender: watch::Sender<Pulled>) {
+        // The first round pulls only if that is configured or the node lacks rules; otherwise it
+        // just publishes the existing copies.
         let mut is_due = self.config.at_start || !self.is_complete();
         let mut retry_delay = RETRY_MIN;
         loop {

@@ -219,7 +219,8 @@ pub(super) fn builtin_files(config: &RulesConfig) -> Vec<RuleFile> {
     }
 }
 
-/// Loads rules from the text of files.
+/// Loads rules from the text of files. `recorded` has the event types that the agent captures, so
+/// that rules for other types cause a warning; it is `None` for capture files.
 pub(super) fn compile(
     files: &[RuleFile],
     config: &RulesConfig,
@@ -233,6 +234,8 @@ pub(super) fn compile(
     let digests = digests(files);
     let sha256 = combined_digest(&digests, &options, &report);
 
+    // A switch enables or disables rules. This list has a message for each switch that selects no
+    // rule, and also takes the message about Sigma files without a usable rule.
     let mut unused_switches = unused_switches(&rules, &options);
     if !config.sigma_files.is_empty() && report.sigma.loaded == 0 {
         unused_switches.push(format!("rules.sigma.files has no effect. {}", report.sigma));

@@ -281,8 +281,8 @@ impl RuleLoader {
         }
         let restored = self.compile(files);
 
-        // Collects the saved versions of all files. They are compiled only if one of the files that
-        // are still invalid has a saved version.
+        // The second attempt uses the saved versions of all files. It can help only if one of the
+        // files that are still invalid has a saved version.
         let mut previous = self.base_files();
         for path in self.config.sigma_files.iter().chain(&self.config.files) {
             previous.extend(saved.files_at(path));
@@ -330,6 +330,9 @@ impl RuleLoader {
         let inventory = Inventory::of(&loaded, self.recorded, self.config.with_audit);
         self.changes = previous.and_then(|previous| inventory.changes_since(&previous));
 
+        // `errors` is about the files on disk. `active_errors` has only the errors that remain
+        // after files were replaced with their saved versions. Of the files, only the valid
+        // configured ones are saved; the built-in and pulled files come before them in the list.
         let active_errors = load_errors(&loaded.report);
         let configured = files.into_iter().skip(self.base_files().len());
         let valid = configured.filter(|file| !active_errors.contains_key(&file.name));

@@ -104,7 +104,9 @@ fn last_valid_version_of_a_file_survives_reloads_and_restarts() {
 
     // `a.yaml` has the rules A1 and A2, and `b.yaml` has the rule B, which uses a macro of
     // `a.yaml`. Each case has a shell command that damages the files, and the states of the files
-    // that can no longer be loaded.
+    // that can no longer be loaded. `NAME=previous_version` means that the last valid version of
+    // that file is in use, and `rules` is the directory. Without the macro of `a.yaml`, `b.yaml` is
+    // invalid too.
     for (damage, expected) in [
         (
             "echo '   x: [' >>a.yaml",
@@ -212,6 +214,7 @@ fn each_change_is_reported_after_a_reload_and_after_a_restart() {
             "echo '- {rule: A2, enabled: false}' >c.yaml",
             "Critical: removed A2",
         ),
+        // The agent does not capture getcwd, so the rule cannot match.
         (
             "rule B 'evt.type = getcwd' >b.yaml",
             "Critical: removed B, inactive B",
@@ -229,6 +232,7 @@ fn each_change_is_reported_after_a_reload_and_after_a_restart() {
             "Warning: changed B",
         ),
         ("sed -i s/INFO/DEBUG/ b.yaml", "Warning: changed B"),
+        // The new name changes the order of the rules, which decides the first match.
         ("mv b.yaml 0.yaml", "Warning: changed B A1 A2"),
         ("echo '# comment' >>a.yaml", ""),
     ] {

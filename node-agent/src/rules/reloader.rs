@@ -100,6 +100,7 @@ impl Reloader {
             count_changes(kind, 0);
         }
 
+        // `writer` is the process that self-protection has seen changing the rule files, if any.
         let writer = self.take_writer().await;
         let is_complete = self.loader.status().active_errors.is_empty();
         let consequence = if is_complete {
@@ -285,7 +286,8 @@ impl Reloader {
             .await;
     }
 
-    /// Reports and saves the rules that have become active.
+    /// Reports and saves the rules that have become active. `trigger` says what caused the load,
+    /// and `writer` is the process that has changed the files, if it is known.
     async fn report_load(&mut self, trigger: &'static str, writer: Option<RuleWriter>) {
         let status = self.loader.status();
         self.state.replace(status);

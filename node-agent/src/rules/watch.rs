@@ -147,6 +147,7 @@ mod tests {
                 "echo more >>v1/a.yaml",
             ),
             ("ln -s v1 rules", "ln -sfn v2 rules"),
+            // Kubernetes updates a mounted ConfigMap in this way.
             (
                 "mkdir rules; ln -s ../v1 rules/..data; ln -s ..data/a.yaml rules",
                 "ln -sfn ../v2 rules/..data",
@@ -156,6 +157,7 @@ mod tests {
                 "ln -sfn v2 current",
             ),
             ("mkdir rules; ln v1/a.yaml rules", "echo more >>v1/a.yaml"),
+            // The content changes, but the size and the modification time stay the same.
             (
                 "cp -p v1/a.yaml rules; sleep 0.02",
                 "echo 3 >rules; touch -r v1/a.yaml rules",

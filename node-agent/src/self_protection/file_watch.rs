@@ -184,7 +184,8 @@ pub fn protected_paths(config: &Config, config_files: &[PathBuf]) -> Vec<PathBuf
 }
 
 /// Adds a path to the watched directories. A directory is watched with all its files; a single file
-/// is added to the names that are watched in its parent directory.
+/// is added to the names that are watched in its parent directory. An empty set of names means all
+/// files.
 fn add(directories: &mut Vec<Directory>, path: &Path) {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     if path.is_dir() {

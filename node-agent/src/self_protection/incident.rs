@@ -102,7 +102,8 @@ impl BpfCommand {
 
 impl TamperAction {
     /// Converts an event of the BPF programs. Returns `None` for an unknown kind. The meaning of
-    /// the event's `detail` and `object` depends on its action.
+    /// the event's `detail` and `object` depends on its action. `from_manager` says that the event
+    /// was caused by the process that manages the agent.
     pub(super) fn from_kernel(event: &TamperEvent, from_manager: bool) -> Option<Self> {
         let writes = event.detail != 0;
         Some(match event.action {
@@ -117,6 +118,7 @@ impl TamperAction {
                 number: event.object,
             },
             TAMPER_LIMIT => Self::Limit {
+                // `RESOURCES` has the names of the resources in the order of their numbers.
                 resource: RESOURCES.split(' ').nth(event.detail as usize)?,
             },
             TAMPER_PROC_FILE => Self::ProcFile {

@@ -59,7 +59,9 @@ pub(super) struct IncidentLog {
 }
 
 impl IncidentLog {
-    /// Adds an incident and returns the alerts that are due.
+    /// Adds an incident and returns the alerts that are due. The first incident of its kind is
+    /// reported at once, and opens a window. Similar incidents in that window are only counted, and
+    /// reported in one alert when the window closes.
     pub(super) fn add(&mut self, incident: Incident, context: &OutputContext) -> Vec<Alert> {
         let mut alerts = self.expire(incident.time, context);
 
@@ -80,11 +82,12 @@ impl IncidentLog {
             alerts.extend(oldest.alert(context));
         }
 
-        alerts.push(incident.alert(0, context));
+        let repeats = 0;
+        alerts.push(incident.alert(repeats, context));
         self.windows.push_back(Window {
             first: incident.time,
             latest: incident,
-            repeats: 0,
+            repeats,
         });
         alerts
     }

@@ -92,6 +92,8 @@ impl Monitor {
         if let Some(directory) = options.state_directory {
             monitor.create_marker(&directory, now, context);
         }
+
+        // Enforcement loads further BPF programs, which must be protected as the agent's own too.
         if let Some(paths) = options.enforce {
             monitor.enforce(&paths);
             monitor.programs.update_own_objects(&BpfObjects::read()?)?;

@@ -9,7 +9,8 @@ use super::versions::{VERSION, kernel_release};
 use crate::clock::now;
 use crate::metrics::{REJECTIONS, counter, counter_with, gauge, gauge_with};
 
-/// Updates the metrics of memory, CPU time and uptime. Called for each scrape.
+/// Updates the metrics of rejected connections, memory, CPU time and uptime. Called for each
+/// scrape.
 pub(super) fn refresh() {
     for (reason, total) in REJECTIONS.totals() {
         counter_with(

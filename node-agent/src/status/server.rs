@@ -96,6 +96,7 @@ pub fn serve(
     options: &WebserverOptions,
     status: Status,
 ) -> anyhow::Result<Server> {
+    // The certificate and its key are in one file.
     let tls = options
         .certificate
         .as_ref()
@@ -161,6 +162,7 @@ fn start(
     Ok(server)
 }
 
+/// Returns the routes of the status server.
 fn router(options: &WebserverOptions, status: Status) -> Router {
     let mut routes = vec![
         ("/readyz", get(readyz)),
@@ -168,6 +170,7 @@ fn router(options: &WebserverOptions, status: Status) -> Router {
         ("/versions", get(versions)),
     ];
     if options.serves_metrics {
+        // Scrapes take turns, so that many of them cannot delay the liveness probe.
         let turn = Arc::new(Mutex::new(()));
         let handler = move |State(status)| render_metrics(status, Arc::clone(&turn));
         routes.push(("/metrics", get(handler)));

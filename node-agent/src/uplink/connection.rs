@@ -150,7 +150,8 @@ impl Connection {
     }
 
     /// Passes requests from the worker to the aggregator, and responses back, until the connection
-    /// ends. Returns why it ended.
+    /// ends. Returns why it ended. `attempt` identifies this connection, and each command names the
+    /// connection that it is for.
     async fn transfer(
         &mut self,
         attempt: Attempt,
@@ -163,6 +164,8 @@ impl Connection {
 
         loop {
             tokio::select! {
+                // The last heartbeat is sent again if it is old, or if the health of the agent's
+                // components has changed.
                 _ = health_checks.tick() => if let Some(request) = last_heartbeat.as_mut().and_then(repeat_heartbeat) {
                     // If the queue is full, a later heartbeat gets through.
                     requests.try_send(request).unwrap_or_default();

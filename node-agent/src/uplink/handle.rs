@@ -159,13 +159,16 @@ pub enum StartError {
 /// # Errors
 /// If the spool or the certificates cannot be read, or a thread cannot be started.
 pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkHandle, StartError> {
-    // An agent that can join may start without a certificate.
+    // An agent that can join may start without a certificate. The cell then stays empty until the
+    // agent has joined.
     let credentials = Arc::new(match Credentials::load(config.tls.clone(), Role::Agent) {
         Err(_) if config.join.is_some() => OnceLock::new(),
         loaded => loaded?.into(),
     });
     let spool = Spool::open(config.spool.clone())?;
 
+    // The worker owns the spool. Non-critical alerts reach it through their own queue, `bulk`, so
+    // that a flood of them delays neither critical alerts nor acks.
     let (commands, worker_inbox) = mpsc::channel(COMMANDS_MAX);
     let (bulk, bulk_inbox) = mpsc::channel(COMMANDS_MAX);
     let (connection, connection_inbox) = mpsc::channel(connection::COMMANDS_MAX);

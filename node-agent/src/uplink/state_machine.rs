@@ -296,6 +296,9 @@ impl StateMachine {
     }
 
     /// Closes a connection that has stalled. Otherwise sends a heartbeat if it is due, and a batch.
+    /// `unsent` says for each lane whether it has alerts to send. `progress_at` is when the last
+    /// ack arrived or there was last nothing to ack, and `heartbeat_at` is when the next heartbeat
+    /// is due.
     fn tick_connected(
         &mut self,
         unsent: [bool; 3],
@@ -383,8 +386,9 @@ impl StateMachine {
     ) -> Vec<Command> {
         let window = &mut self.lanes[lane.index()];
 
-        // The sequence that the cluster expects is ignored if the rejected batch was sent before
-        // the last ack arrived, because it may then be out of date.
+        // `older_than_ack` counts the unanswered batches that were sent before the last ack
+        // arrived. The sequence that the cluster expects is ignored in the rejection of such a
+        // batch, because it may be out of date.
         let expected = expected.filter(|_| window.older_than_ack == 0);
         window.older_than_ack = window.older_than_ack.saturating_sub(1);
         window.unanswered = window.unanswered.saturating_sub(1);

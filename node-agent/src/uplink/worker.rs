@@ -159,6 +159,7 @@ impl Worker {
                     Some(command) => self.handle_all(command),
                     None => break,
                 },
+                // `bulk` is the queue of the non-critical alerts.
                 Some(alerts) = self.bulk.recv() => self.spool.append(&alerts, Instant::now()),
                 () = tokio::time::sleep_until(wake_at.into()) => {}
             }
@@ -244,6 +245,8 @@ impl Worker {
         }
     }
 
+    /// Updates the status after an event of the connection, and passes the event to the state
+    /// machine.
     fn handle_event(&mut self, event: ConnectionEvent, now: Instant) {
         match event {
             ConnectionEvent::Connected => {
@@ -280,7 +283,8 @@ impl Worker {
     /// follows from it, if any. Invalid responses are ignored.
     fn handle_response(&mut self, response: v1::ForwardResponse) -> Option<Input> {
         if self.is_superseded {
-            // The connection is being closed.
+            // The cluster of this aggregator was replaced by a recovered or restored one, so the
+            // connection is being closed.
             return None;
         }
 
@@ -406,6 +410,7 @@ impl Worker {
         has_sent
     }
 
+    /// Executes a command of the state machine, on the connection or on the spool.
     fn execute(&mut self, command: Command, now: Instant) {
         match command {
             Command::Connect { address } => {

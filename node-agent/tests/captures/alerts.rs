@@ -20,6 +20,8 @@ fn alerts_are_identical_to_falco() {
     }
 
     // For each capture, compare the number of alerts, and then each alert with Falco's.
+    // `score.count` takes the capture, whether the results are equal, and two texts for a
+    // difference: its kind and an example.
     let rules = falco_rules(&folder);
     let mut score = Score::default();
     for (name, path) in files(&results, ".ndjson") {

@@ -9,6 +9,7 @@ use super::{captures, counting, each_event, engine, folder, part};
 
 #[test]
 fn events_without_an_alert_allocate_nothing() {
+    // The test is skipped without the captures or Falco's rules.
     let Some(folder) = folder() else { return };
     if part(&folder, "../rules").is_none() {
         return;

@@ -41,7 +41,8 @@ fn filters_match_the_same_events_as_falco() {
     let mut score = Score::default();
 
     // A filter that Falco accepts but Tiercel rejects counts as a difference for each of its
-    // captures.
+    // captures. `score.count` takes the capture, whether the results are equal, and two texts for a
+    // difference: its kind and an example.
     let (filters, rejected): (Vec<&String>, Vec<&String>) =
         results.filters.keys().partition(|filter| loads(filter));
     for (filter, capture) in rejected
@@ -98,6 +99,7 @@ fn filters_match_the_same_events_as_falco() {
                 same(found, expected),
                 || filter.to_string(),
                 || {
+                    // Shows the number of matching events and the first of them, for both sides.
                     let first_five = &found[..found.len().min(5)];
                     format!(
                         "{} {first_five:?} instead of {} {:?}",

@@ -25,6 +25,7 @@ fn assert_no_alert_is_filtered(rules: &[RuleFile]) -> BTreeMap<&'static str, Cou
         let filters = engine.rules().value_filters();
         let mut alerts = Vec::new();
         let mut evaluate = |event: &Event| {
+            // No rule uses this event type.
             if filters.of(event.kind).passes_none() {
                 return;
             }

@@ -180,7 +180,8 @@ fn check_matching(capture: Capture, condition: &str, fields: &[&str], expected: 
 #[test]
 fn all_versions_of_the_process_list_are_read() {
     // Each version of the list has its own block type. `process` writes an entry with a distinct
-    // number in each field; a field that the version lacks must be read as its default.
+    // number in each field; a field that the version lacks must be read as its default. The
+    // arguments of `process` are the version, the thread ID, the process ID and the parent.
     let versions = (1..).zip(PROCESSES).chain((1..).zip(PROCESSES_EARLY));
     for (version, kind) in versions {
         let list = [process(version, 7, 7, 1), process(version, 8, 8, 7)].concat();
@@ -267,7 +268,7 @@ fn all_versions_of_the_process_list_are_read() {
 #[test]
 fn both_descriptor_lists_are_read() {
     // An entry has the descriptor, the inode, the type (16 is a file, 7 a pipe) and data of that
-    // type.
+    // type. `wide` encodes 64 bits, `word` 32 bits, and `counted` a text after its length.
     let file = [
         wide(3),
         wide(42),
@@ -441,7 +442,8 @@ fn orphans_are_reparented_to_the_nearest_subreaper() {
     const SET_CHILD_SUBREAPER: u32 = 36;
 
     // Process 1 is the parent of 7, 7 of 8, and 8 of 9. When process 8 exits, process 9 is an
-    // orphan.
+    // orphan. `then` appends an event, given its second, its thread, its type and its parameters.
+    // The `reaper` 0 means that the exit event names none.
     let family = || host(&[(1, 1, 0), (7, 7, 1), (8, 8, 7), (9, 9, 8)]);
     let exit_of_8 = |capture, reaper| then(capture, 3, 8, PROCEXIT, &exit_parameters(reaper));
     let with_subreaper_7 = |capture| {
@@ -454,7 +456,8 @@ fn orphans_are_reparented_to_the_nearest_subreaper() {
         )
     };
 
-    // The `read` line shows the new parent of process 9. By default that is process 1. A subreaper
+    // Each expected line has the type of an event and the parent of its process. The last event is
+    // a `read` by process 9, and shows its new parent. By default that is process 1. A subreaper
     // takes precedence, and a reaper named in the exit event takes precedence over both.
     for (capture, expected) in [
         (exit_of_8(family(), 0), vec!["procexit 7", "read 1"]),
@@ -494,7 +497,10 @@ fn connections_between_mapped_addresses_are_ipv4() {
     let mapped = |last: u8| [[0; 10].as_slice(), &[0xff, 0xff, 10, 0, 0, last]].concat();
 
     // Process 7 creates an IPv6 socket (family 10), and connects it from port 513 (the bytes 1, 2)
-    // of `source` to port 80 of the mapped address 10.0.0.9.
+    // of `source` to port 80 of the mapped address 10.0.0.9. `then` appends an event, given its
+    // second, its thread, its type and its parameters. Those of `SOCKET` are the new descriptor,
+    // the family, the type and the protocol; those of `CONNECT` begin with the result, the tuple
+    // and the descriptor.
     let connect = |source: Vec<u8>| {
         let capture = then(
             host_with_process(7),
@@ -627,6 +633,8 @@ fn large_container_events_are_read() {
     let document = serde_json::json!({"container": {
         "type": 0, "id": &id[..12], "name": "web", "image": "nginx:1", "labels": {"long": label},
     }});
+
+    // Process 7 reads on the host. Then comes the container event, which has no thread (-1).
     let capture = read(host_with_process(7), 7, 3);
     let capture = capture.event(
         Layout::Large,
@@ -636,6 +644,7 @@ fn large_container_events_are_read() {
         &[text(&document.to_string())],
     );
 
+    // Process 9 starts in the container.
     let inside = clone_in_container(id);
     let capture = then(capture, 2, 9, CLONE, &inside);
     let expected = [
@@ -676,7 +685,9 @@ fn loopback_addresses_are_local_in_a_container() {
     let document =
         serde_json::json!({"container": {"type": 0, "id": &id[..12], "ip": "172.17.0.2"}});
 
-    // The container appears, and process 9 starts in it and creates a TCP socket.
+    // The container appears, in an event without a thread (-1). Process 9 starts in it, and creates
+    // descriptor 3 as an IPv4 (2) stream (1) socket. `then` appends an event, given its second, its
+    // thread, its type and its parameters.
     let inside = clone_in_container(&id[..64]);
     let start = host_with_process(7).event(
         Layout::Large,
@@ -737,7 +748,9 @@ fn descriptions_of_containers_and_accounts_create_no_process() {
 #[test]
 fn calls_relative_to_a_directory_have_its_descriptor() {
     // Process 7 opens `/srv` as descriptor 3. It then makes four calls relative to that descriptor,
-    // or relative to the working directory (-100, `AT_FDCWD`), which has no `fd.name`.
+    // or relative to the working directory (-100, `AT_FDCWD`), which has no `fd.name`. `then`
+    // appends an event, given its second, its thread, its type and its parameters. The first
+    // parameter is the result.
     for (fd, expected) in [(3, "3 /srv"), (-100, "-100 -")] {
         let mut capture = open(host_with_process(7), 7, 3, "/srv");
         for code in [MKDIRAT, UNLINKAT, FCHMODAT] {
@@ -780,9 +793,11 @@ fn udp_socket_from_before_the_capture_gets_its_role_from_its_first_use() {
         vec![3],
     ]
     .concat();
+    let descriptor_list_block = 0x203;
 
     // If the socket first sends or connects, the peer is the server. If it first receives, the
-    // socket itself is the server.
+    // socket itself is the server. Each case has the type of that first call, its parameters in
+    // Falco's order, and the expected port of the server.
     for (code, values, server_port) in [
         (
             SENDTO,
@@ -802,7 +817,7 @@ fn udp_socket_from_before_the_capture_gets_its_role_from_its_first_use() {
     ] {
         check(
             then(
-                host_with_process(7).block(0x203, &bound),
+                host_with_process(7).block(descriptor_list_block, &bound),
                 1,
                 7,
                 code,

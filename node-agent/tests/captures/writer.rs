@@ -185,17 +185,17 @@ pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
         since(2, words(&[21, 22, 23])), // memory in KiB
         since(2, wides(&[24, 25])),     // page faults
         since(3, counted(b"HOME=/root\0TERM=xterm\0")),
-        since(4, wides(&[tid, pid])),
+        since(4, wides(&[tid, pid])), // IDs in the PID namespace
         since(4, counted(b"cpuset=/\0")),
-        since(5, counted(b"/")),
+        since(5, counted(b"/")), // root directory
         since(
             9,
             [
                 wide(31),
                 words(&[34_816, 1000]), // terminal, login user ID
-                vec![1],
-                wides(&[41, 42, 43]), // capabilities
-                vec![0],
+                vec![1],                // the executable is writable
+                wides(&[41, 42, 43]),   // capabilities
+                vec![0],                // the executable is not in an upper layer
             ]
             .concat(),
         ),
@@ -203,9 +203,9 @@ pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
             9,
             [
                 wides(&[51, 52, 53]), // inode of the executable, and its times
-                vec![0, 1],
-                wide(13), // process group ID
-                b"later".to_vec(),
+                vec![0, 1],           // the executable is no memfd, and is in a lower layer
+                wide(13),             // process group ID
+                b"later".to_vec(),    // fields of a future version, which the reader skips
             ]
             .concat(),
         ),

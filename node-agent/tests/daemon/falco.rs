@@ -220,7 +220,8 @@ fn sighup_applies_the_settings_of_rules_and_names_the_other_changes() {
     );
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 1);
 
-    // A changed rule setting takes effect. A changed output does not, and is only logged.
+    // A changed rule setting takes effect: the only rule has the tag `host`, so none stays enabled.
+    // A changed output has no effect, and is only logged.
     reload("rules: [{disable: {tag: host}}]\nstdout_output: {enabled: true}");
     agent.nth_alert("Tiercel internal: rules changed", 1);
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 0);

@@ -4,7 +4,7 @@ use super::rules::rule;
 use super::*;
 
 /// A long metadata timeout, so that even on a busy machine, events wait for their user names.
-const PATIENT: &str = "containers: {metadata_timeout: 10s}";
+const WAIT_FOR_NAMES: &str = "containers: {metadata_timeout: 10s}";
 
 /// Returns a directory with rules that print names.
 fn with_rules() -> tempfile::TempDir {
@@ -29,7 +29,7 @@ fn with_rules() -> tempfile::TempDir {
 /// Waits for the alert of `rule` with this number (the first is 1), and asserts that its output
 /// contains `expected`.
 #[track_caller]
-fn check_names(agent: &Agent, rule: &str, number: usize, expected: &str) {
+fn check_alert(agent: &Agent, rule: &str, number: usize, expected: &str) {
     let alert = agent.nth_alert(rule, number);
     assert!(
         alert["output"].as_str().unwrap().contains(expected),
@@ -58,7 +58,7 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
             place,
             with_rules(),
             shell.process.id(),
-            PATIENT,
+            WAIT_FOR_NAMES,
             DIRECTORY_SERVICE,
         );
         let mut run_as = |uid: u32, gid: u32| {
@@ -70,14 +70,14 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
         // The rule `Names` prints `<USER GROUP HOME>`. The rule `Argument` prints the target user
         // of a setuid call.
         run_as(61_234, 61_235);
-        check_names(&agent, "Names", 1, "<alice.ldap domain users /home/alice>");
-        check_names(&agent, "Argument", 1, " alice.ldap >");
+        check_alert(&agent, "Names", 1, "<alice.ldap domain users /home/alice>");
+        check_alert(&agent, "Argument", 1, " alice.ldap >");
         run_as(3_000_000_001, 0);
-        check_names(&agent, "Names", 2, "<bob_example_org root /b>");
+        check_alert(&agent, "Names", 2, "<bob_example_org root /b>");
 
         // The directory service does not know this user.
         run_as(61_236, 0);
-        check_names(&agent, "Names", 3, "<<NA> root");
+        check_alert(&agent, "Names", 3, "<<NA> root");
         if place == Place::Host {
             // A named pipe without a writer makes the directory service hang. The event of a new
             // user waits in vain for its name, so the later event of the cached user overtakes it.
@@ -86,8 +86,8 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
                 .unwrap();
             run_as(61_237, 0);
             run_as(61_234, 0);
-            check_names(&agent, "Names", 4, "<alice.ldap root");
-            check_names(&agent, "Names", 5, "<<NA> root");
+            check_alert(&agent, "Names", 4, "<alice.ldap root");
+            check_alert(&agent, "Names", 5, "<<NA> root");
             assert_eq!(
                 agent.metric("tiercel_agent_name_lookups_total{result=\"failed\"}"),
                 1
@@ -102,7 +102,7 @@ fn ids_in_failed_calls_are_not_looked_up() {
         return;
     }
     let mut shell = Shell::start();
-    let agent = Agent::start_in(with_rules(), shell.process.id(), PATIENT);
+    let agent = Agent::start_in(with_rules(), shell.process.id(), WAIT_FOR_NAMES);
     // In the Helm chart's container, the agent runs the host's `getent` through `/proc/1/root`. The
     // kernel denies that access if init has more capabilities than the agent.
     let has_getent = agent.place != Place::Chart || Path::new("/proc/1/root/bin/getent").exists();
@@ -135,7 +135,7 @@ fn ids_in_failed_calls_are_not_looked_up() {
     };
 
     // An unprivileged process fails to switch to 100 different users. These calls cause 100 alerts,
-    // but not 100 lookups.
+    // but not 100 lookups. The rule `Argument` matches every setuid call.
     let before = lookups_after(":", 1);
     let after = lookups_after(
         "setpriv --reuid 1 perl -MPOSIX -e 'setuid($_) for 70001..70100'",
@@ -168,7 +168,7 @@ fn seccomp_filter_permits_reading_the_type_of_a_socket() {
         "bash -c 'exec 5<>/dev/udp/127.0.0.1/9 6</dev/full; read'"
     )
     .unwrap();
-    check_names(&agent, "Types", 1, "ipv4");
+    check_alert(&agent, "Types", 1, "ipv4");
 }
 
 #[test]
@@ -182,12 +182,15 @@ fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
 
     // User 1 has its name, group and home directory from the host.
     shell.run("setpriv --reuid 1 --regid 1 --clear-groups /bin/true names");
-    check_names(&agent, "Names", 1, "<daemon daemon /usr/sbin>");
+    check_alert(&agent, "Names", 1, "<daemon daemon /usr/sbin>");
 
-    // A hard link to the host's `/etc/shadow` is recognised, and the reader's ancestors are known.
+    // A hard link to the host's `/etc/shadow` is recognised, and the reader's ancestors are known:
+    // the shell, and this test program, whose name starts with `daemon-`.
     shell.run(&format!("cat {}", agent.path("link").display()));
-    check_names(&agent, "Shadow read", 1, "file=/etc/shadow user=root");
-    check_names(&agent, "Shadow read", 1, "parent=sh gparent=daemon-");
+    check_alert(&agent, "Shadow read", 1, "file=/etc/shadow user=root");
+    check_alert(&agent, "Shadow read", 1, "parent=sh gparent=daemon-");
+
+    // The agent's own reads of the host's files cause no alert.
     assert!(
         agent
             .alerts()
@@ -197,7 +200,7 @@ fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
 
     // An access to the agent's memory is reported with the user of the host.
     shell.run(&format!("true </proc/{}/mem", agent.pid()));
-    check_names(
+    check_alert(
         &agent,
         "Tiercel internal: agent process accessed",
         1,
@@ -247,7 +250,7 @@ fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
 
     // The first three alerts are for the real secret, so `link` has caused none.
     for (number, name) in (1..).zip(["<bound/secret", "<renamed", "<merged/secret"]) {
-        check_names(&agent, "Secret", number, name);
+        check_alert(&agent, "Secret", number, name);
     }
 }
 
@@ -289,7 +292,8 @@ fn accounts_that_a_container_adds_or_renames_are_named() {
 
         // Each step has a command that changes the container's accounts, the user who then runs a
         // program, and the `<USER GROUP HOME>` in the alert. Descriptor 3 leads to the container's
-        // shell.
+        // shell. The agent reads the accounts again once they are a second old, so the last step
+        // sleeps until the old name of the renamed user has expired.
         let steps = [
             (":", "root", "<root root />"),
             (
@@ -317,7 +321,7 @@ fn accounts_that_a_container_adds_or_renames_are_named() {
             shell.run(&format!(
                 "echo \"{change}; su {user} -c '/bin/true names'\" >&3"
             ));
-            check_names(&agent, "Names", number, expected);
+            check_alert(&agent, "Names", number, expected);
         }
 
         // The argument of a setuid has the name from the container too.
@@ -339,7 +343,13 @@ fn killed_helpers_are_replaced() {
         return;
     }
     let mut shell = Shell::start();
-    let agent = Agent::launch(Place::Host, with_rules(), shell.process.id(), PATIENT, "");
+    let agent = Agent::launch(
+        Place::Host,
+        with_rules(),
+        shell.process.id(),
+        WAIT_FOR_NAMES,
+        "",
+    );
     let workers = format!("$(pgrep -P $(pgrep -P {} tiercel-helper))", agent.pid());
     shell.run(&format!(
         "kill -KILL {workers}; setpriv --reuid 61234 /bin/true names"
@@ -388,6 +398,6 @@ fn script_is_known_behind_links() {
         "sh <../link/s",
     ]) {
         shell.run(command);
-        check_names(&agent, "Script", number, &format!("<{directory}/s>"));
+        check_alert(&agent, "Script", number, &format!("<{directory}/s>"));
     }
 }

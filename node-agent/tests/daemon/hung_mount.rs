@@ -74,7 +74,8 @@ fn hung_file_system_does_not_stop_detection_without_the_helper() {
         };
         let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
 
-        // The helper is killed or stopped and its workers are killed. The next lookup notices that.
+        // The helper is killed or stopped and its workers are killed. The agent notices that when
+        // it looks up the path of the `mkdir`, which contains the symbolic link `link`.
         let find = format!(
             "helper=$(pgrep -P {} tiercel-helper); workers=$(pgrep -P $helper)",
             agent.pid()
@@ -88,8 +89,8 @@ fn hung_file_system_does_not_stop_detection_without_the_helper() {
                 .contains("tiercel-helper does not answer")
         });
 
-        // Pause the agent, so that it sees the rename only when the file system already hangs. The
-        // later read of `/etc/shadow` must still cause an alert.
+        // Stopping the FUSE server `$inner` makes the file system hang. Pause the agent, so that it
+        // sees the rename only afterwards. The later read of `/etc/shadow` must still be an alert.
         agent.signal(Signal::SIGSTOP);
         shell.run("mv link/a link/b; kill -STOP $inner; true </etc/shadow");
         agent.signal(Signal::SIGCONT);
@@ -118,8 +119,9 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
     let scope = shell.process.id();
     let agent = Agent::launch(Place::Host, folder, scope, "", "");
 
-    // Pause the agent, so that it sees `CALLS` only when the file system already hangs. The later
-    // read of `/etc/shadow` must still cause an alert.
+    // The script `CALLS` makes each kind of call with a path on a FUSE mount, on which a container
+    // runs too. Stopping the FUSE server `$inner` then makes the mount hang. Pause the agent, so
+    // that it sees the calls only afterwards. The read of `/etc/shadow` must still cause an alert.
     agent.signal(Signal::SIGSTOP);
     shell.run(&format!(
         "{START_CONTAINER}{CALLS}\nkill -STOP $inner; true </etc/shadow"
@@ -170,6 +172,8 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
     let agent = Agent::launch(Place::Host, folder, scope, "", "");
     shell.run("true </etc/shadow");
     agent.nth_alert("Shadow read", 3);
+
+    // Closing descriptor 3, the input of the container, ends the container.
     shell.run("kill -CONT $inner; exec 3>&-; wait $!");
     agent.wait("the lookups recover", || {
         !agent

@@ -114,7 +114,8 @@ impl Agent {
         let log = fs::File::create(folder.path().join("agent.log")).unwrap();
 
         // `container` has the shell commands that start the agent in a container, if `place` needs
-        // one. They get the agent's command line in `$@`.
+        // one. They get the agent's command line in `$@`. For the Helm chart, the script in
+        // `TIERCEL_TEST_AGENT` takes the place of the agent's program.
         let (namespaces, container) = match place {
             Place::Host => ("--mount", ""),
             Place::Pod => ("--mount --pid --kill-child", include_str!("pod.sh")),
@@ -365,9 +366,9 @@ fn alert_contains_the_process_and_its_ancestors() {
     agent.wait("the counters add up", || {
         let received = agent.metric("tiercel_agent_events_received_total");
         let evaluated = agent.metric("tiercel_agent_events_evaluated_total");
-        let rest = agent.metric("tiercel_agent_events_out_of_scope_total")
+        let not_evaluated = agent.metric("tiercel_agent_events_out_of_scope_total")
             + agent.metric("tiercel_agent_events_state_only_total");
-        evaluated > 0 && received == evaluated + rest
+        evaluated > 0 && received == evaluated + not_evaluated
     });
     let metrics = agent.get("/metrics");
     assert!(metrics.contains("falcosecurity_falco_rules_matches_total{rule_name=\"Shadow read\",priority=\"4\",source=\"syscall\",tag_T1003_008=\"true\",tag_host=\"true\"} 1"), "{metrics}");
@@ -382,6 +383,9 @@ fn agent_is_not_dumpable() {
         return;
     }
     let shell = Shell::start();
+
+    // These commands prefix the agent's command line, `$@`, so that the agent runs in group 1. For
+    // comparison, `stat` runs in that group too, and saves the group of its own `/proc/PID/mem`.
     let other_group = r#"
         in_group='setpriv --regid 1 --clear-groups'
         $in_group stat -c %g /proc/self/mem >dumpable
@@ -393,8 +397,9 @@ fn agent_is_not_dumpable() {
         "",
         other_group,
     );
-    // The files in `/proc/PID` belong to the process's group only while the process is dumpable.
-    // Group 1 thus shows that an ordinary process is dumpable.
+
+    // The files in `/proc/PID` belong to the process's group while the process is dumpable, and
+    // otherwise to group 0. So `stat` is dumpable, and the agent is not.
     assert_eq!(agent.read("dumpable"), "1\n");
     assert_eq!(
         fs::metadata(format!("/proc/{}/mem", agent.pid()))
@@ -534,7 +539,7 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     });
 
     // SIGHUP tries the invalid file again, and logs the keys of the configuration that have
-    // changed.
+    // changed. `1MiB` is the size of the ring buffer.
     let config = fs::read_to_string(agent.path("agent.yaml")).unwrap();
     fs::write(agent.path("agent.yaml"), config.replace("1MiB", "2MiB")).unwrap();
     agent.signal(nix::sys::signal::Signal::SIGHUP);

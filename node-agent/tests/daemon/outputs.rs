@@ -59,7 +59,8 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
             agent.get("/readyz").starts_with("HTTP/1.1 200")
         });
 
-        // The agent survives SIGUSR1, and reports the removal of its output file.
+        // The agent survives SIGUSR1, which logrotate sends, and reports the removal of its output
+        // file.
         agent.signal(nix::sys::signal::Signal::SIGUSR1);
         fs::remove_file(agent.path("log/alerts")).unwrap();
         agent.wait("a new file reports the removal", || {

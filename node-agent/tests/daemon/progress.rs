@@ -39,7 +39,10 @@ fn agent_is_not_ready_while_an_actor_hangs() {
         return;
     }
     let (shell, folder) = (Shell::start(), tempfile::tempdir().unwrap());
-    let (nobody, tls) = (free_address().unwrap(), issue_identity(folder.path()));
+
+    // The uplink has a thread only if it is configured. Nothing listens at the address `nobody`.
+    let nobody = free_address().unwrap();
+    let tls = issue_identity(folder.path());
     let uplink =
         format!("uplink: {{aggregators: ['{nobody}'], {tls}, spool: {{directory: spool}}}}");
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), &uplink, "");

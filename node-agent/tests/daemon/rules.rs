@@ -79,7 +79,7 @@ fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_versio
         let mut shell = Shell::start();
 
         // At the first start, no valid version of the file is known, so the agent rejects the file
-        // and is not ready.
+        // and is not ready. The valid file `other.yaml` still gives it one rule.
         let other = format!(
             "echo \"{}\" >rules.d/other.yaml; {TYPO}",
             rule("Other", "evt.type = mkdir", "o")

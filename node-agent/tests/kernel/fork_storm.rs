@@ -27,7 +27,7 @@ const OPENS: usize = 4 * 250 * 4;
 fn evaluate(
     events: &[KernelEvent],
     snapshot: &Snapshot,
-    (threads, batch): (usize, usize),
+    (threads, batch_size): (usize, usize),
 ) -> Vec<Alert> {
     let files = [RuleFile {
         name: "storm.yaml".to_owned(),
@@ -57,7 +57,7 @@ fn evaluate(
         NonZeroUsize::new(threads).unwrap(),
     );
     events
-        .chunks(batch)
+        .chunks(batch_size)
         .flat_map(|batch| detector.handle(batch))
         .collect()
 }
@@ -73,7 +73,8 @@ fn alerts_of_a_fork_storm_are_ordered_and_have_all_ancestors() {
     assert_eq!(alerts.len(), OPENS);
 
     // Each alert ends with event number, time, PID, parent PID, and the names of parent and
-    // grandparent. Numbers and times must increase, and a process must keep its parent.
+    // grandparent, which are both shells. Event numbers must increase, and so must the times within
+    // each process. A process must keep its parent.
     let mut previous_event = 0;
     let mut latest_times = HashMap::new();
     let mut parents = HashMap::new();
@@ -87,8 +88,9 @@ fn alerts_of_a_fork_storm_are_ordered_and_have_all_ancestors() {
             "event {event} after event {previous_event}"
         );
         previous_event = event;
+        let previous_time = latest_times.insert(pid, time);
         assert!(
-            latest_times.insert(pid, time) <= Some(time),
+            previous_time.is_none_or(|previous_time| previous_time <= time),
             "the opens of process {pid} are out of order"
         );
         assert_eq!(*parents.entry(pid).or_insert(parent), parent);

@@ -31,20 +31,23 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
     };
 
     // If the rules need only exits, only the hooks for processes and cgroups are attached.
-    let nothing = RequiredSyscalls::for_kinds(&[kinds::PROCEXIT].into_iter().collect());
+    let only_exits = RequiredSyscalls::for_kinds(&[kinds::PROCEXIT].into_iter().collect());
     let mut source = KernelSource::open(&KernelOptions {
-        syscalls: nothing.clone(),
+        syscalls: only_exits.clone(),
         ..workload.options()
     })
     .unwrap();
     for (hook, state) in states(&source) {
-        let expected = hook.starts_with("sched_process_") || hook.starts_with("cgroup_");
+        let is_needed = hook.starts_with("sched_process_") || hook.starts_with("cgroup_");
         assert_eq!(
             matches!(state, HookState::Attached(_)),
-            expected,
+            is_needed,
             "{hook}: {state}"
         );
-        assert!(expected || state == HookState::NotNeeded, "{hook}: {state}");
+        assert!(
+            is_needed || state == HookState::NotNeeded,
+            "{hook}: {state}"
+        );
     }
 
     // If the rules need all system calls, all hooks are attached.
@@ -58,7 +61,7 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
     );
 
     // The hooks still work after they were detached and attached again.
-    source.set_syscalls(&nothing).unwrap();
+    source.set_syscalls(&only_exits).unwrap();
     source.set_syscalls(&RequiredSyscalls::all()).unwrap();
     let captured = capture_with(workload, source);
     assert!(

@@ -28,7 +28,7 @@ use tiercel_detection::{LoadOptions, Matching, OutputContext, RuleFile, RuleSet,
 use crate::harness::{Workload, drain_until, skip};
 use crate::numbers::{self, native_name};
 use crate::scope::Cgroup;
-use crate::workload::{AT_FDCWD, at, call, text};
+use crate::workload::{AT_FDCWD, call, ptr, text};
 
 /// Number of random rule sets. `TIERCEL_RANDOM_RULES` overrides it.
 const RANDOM_SETS: usize = 25;
@@ -56,12 +56,13 @@ pub(crate) fn run(directory: &Path) {
         open_all(&names);
         use_sockets(directory);
         use_numbers(directory);
-        call(libc::SYS_chdir, &[at(&text(END))]);
+        call(libc::SYS_chdir, &[ptr(&text(END))]);
     }
 }
 
 /// Creates files and links in the directory, and returns the paths that the workload opens. Several
-/// paths lead to the same file, and some lead to no file.
+/// paths lead to the same file, and some lead to no file. The directory becomes the working
+/// directory, because two of the paths are relative.
 fn prepare(directory: &Path) -> Vec<PathBuf> {
     let inner = directory.join("inner");
     fs::create_dir_all(inner.join(".ssh")).unwrap();
@@ -115,8 +116,8 @@ fn open_all(names: &[PathBuf]) {
     for name in names.iter().map(text) {
         for flags in FLAGS.map(|flags| (flags | libc::O_NOCTTY | libc::O_NONBLOCK) as usize) {
             for fd in [
-                call(libc::SYS_openat, &[AT_FDCWD, at(&name), flags, 0o600]),
-                call(numbers::SYS_open, &[at(&name), flags, 0]),
+                call(libc::SYS_openat, &[AT_FDCWD, ptr(&name), flags, 0o600]),
+                call(numbers::SYS_open, &[ptr(&name), flags, 0]),
             ] {
                 close(fd);
             }
@@ -124,7 +125,7 @@ fn open_all(names: &[PathBuf]) {
         let how = [u64::from(libc::O_RDONLY as u32), 0, 0];
         close(call(
             libc::SYS_openat2,
-            &[AT_FDCWD, at(&name), how.as_ptr() as usize, 24],
+            &[AT_FDCWD, ptr(&name), how.as_ptr() as usize, 24],
         ));
     }
 }
@@ -213,7 +214,7 @@ fn use_numbers(directory: &Path) {
     for mode in [0o600, 0o644, 0o755, 0o4755, 0o2700] {
         fs::set_permissions(directory.join("hard"), fs::Permissions::from_mode(mode)).unwrap();
         let path = text(directory.join("hard"));
-        call(libc::SYS_fchmodat, &[AT_FDCWD, at(&path), mode as usize]);
+        call(libc::SYS_fchmodat, &[AT_FDCWD, ptr(&path), mode as usize]);
     }
 
     let missing_pid = 0x7fff_fff0;
@@ -238,8 +239,8 @@ fn use_numbers(directory: &Path) {
     call(
         numbers::SYS_rename,
         &[
-            at(&text(directory.join("absent"))),
-            at(&text("/etc/absent")),
+            ptr(&text(directory.join("absent"))),
+            ptr(&text("/etc/absent")),
         ],
     );
 }
@@ -275,8 +276,8 @@ pub(crate) fn random_tree(directory: &Path) {
     };
     // `path_with_dots` may contain `..` and leave the tree, so it is only opened for reading.
     let path_with_dots = path([&NAMES[..], &[".", "./", ".."]].concat(), 3);
-    // A round has 150 steps. Each step has the three arguments of `change_tree`, and a path to
-    // open.
+    // A round has 150 steps. Each step has one of the ten kinds of change that `change_tree` knows,
+    // the source and the target of the change, and a path to open.
     let steps = prop::collection::vec(
         (
             0..10,
@@ -306,7 +307,9 @@ pub(crate) fn random_tree(directory: &Path) {
                 drop(fs::File::open(path));
             }
         }
-        call(libc::SYS_chdir, &[at(&text(END))]);
+
+        // The test recognises the end of a round by this failed `chdir`.
+        call(libc::SYS_chdir, &[ptr(&text(END))]);
     }
 }
 
@@ -359,7 +362,7 @@ pub(crate) fn leave(_: &Path) {
             "{}",
             String::from_utf8_lossy(&output.stderr)
         );
-        call(libc::SYS_chdir, &[at(&text(END))]);
+        call(libc::SYS_chdir, &[ptr(&text(END))]);
     }
 }
 
@@ -371,7 +374,7 @@ struct Sensor {
 }
 
 impl Sensor {
-    fn open(workload: &Workload, value_filters: bool) -> Self {
+    fn open(workload: &Workload, kernel_filtering: bool) -> Self {
         let mut host = LinuxHost::new();
         let snapshot = host.snapshot().unwrap();
         let options = Options {
@@ -381,7 +384,7 @@ impl Sensor {
         let options = (
             options,
             KernelOptions {
-                kernel_filtering: value_filters,
+                kernel_filtering,
                 syscalls: RequiredSyscalls::state(),
                 ..workload.options()
             },
@@ -467,10 +470,8 @@ fn compare(
     mut workload: Workload,
     sets: impl Iterator<Item = Vec<RuleFile>>,
 ) -> (usize, FilteredSyscalls) {
-    let (mut filtered, mut unfiltered) = (
-        Sensor::open(&workload, true),
-        Sensor::open(&workload, false),
-    );
+    let [mut filtered, mut unfiltered] =
+        [true, false].map(|kernel_filtering| Sensor::open(&workload, kernel_filtering));
 
     workload.send("go\n");
     let mut alert_count = 0;
@@ -549,7 +550,8 @@ fn official_rules_have_the_same_alerts_with_kernel_filtering() {
         [files[..1].to_vec(), files.to_vec()].into_iter(),
     );
 
-    // The comparison proves something only if there were alerts and both filters were used.
+    // The comparison proves something only if there were alerts and the kernel has discarded
+    // calls both by the values of their arguments and by their paths.
     assert!(count > 0, "no rule matches the workload");
     assert!(filtered.values > 0 && filtered.path > 0, "{filtered:?}");
 }

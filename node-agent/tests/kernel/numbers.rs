@@ -51,7 +51,7 @@ pub(crate) fn check_calls(expected: &expect_test::Expect, actual: &str) {
 #[cfg(target_arch = "aarch64")]
 #[expect(non_upper_case_globals, reason = "named as in libc")]
 mod older {
-    use crate::workload::AT_FDCWD as HERE;
+    use crate::workload::AT_FDCWD;
 
     pub(crate) const SYS_open: i64 = -1;
     pub(crate) const SYS_creat: i64 = -2;
@@ -77,24 +77,24 @@ mod older {
         const CREATING: usize = (libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC) as usize;
         let [a, b, c, ..] = arguments;
         match number {
-            SYS_open => (libc::SYS_openat, [HERE, a, b, c, 0, 0]),
-            SYS_creat => (libc::SYS_openat, [HERE, a, CREATING, b, 0, 0]),
+            SYS_open => (libc::SYS_openat, [AT_FDCWD, a, b, c, 0, 0]),
+            SYS_creat => (libc::SYS_openat, [AT_FDCWD, a, CREATING, b, 0, 0]),
             SYS_dup2 => (libc::SYS_dup3, [a, b, 0, 0, 0, 0]),
-            SYS_mkdir => (libc::SYS_mkdirat, [HERE, a, b, 0, 0, 0]),
+            SYS_mkdir => (libc::SYS_mkdirat, [AT_FDCWD, a, b, 0, 0, 0]),
             SYS_rmdir => (
                 libc::SYS_unlinkat,
-                [HERE, a, libc::AT_REMOVEDIR as usize, 0, 0, 0],
+                [AT_FDCWD, a, libc::AT_REMOVEDIR as usize, 0, 0, 0],
             ),
-            SYS_rename => (libc::SYS_renameat, [HERE, a, HERE, b, 0, 0]),
-            SYS_mknod => (libc::SYS_mknodat, [HERE, a, b, c, 0, 0]),
-            SYS_link => (libc::SYS_linkat, [HERE, a, HERE, b, 0, 0]),
-            SYS_unlink => (libc::SYS_unlinkat, [HERE, a, 0, 0, 0, 0]),
-            SYS_symlink => (libc::SYS_symlinkat, [a, HERE, b, 0, 0, 0]),
-            SYS_chmod => (libc::SYS_fchmodat, [HERE, a, b, 0, 0, 0]),
-            SYS_chown => (libc::SYS_fchownat, [HERE, a, b, c, 0, 0]),
+            SYS_rename => (libc::SYS_renameat, [AT_FDCWD, a, AT_FDCWD, b, 0, 0]),
+            SYS_mknod => (libc::SYS_mknodat, [AT_FDCWD, a, b, c, 0, 0]),
+            SYS_link => (libc::SYS_linkat, [AT_FDCWD, a, AT_FDCWD, b, 0, 0]),
+            SYS_unlink => (libc::SYS_unlinkat, [AT_FDCWD, a, 0, 0, 0, 0]),
+            SYS_symlink => (libc::SYS_symlinkat, [a, AT_FDCWD, b, 0, 0, 0]),
+            SYS_chmod => (libc::SYS_fchmodat, [AT_FDCWD, a, b, 0, 0, 0]),
+            SYS_chown => (libc::SYS_fchownat, [AT_FDCWD, a, b, c, 0, 0]),
             SYS_lchown => (
                 libc::SYS_fchownat,
-                [HERE, a, b, c, libc::AT_SYMLINK_NOFOLLOW as usize, 0],
+                [AT_FDCWD, a, b, c, libc::AT_SYMLINK_NOFOLLOW as usize, 0],
             ),
             _ => (number, arguments),
         }

@@ -147,7 +147,8 @@ fn on_demand_fields_match_proc() {
     );
     assert!((number(first, "proc.fdusage") - open * 100.0 / limit).abs() < 0.06);
 
-    // Compare threads, memory and CPU.
+    // Compare threads, memory and CPU. Page faults and CPU usage vary, so they only have to be
+    // plausible.
     assert_eq!(
         (
             number(first, "proc.nthreads"),
@@ -167,7 +168,8 @@ fn on_demand_fields_match_proc() {
     assert!(number(first, "thread.pfminor") > 50.0 && number(first, "thread.pfmajor") >= 0.0);
     assert!((0.0..=100.0).contains(&number(first, "thread.cpu")));
 
-    // Compare the standard streams and the types of the descriptors.
+    // Compare the standard streams. `fd.types` lists the distinct types of all descriptors, and
+    // `fd.types[7]` the type of descriptor 7.
     let text = |field: &str| value(first, field).to_string();
     assert_eq!(
         [
@@ -190,7 +192,8 @@ fn on_demand_fields_match_proc() {
         ["(pipe,file)", "(file)"]
     );
 
-    // The times are in nanoseconds, and include the pause of the script.
+    // `evt.deltatime` is the time since the previous event, in nanoseconds. For the second open, it
+    // includes the pause of 50 ms, and cannot exceed the time since the first open.
     assert!(number(second, "evt.reltime") > number(first, "evt.reltime"));
     let between = number(second, "evt.deltatime");
     let since_first = number(second, "evt.reltime") - number(first, "evt.reltime");

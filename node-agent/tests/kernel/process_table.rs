@@ -13,8 +13,8 @@ use crate::on_demand::detector;
 use crate::resync::{boot_ns, wait_until};
 use crate::workload::STOP;
 
-/// Formats the attributes that both sources provide. Start times are in ticks, the precision of
-/// /proc.
+/// Formats the attributes of a process that both kernel events and a scan of `/proc` provide. Start
+/// times are in ticks, the precision of `/proc`.
 fn describe(process: &Process) -> String {
     const TICK_NS: u64 = 10_000_000;
     let Process {
@@ -85,12 +85,13 @@ fn tracked_processes_match_proc() {
     let mut enricher = Enricher::new(&snapshot, Box::new(host), Options::default());
     let directory = workload.directory.path().canonicalize().unwrap();
     std::thread::scope(|scope| {
-        let actor = scope.spawn(|| workload.run());
+        let workload_thread = scope.spawn(|| workload.run());
         wait_until("start of all processes", || {
-            actor.is_finished() || directory.join("complete").exists()
+            workload_thread.is_finished() || directory.join("complete").exists()
         });
 
-        // The workload has started its processes. Feed the events up to now to the enricher.
+        // The workload has started its processes. Feed the events up to now to the enricher. The
+        // workload keeps causing events until the file `STOP` exists, so a later one always comes.
         let complete_ns = boot_ns();
         wait_until("delivery of their events", || {
             let mut batch = Vec::new();

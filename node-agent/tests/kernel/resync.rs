@@ -119,7 +119,8 @@ fn process_table_matches_proc_after_drops() {
         );
 
         // Once the enricher knows about the drops, it repairs the table.
-        enricher.report_drops(true);
+        let has_dropped_events = true;
+        enricher.report_drops(has_dropped_events);
         wait_until("resynchronisation", || {
             handle_batch(&mut enricher);
             enricher.continue_resync_when_idle();

@@ -94,20 +94,16 @@ fn only_ring_buffers_and_data_of_rules_are_writable() {
         .collect();
     writable.sort();
     let expected = [
-        // Processes that entered a container, files named in rules, processes in scope.
-        (HASH, "16384"),
-        (HASH, "4096"),
-        (HASH, "65536"),
-        // State of the first map, io_uring operations, parts of paths, value tests, functions of
-        // socketcall, system calls. The second map with one entry selects the capture of
-        // environments.
-        (ARRAY, "1"),
-        (ARRAY, "1"),
-        (ARRAY, "128"),
-        (ARRAY, "16"),
-        (ARRAY, "256"),
-        (ARRAY, "32"),
-        (ARRAY, "576"),
+        (HASH, "16384"), // `joined_host`: processes that left a container for the host
+        (HASH, "4096"),  // `named_files`: files that rules name
+        (HASH, "65536"), // `scope_tree`: processes in scope
+        (ARRAY, "1"),    // `joined_host_states`: whether `joined_host` is used or full
+        (ARRAY, "1"),    // `with_environment`: whether environments are captured
+        (ARRAY, "128"),  // `ring_operations`: operations of io_uring
+        (ARRAY, "16"),   // `path_trigrams`: parts of paths in rules
+        (ARRAY, "256"),  // `value_filters`: tests of argument values
+        (ARRAY, "32"),   // `socketcalls`: functions of socketcall
+        (ARRAY, "576"),  // `calls`: system calls
         // The ring buffers for critical, normal and bulk events.
         (RING, "4194304"),
         (RING, "4194304"),

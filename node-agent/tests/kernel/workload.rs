@@ -8,7 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use std::{fs, io, net, ptr, thread};
+use std::{fs, io, net, thread};
 
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
@@ -33,7 +33,8 @@ pub(crate) fn text(path: impl AsRef<Path>) -> CString {
     CString::new(path.as_ref().as_os_str().as_encoded_bytes()).unwrap()
 }
 
-pub(crate) fn at(text: &CString) -> usize {
+/// Returns the address of a text, as an argument for [`call`].
+pub(crate) fn ptr(text: &CString) -> usize {
     text.as_ptr() as usize
 }
 
@@ -237,9 +238,9 @@ fn open_terminal() -> (OwnedFd, OwnedFd) {
             libc::openpty(
                 &mut master,
                 &mut slave,
-                ptr::null_mut(),
-                ptr::null(),
-                ptr::null()
+                std::ptr::null_mut(),
+                std::ptr::null(),
+                std::ptr::null()
             ),
             0
         );
@@ -330,7 +331,7 @@ fn exec_with_long_arguments() {
 
 fn exec_from_memfd() {
     let name = CString::new("quiet").unwrap();
-    let fd = i32::try_from(call(libc::SYS_memfd_create, &[at(&name), 0])).unwrap();
+    let fd = i32::try_from(call(libc::SYS_memfd_create, &[ptr(&name), 0])).unwrap();
     // SAFETY: the descriptor was created above and has no other owner.
     let mut file = fs::File::from(unsafe { OwnedFd::from_raw_fd(fd) });
     file.write_all(&fs::read("/usr/bin/true").unwrap()).unwrap();
@@ -373,7 +374,7 @@ fn open(directory: &Path) {
     );
     call(
         libc::SYS_openat,
-        &[sub.as_raw_fd() as usize, at(&relative), 0],
+        &[sub.as_raw_fd() as usize, ptr(&relative), 0],
     );
 
     // `openat2` fails, because its `struct open_how` (flags, mode, resolve) forbids symbolic links.
@@ -386,7 +387,7 @@ fn open(directory: &Path) {
         libc::SYS_openat2,
         &[
             AT_FDCWD,
-            at(&text(directory.join("symlink"))),
+            ptr(&text(directory.join("symlink"))),
             how.as_ptr() as usize,
             size_of_val(&how),
         ],
@@ -395,11 +396,11 @@ fn open(directory: &Path) {
     // Use the remaining system calls that open a file.
     call(
         numbers::SYS_open,
-        &[at(&text(&secret)), libc::O_RDWR as usize, 0],
+        &[ptr(&text(&secret)), libc::O_RDWR as usize, 0],
     );
     call(
         numbers::SYS_creat,
-        &[at(&text(directory.join("created"))), 0o600],
+        &[ptr(&text(directory.join("created"))), 0o600],
     );
     open_by_handle(&directory.join("created"));
 
@@ -430,7 +431,7 @@ fn open_with_flags(directory: &Path) {
             libc::SYS_openat,
             &[
                 AT_FDCWD,
-                at(&text(directory.join("absent"))),
+                ptr(&text(directory.join("absent"))),
                 usize::try_from(flags).unwrap(),
             ],
         );
@@ -447,7 +448,7 @@ fn open_by_handle(path: &Path) {
     assert_eq!(
         call(
             libc::SYS_name_to_handle_at,
-            &[AT_FDCWD, at(&path), handle_at, mount_at, 0]
+            &[AT_FDCWD, ptr(&path), handle_at, mount_at, 0]
         ),
         0
     );
@@ -475,7 +476,7 @@ fn overlay(directory: &Path) {
         fs::create_dir(each).unwrap();
     }
     fs::copy("/usr/bin/true", lower.join("below")).unwrap();
-    private_mounts();
+    enter_private_mount_namespace();
     let options = format!(
         "lowerdir={},upperdir={},workdir={}",
         lower.display(),
@@ -503,7 +504,7 @@ fn pid_namespace() {
     Command::new("/usr/bin/true").status().unwrap();
 }
 
-fn private_mounts() {
+fn enter_private_mount_namespace() {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     mount(
         None::<&str>,
@@ -523,7 +524,7 @@ fn open_in_private_mounts(directory: &Path) {
     fs::write(&bound, "").unwrap();
     fs::create_dir(directory.join("mounted")).unwrap();
 
-    private_mounts();
+    enter_private_mount_namespace();
     mount(
         Some(&secret),
         &bound,
@@ -570,21 +571,22 @@ fn open_through_compat(directory: &Path) {
     };
 
     // `rax` has the number of the call (5 is `open`), and afterwards its result.
-    let mut number: u64 = 5;
+    let mut rax: u64 = 5;
     // SAFETY: the 32-bit system call open(path, O_RDONLY). rbx is restored; the other registers
     // that the kernel changes are listed.
     unsafe {
         std::arch::asm!(
             "xchg rbx, {path}", "int 0x80", "xchg rbx, {path}",
-            path = inout(reg) low => _, inout("rax") number, in("rcx") 0, in("rdx") 0,
+            path = inout(reg) low => _, inout("rax") rax, in("rcx") 0, in("rdx") 0,
             out("r8") _, out("r9") _, out("r10") _, out("r11") _,
         );
     }
     assert!(
-        i32::try_from(number).is_ok_and(|fd| fd >= 0),
+        i32::try_from(rax).is_ok_and(|fd| fd >= 0),
         "32-bit system calls are disabled"
     );
 
+    // `socketcall` takes a function, and a pointer to the arguments of that function.
     let socketcall: u64 = 102;
     let words: [u32; 6] = [libc::AF_UNIX as u32, libc::SOCK_DGRAM as u32, 0, 0, 0, 0];
     // SAFETY: as above, for socketcall(SYS_SOCKET = 1, words). The words are in the second page of
@@ -602,13 +604,13 @@ fn open_through_compat(directory: &Path) {
 
 /// Changes the path argument of a system call while it waits for the release of a file lease.
 fn path_change(directory: &Path) {
-    const START_TIME: std::time::Duration = std::time::Duration::from_millis(300);
+    const TIME_TO_BLOCK: std::time::Duration = std::time::Duration::from_millis(300);
     for name in ["calm", "wild"] {
         fs::write(directory.join(name), name).unwrap();
     }
     let mut path = text(directory.join("calm")).into_bytes_with_nul();
-    let at = path.as_mut_ptr() as usize;
-    let name_at = path.len() - b"calm\0".len();
+    let path_address = path.as_mut_ptr() as usize;
+    let name_offset = path.len() - b"calm\0".len();
 
     // While this process holds a lease on the file, `truncate` blocks in the kernel.
     let leased = fs::File::open(directory.join("calm")).unwrap();
@@ -623,9 +625,9 @@ fn path_change(directory: &Path) {
     }
 
     // Overwrite the name in the buffer that the blocked call was given.
-    let waiting = thread::spawn(move || call(libc::SYS_truncate, &[at, 1]));
-    thread::sleep(START_TIME);
-    path[name_at..name_at + 4].copy_from_slice(b"wild");
+    let waiting = thread::spawn(move || call(libc::SYS_truncate, &[path_address, 1]));
+    thread::sleep(TIME_TO_BLOCK);
+    path[name_offset..name_offset + 4].copy_from_slice(b"wild");
     // SAFETY: releases the lease.
     unsafe {
         assert_eq!(
@@ -672,7 +674,7 @@ fn network(directory: &Path) {
     let unix = std::os::unix::net::UnixListener::bind(&socket).unwrap();
     let _peer = std::os::unix::net::UnixStream::connect(&socket).unwrap();
     unix.accept().unwrap();
-    messages();
+    use_sendmsg_and_recvmsg();
 
     // Nothing listens on this port.
     net::TcpStream::connect("127.0.0.1:1").unwrap_err();
@@ -700,6 +702,8 @@ fn slow_connections(directory: &Path) {
     use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 
     extern "C" fn nothing(_: i32) {}
+
+    // With a handler, SIGUSR1 interrupts a system call instead of ending the process.
     // SAFETY: the handler does nothing.
     unsafe {
         sigaction(
@@ -794,7 +798,8 @@ fn slow_connections(directory: &Path) {
     assert_eq!(call(libc::SYS_sendto, &sendto_arguments), 5);
 }
 
-/// Sends as many datagrams as one system call accepts. The last one has a different receiver.
+/// Sends as many datagrams as one system call accepts. The last one has a different receiver,
+/// whose port is written to the file `port` for the test.
 fn many_messages(directory: &Path) {
     use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrIn, sendmmsg};
 
@@ -815,13 +820,13 @@ fn many_messages(directory: &Path) {
 
     let data = vec![[io::IoSlice::new(b"x")]; messages_max];
     let mut headers = MultiHeaders::preallocate(messages_max, None);
-    let none = Vec::<nix::sys::socket::ControlMessage<'_>>::new();
+    let no_control_messages = Vec::<nix::sys::socket::ControlMessage<'_>>::new();
     let sent = sendmmsg(
         from.as_raw_fd(),
         &mut headers,
         &data,
         &receivers,
-        &none,
+        &no_control_messages,
         MsgFlags::empty(),
     )
     .unwrap();
@@ -829,8 +834,8 @@ fn many_messages(directory: &Path) {
     fs::write(directory.join("port"), port.to_string()).unwrap();
 }
 
-/// sendmsg and recvmsg.
-fn messages() {
+/// Sends and receives one datagram.
+fn use_sendmsg_and_recvmsg() {
     use nix::sys::socket::{MsgFlags, SockaddrIn, recvmsg, sendmsg};
     let (one, two) = (
         net::UdpSocket::bind("127.0.0.1:0").unwrap(),
@@ -860,42 +865,45 @@ fn paths(directory: &Path) {
 
     // Create, remove and rename directories. The second `rmdir` fails, and the flag of `renameat2`
     // is RENAME_NOREPLACE.
-    call(numbers::SYS_mkdir, &[at(&a), 0o755]);
-    call(libc::SYS_mkdirat, &[fd, at(&b), 0o700]);
-    call(numbers::SYS_rmdir, &[at(&a)]);
-    call(numbers::SYS_rmdir, &[at(&a)]);
-    call(numbers::SYS_rename, &[at(&b), at(&a)]);
-    call(libc::SYS_renameat, &[AT_FDCWD, at(&a), fd, at(&b)]);
-    call(libc::SYS_renameat2, &[fd, at(&b), AT_FDCWD, at(&a), 1]);
+    call(numbers::SYS_mkdir, &[ptr(&a), 0o755]);
+    call(libc::SYS_mkdirat, &[fd, ptr(&b), 0o700]);
+    call(numbers::SYS_rmdir, &[ptr(&a)]);
+    call(numbers::SYS_rmdir, &[ptr(&a)]);
+    call(numbers::SYS_rename, &[ptr(&b), ptr(&a)]);
+    call(libc::SYS_renameat, &[AT_FDCWD, ptr(&a), fd, ptr(&b)]);
+    call(libc::SYS_renameat2, &[fd, ptr(&b), AT_FDCWD, ptr(&a), 1]);
 
     // Create FIFOs and links.
     call(
         numbers::SYS_mknod,
-        &[at(&c), (libc::S_IFIFO | 0o600) as usize, 0],
+        &[ptr(&c), (libc::S_IFIFO | 0o600) as usize, 0],
     );
-    call(numbers::SYS_link, &[at(&c), at(&d)]);
-    call(numbers::SYS_unlink, &[at(&d)]);
-    call(libc::SYS_linkat, &[fd, at(&c), AT_FDCWD, at(&d), 0]);
-    call(libc::SYS_unlinkat, &[fd, at(&d), 0]);
-    call(numbers::SYS_symlink, &[at(&text("/absent/target")), at(&d)]);
-    call(libc::SYS_symlinkat, &[at(&text("../up")), fd, at(&b)]);
+    call(numbers::SYS_link, &[ptr(&c), ptr(&d)]);
+    call(numbers::SYS_unlink, &[ptr(&d)]);
+    call(libc::SYS_linkat, &[fd, ptr(&c), AT_FDCWD, ptr(&d), 0]);
+    call(libc::SYS_unlinkat, &[fd, ptr(&d), 0]);
+    call(
+        numbers::SYS_symlink,
+        &[ptr(&text("/absent/target")), ptr(&d)],
+    );
+    call(libc::SYS_symlinkat, &[ptr(&text("../up")), fd, ptr(&b)]);
     call(
         libc::SYS_mknodat,
-        &[fd, at(&text("fifo")), (libc::S_IFIFO | 0o600) as usize, 0],
+        &[fd, ptr(&text("fifo")), (libc::S_IFIFO | 0o600) as usize, 0],
     );
 
     // Change modes and owners.
-    call(numbers::SYS_chmod, &[at(&c), 0o4755]);
+    call(numbers::SYS_chmod, &[ptr(&c), 0o4755]);
     call(libc::SYS_fchmod, &[fd, 0o755]);
-    call(libc::SYS_fchmodat, &[fd, at(&c), 0o600]);
-    call(numbers::SYS_fchmodat2, &[AT_FDCWD, at(&c), 0o644, 0]);
-    call(numbers::SYS_chown, &[at(&c), 1, 2]);
+    call(libc::SYS_fchmodat, &[fd, ptr(&c), 0o600]);
+    call(numbers::SYS_fchmodat2, &[AT_FDCWD, ptr(&c), 0o644, 0]);
+    call(numbers::SYS_chown, &[ptr(&c), 1, 2]);
     call(libc::SYS_fchown, &[fd, 0, 0]);
-    call(numbers::SYS_lchown, &[at(&d), 3, 4]);
-    call(libc::SYS_fchownat, &[fd, at(&c), 0, 0, 0]);
+    call(numbers::SYS_lchown, &[ptr(&d), 3, 4]);
+    call(libc::SYS_fchownat, &[fd, ptr(&c), 0, 0, 0]);
 
     // These calls fail: a FIFO and a directory cannot be truncated, and 1 is an invalid pointer.
-    call(libc::SYS_truncate, &[at(&c), 0]);
+    call(libc::SYS_truncate, &[ptr(&c), 0]);
     call(libc::SYS_ftruncate, &[fd, 0]);
     call(numbers::SYS_unlink, &[1]);
 }
@@ -905,7 +913,7 @@ fn paths(directory: &Path) {
 fn mounts(directory: &Path) {
     let target = directory.join("mounted");
     fs::create_dir(&target).unwrap();
-    private_mounts();
+    enter_private_mount_namespace();
     mount(
         Some("none"),
         &target,
@@ -920,23 +928,26 @@ fn mounts(directory: &Path) {
     let (target, none) = (text(target), text(""));
     let tree = call(
         libc::SYS_open_tree,
-        &[AT_FDCWD, at(&target), open_tree_clone],
+        &[AT_FDCWD, ptr(&target), open_tree_clone],
     );
-    call(libc::SYS_umount2, &[at(&target), libc::MNT_DETACH as usize]);
+    call(
+        libc::SYS_umount2,
+        &[ptr(&target), libc::MNT_DETACH as usize],
+    );
     call(
         libc::SYS_move_mount,
         &[
             usize::try_from(tree).unwrap(),
-            at(&none),
+            ptr(&none),
             AT_FDCWD,
-            at(&target),
+            ptr(&target),
             move_mount_empty_path,
         ],
     );
 
     let absent = text("/absent");
-    call(libc::SYS_pivot_root, &[at(&absent), at(&target)]);
-    call(libc::SYS_umount2, &[at(&absent), 0]);
+    call(libc::SYS_pivot_root, &[ptr(&absent), ptr(&target)]);
+    call(libc::SYS_umount2, &[ptr(&absent), 0]);
 }
 
 fn directories(directory: &Path) {
@@ -972,7 +983,7 @@ fn identity() {
     call(libc::SYS_capset, &[0, 0]);
 
     let name = text("renamed");
-    call(libc::SYS_prctl, &[libc::PR_SET_NAME as usize, at(&name)]);
+    call(libc::SYS_prctl, &[libc::PR_SET_NAME as usize, ptr(&name)]);
     call(libc::SYS_prctl, &[libc::PR_GET_DUMPABLE as usize]);
     call(libc::SYS_unshare, &[libc::CLONE_NEWUTS as usize]);
     let namespace = fs::File::open("/proc/self/ns/net").unwrap();
@@ -1003,8 +1014,8 @@ fn exec_privileged(directory: &Path) {
     let set = call(
         libc::SYS_setxattr,
         &[
-            at(&file),
-            at(&name),
+            ptr(&file),
+            ptr(&name),
             value.as_ptr() as usize,
             value.len(),
             0,
@@ -1044,17 +1055,17 @@ fn privileged_calls() {
     call(libc::SYS_ptrace, &[libc::PTRACE_PEEKDATA as usize, own]);
     call(
         libc::SYS_memfd_create,
-        &[at(&quiet), libc::MFD_CLOEXEC as usize],
+        &[ptr(&quiet), libc::MFD_CLOEXEC as usize],
     );
     call(libc::SYS_kill, &[own, 0]);
     call(libc::SYS_tkill, &[own, 0]);
     call(libc::SYS_tgkill, &[own, own, 0]);
     call(libc::SYS_bpf, &[9999, 0, 0]);
-    call(libc::SYS_init_module, &[0, 0, at(&quiet)]);
-    call(libc::SYS_finit_module, &[usize::MAX, at(&quiet), 0]);
+    call(libc::SYS_init_module, &[0, 0, ptr(&quiet)]);
+    call(libc::SYS_finit_module, &[usize::MAX, ptr(&quiet), 0]);
     call(
         libc::SYS_delete_module,
-        &[at(&name), libc::O_NONBLOCK as usize],
+        &[ptr(&name), libc::O_NONBLOCK as usize],
     );
     call(libc::SYS_userfaultfd, &[usize::MAX]);
     call(libc::SYS_io_uring_setup, &[1, 0]);
@@ -1118,6 +1129,6 @@ fn flood_until_stopped(directory: &Path) {
 fn open_absent(times: usize) {
     let absent = text(MISSING_FILE);
     for _ in 0..times {
-        call(libc::SYS_openat, &[AT_FDCWD, at(&absent), 0]);
+        call(libc::SYS_openat, &[AT_FDCWD, ptr(&absent), 0]);
     }
 }

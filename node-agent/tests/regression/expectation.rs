@@ -37,7 +37,8 @@ pub(super) fn of(case: &Case) -> Vec<Expectation> {
         .collect();
 
     // The structured data lacks a rule name that is a raw string in Go. Such a detection is skipped
-    // here, because `assertion` below parses it with the name.
+    // here, because `assertion` below parses it with the name. `assertion` parses only exact
+    // counts, so a minimum such as `>0` is kept.
     let has_raw_rule_name = case.expect.iter().any(|text| text.contains(".OfRule(`"));
     let detections = case.detections.iter().filter(|detection| {
         let is_minimum = detection.count.starts_with('>');
@@ -76,7 +77,7 @@ fn assertion(text: &str) -> Option<Expectation> {
                     (argument, stream)
                 }
             };
-            let written = pieces(argument);
+            let written = string_literals(argument);
             let pattern = if verb == "Contains" {
                 regex::escape(&written)
             } else {
@@ -96,7 +97,7 @@ fn assertion(text: &str) -> Option<Expectation> {
         "Equal" if text.contains(".OfRule(`") => {
             let (count, actual) = rest.split_once(", ")?;
             let detection = Detection {
-                rule: Some(pieces(actual)),
+                rule: Some(string_literals(actual)),
                 priority: None,
                 count: count.to_owned(),
             };
@@ -111,8 +112,10 @@ fn assertion(text: &str) -> Option<Expectation> {
                 count: count.parse().ok()?,
             })
         }
+        // This requires a warning about a named rule, macro or list. The structured data covers the
+        // assertions that start from `AllErrors` or `AllWarnings`.
         "NotNil" if rest.contains("OfItemName") && !rest.contains("All") => {
-            Some(Expectation::Diagnostic(filters(rest)))
+            Some(Expectation::Diagnostic(warning_properties(rest)))
         }
         _ => None,
     }
@@ -127,7 +130,7 @@ fn kind(text: &str) -> Option<&'static str> {
 }
 
 /// Returns the text of concatenated Go literals.
-fn pieces(expression: &str) -> String {
+fn string_literals(expression: &str) -> String {
     let literals = Regex::new(r#"`[^`]*`|"(?:[^"\\]|\\.)*""#).unwrap();
     literals
         .find_iter(expression)
@@ -136,7 +139,7 @@ fn pieces(expression: &str) -> String {
 }
 
 /// Parses Go calls such as `OfItemName("x").OfMessage("y")` into the properties of a warning.
-fn filters(text: &str) -> HashMap<String, String> {
+fn warning_properties(text: &str) -> HashMap<String, String> {
     let calls = Regex::new(r#"(Of[A-Za-z]+)\(("(?:[^"\\]|\\.)*")\)"#).unwrap();
     let calls = calls
         .captures_iter(text)

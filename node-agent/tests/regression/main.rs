@@ -48,7 +48,8 @@ fn falco_regression_cases() {
     };
     let suite = Suite::read(&folder);
 
-    // Each thread takes the next case until none is left.
+    // Each thread takes the next case until none is left. A few cases are written by hand in
+    // `special`; `run_case` runs all others from their data.
     let next = AtomicUsize::new(0);
     let outcomes = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {

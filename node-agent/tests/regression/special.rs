@@ -151,7 +151,8 @@ fn ignored_events(suite: &Suite) -> CaseResult {
     )
 }
 
-/// Checks that `-L` fails for an invalid rule file, and lists the rules of valid files.
+/// Checks that `-L` fails for an invalid rule file, and lists the rules of valid files. Names such
+/// as `rules.ListAppend` are rule files of Falco's tests.
 fn print_rules(suite: &Suite) -> CaseResult {
     let rules = |names: &[&str]| {
         let mut run = suite.plain();

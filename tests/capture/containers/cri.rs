@@ -87,7 +87,8 @@ impl Kubelet {
         })
     }
 
-    /// Starts a container in a pod and returns its ID.
+    /// Starts a container in a pod and returns its ID. The container shares the network of the node
+    /// and the IPC namespace of the pod, and has its own PID namespace.
     pub(crate) fn start_container(
         &mut self,
         pod: &Pod,

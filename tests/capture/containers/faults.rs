@@ -185,9 +185,10 @@ fn faults_of_agents_are_shown_until_they_heal() {
         agent.unwrap()
     };
 
-    // Only the agent `detect` reports to the watchdog.
+    // Each of these agents is named after the thread that will be stopped. Only the agent `detect`
+    // reports to the watchdog.
     let systemd = format!("env WATCHDOG_USEC=120000000 NOTIFY_SOCKET={here}/notify");
-    let stages = STAGES
+    let thread_agents = STAGES
         .map(|(name, _)| start_agent(name, if name == "detect" { &systemd } else { "" }, &|_| ()));
 
     // The container is first seen while its runtime hangs.
@@ -250,10 +251,10 @@ fn faults_of_agents_are_shown_until_they_heal() {
             .unwrap()
     };
     run_as_ann();
-    let paused: Vec<_> = stages
+    let paused: Vec<_> = thread_agents
         .iter()
         .zip(STAGES)
-        .map(|(it, (name, _))| it.daemon().pause_thread(name).unwrap())
+        .map(|(agent, (thread, _))| agent.daemon().pause_thread(thread).unwrap())
         .collect();
 
     // Lists the expected state of each faulty component, as (agent, component, state).
@@ -268,7 +269,7 @@ fn faults_of_agents_are_shown_until_they_heal() {
     expect(&cluster, &faults("failed", "degraded"));
 
     // A stopped thread triggers the watchdog and fails `/healthz`; degraded sources do not fail it.
-    let detect = &stages[1];
+    let [_, detect, ..] = &thread_agents;
     let health = |agent: &Agent| get(agent.status(), "/healthz").unwrap().0;
     watchdog.set_read_timeout(Some(LIMIT)).unwrap();
     let mut message = [0; 32];
@@ -288,7 +289,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
     expect(&cluster, &faults("recovered", "recovered"));
     assert_eq!(health(detect), 200);
 
-    // Alerts have the names of containers and users again.
+    // Alerts have the names of containers and users again. The rule matches `sleep 0.25`, which
+    // both the container and `ann` run.
     run_as_ann();
     for (field, value) in [("container.name", "shop"), ("user.name", "ann")] {
         let find = || {

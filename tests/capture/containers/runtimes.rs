@@ -80,13 +80,15 @@ fn first_event_has_the_metadata_of_its_runtime() {
         ),
         ("podman", "/usr/bin/podman", Engine::podman),
     ] {
-        let Some(engine) = installed(runtime, program).and_then(|()| {
-            let engine = start(&scratch).unwrap();
-            let prepared = engine.prepare(&layer).map_err(|why| skip(runtime, &why));
-            prepared.is_ok().then_some(engine)
-        }) else {
+        if installed(runtime, program).is_none() {
             continue;
-        };
+        }
+        let engine = start(&scratch).unwrap();
+        if let Err(why) = engine.prepare(&layer) {
+            skip(runtime, &why);
+            continue;
+        }
+
         sockets[runtime] = json!([engine.socket]);
         let expected = [
             ("container.type", runtime),
@@ -178,7 +180,7 @@ fn installed(runtime: &str, program: &str) -> Option<()> {
 }
 
 /// Returns a test subject for each installed runtime that has no daemon. The agent can learn only
-/// the type and the name of such a container.
+/// the type and the name of such a container. `root` is the root file system of the containers.
 fn without_daemon(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subject> {
     let mut subjects = Vec::new();
     if installed("runc", "/usr/sbin/runc").is_some() {

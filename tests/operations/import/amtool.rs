@@ -11,7 +11,7 @@ use tiercel_tests::harness::{
     Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, run_bounded, wait_for,
 };
 
-use super::{LIMIT, texts};
+use super::{LIMIT, stdout_and_stderr};
 
 const TREES: usize = 30;
 const ALERTS_PER_TREE: usize = 8;
@@ -103,6 +103,8 @@ fn alert(random: &mut StdRng, hostname: &str) -> (Value, Vec<String>) {
         "severity": severity, "priority": priority, "source": "falco", "eventsource": source, "alertname": rule, "rule": rule,
         "hostname": hostname,
     });
+
+    // The labels are the alert's own properties and its fields that have a value, as `NAME=VALUE`.
     let labels = own
         .as_object()
         .into_iter()
@@ -136,7 +138,7 @@ fn start(scratch: &Scratch, config: &Value) -> (Cluster, std::path::PathBuf) {
         ])
         .arg(scratch.path())
         .arg(&file);
-    let [stdout, _] = texts(run_bounded(&mut import, LIMIT).unwrap());
+    let [stdout, _] = stdout_and_stderr(run_bounded(&mut import, LIMIT).unwrap());
     let settings = serde_json::from_str(&stdout).unwrap();
 
     let setup = ClusterSetup {
@@ -183,7 +185,7 @@ fn random_routes_select_the_same_receivers() {
             .args(["config", "routes", "test", "--config.file"])
             .arg(&file)
             .args(labels);
-        let [theirs, _] = texts(run_bounded(&mut amtool, LIMIT).unwrap());
+        let [theirs, _] = stdout_and_stderr(run_bounded(&mut amtool, LIMIT).unwrap());
         let ours = cluster.post(0, "/api/v1/routes/test", &alert).unwrap();
         let ours = ours["routes"]
             .as_array()
@@ -199,6 +201,8 @@ fn random_routes_select_the_same_receivers() {
         );
         results.insert(format!("{theirs:?}"));
     }
+
+    // With more distinct results than receivers, some alert has selected several receivers.
     assert!(
         results.len() > RECEIVERS.len(),
         "the trees are trivial: {results:?}"
@@ -257,7 +261,7 @@ fn template_gives_the_same_text() {
         template,
         "--template.data",
     ]);
-    let [theirs, _] = texts(run_bounded(amtool.arg(data), LIMIT).unwrap());
+    let [theirs, _] = stdout_and_stderr(run_bounded(amtool.arg(data), LIMIT).unwrap());
     let message = wait_for("the message", LIMIT, || slack.deliveries().pop()).unwrap();
     assert_eq!(
         message.body["attachments"][0]["blocks"][0]["elements"][0]["text"],

@@ -42,7 +42,7 @@ fn check(source: &str, text: &str) {
         .arg(file)
         .arg("--secrets-dir")
         .arg(&secrets);
-    let [config, report] = texts(run_bounded(&mut import, LIMIT).unwrap());
+    let [config, report] = stdout_and_stderr(run_bounded(&mut import, LIMIT).unwrap());
     assert!(
         !config.contains(SECRET) && !report.contains(SECRET),
         "a secret is printed:\n{config}\n{report}"
@@ -83,13 +83,14 @@ fn check(source: &str, text: &str) {
     );
     let file = scratch.write("aggregator.yaml", &(own + &config)).unwrap();
 
-    // `texts` asserts that the command succeeds.
+    // `stdout_and_stderr` asserts that the command succeeds.
     let mut check = Command::new(binary("tiercel-aggregator").unwrap());
-    texts(run_bounded(check.args(["check", "--config"]).arg(file), LIMIT).unwrap());
+    stdout_and_stderr(run_bounded(check.args(["check", "--config"]).arg(file), LIMIT).unwrap());
 }
 
+/// Returns what a command has printed, and asserts that it has succeeded.
 #[track_caller]
-fn texts(output: Output) -> [String; 2] {
+fn stdout_and_stderr(output: Output) -> [String; 2] {
     let texts = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
     assert!(output.status.success(), "{}{}", texts[0], texts[1]);
     texts
@@ -113,7 +114,8 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
     });
 
     // The name of the user, the URL of Slack and the index of Elasticsearch are invalid. Loki and
-    // Teams are valid.
+    // Teams are valid. The user's name has a space, the URL has no scheme, and the index has a
+    // capital letter.
     let values = format!(
         "falcosidekick: {{enabled: true, webui: {{user: 'Ops Team:a'}}, config: {{slack: {{webhookurl: {SECRET}}}, \
          elasticsearch: {{hostport: 'http://a', index: Upper}}, loki: {{hostport: 'http://c'}}, \
@@ -134,11 +136,11 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
         .arg("--check-with")
         .arg(&aggregator)
         .current_dir(scratch.path());
-    texts(run_bounded(&mut import, LIMIT).unwrap());
+    stdout_and_stderr(run_bounded(&mut import, LIMIT).unwrap());
 
-    // The result is a valid configuration: `texts` asserts that the command succeeds.
+    // The result is a valid configuration: `stdout_and_stderr` asserts that the command succeeds.
     let file = scratch.join("aggregator.yaml");
-    texts(
+    stdout_and_stderr(
         run_bounded(
             Command::new(aggregator)
                 .args(["check", "--config"])

@@ -188,7 +188,8 @@ pub fn run(agent: &Agent) -> anyhow::Result<Report> {
 
     let attempts = ATTACKS.iter().zip(positions).map(|(attack, position)| {
         let alert = position.map(|position| &alerts[position]);
-        Attempt::new(attack.description, attack.rule, 1, alert)
+        let alerts_required = 1;
+        Attempt::new(attack.description, attack.rule, alerts_required, alert)
     });
     Ok(Report {
         attempts: attempts.collect(),

@@ -68,7 +68,9 @@ impl Suite {
     /// # Errors
     /// Fails if the agent does not start, or the attacks exceed their time limit.
     pub fn run(self) -> anyhow::Result<Report> {
-        let test = AttackTest::start("attacks", vec![default_rules()], "", "first")?;
+        let more_rules = "";
+        let rule_matching = "first";
+        let test = AttackTest::start("attacks", vec![default_rules()], more_rules, rule_matching)?;
         let steps = match self {
             Self::Host => host::STEPS.to_vec(),
             Self::Container => container::STEPS.to_vec(),

@@ -31,7 +31,12 @@ static void *interfere(void *unused)
 	}
 }
 
-/* Starts the interfering threads, lets them run for a while, and then opens FILE TIMES times. */
+/*
+ * Usage: races replace|close|flood TIMES FILE [OTHER...]
+ *
+ * Starts threads that replace or close each new descriptor, or that flood the agent with opens of
+ * the OTHER files. Lets them run for a while, and then opens FILE TIMES times.
+ */
 int main(int count, char **arguments)
 {
 	pthread_t thread;

@@ -113,7 +113,8 @@ impl fmt::Display for Report {
     }
 }
 
-/// Runs `attacks`, which returns all alerts of the agent, and adds [`DELAY`] to each alert.
+/// Runs `attacks`, which returns all alerts of the agent, and adds the key [`DELAY`] to each alert:
+/// the milliseconds from its event until it appeared in the agent's file of alerts.
 pub(super) fn with_delays(
     agent: &Agent,
     attacks: impl FnOnce() -> anyhow::Result<Vec<Value>> + Send,

@@ -321,6 +321,8 @@ impl Cluster {
 }
 
 impl Node {
+    /// Writes the configuration of a founding member of the cluster, and starts it. IDs count from
+    /// 1, in the order of the addresses in `blueprint`.
     fn start(blueprint: &Blueprint<'_>, id: u64, host: &Host) -> anyhow::Result<Self> {
         let Blueprint {
             pki,

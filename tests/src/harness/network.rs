@@ -73,13 +73,17 @@ impl Network {
         mount(None::<&str>, "/", None::<&str>, only_here, None::<&str>)
             .context("failed to make mounts private")?;
 
+        // The new namespace is the router between the hosts.
         run("ip", "link set lo up")?;
         run("ip", &format!("address add {}/32 dev lo", Self::router()))?;
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")
             .context("failed to enable IP forwarding")?;
+
+        // Tests later cut the connections between hosts with firewall rules in this table.
         run("nft", "add table ip cuts")?;
         run("nft", CHAIN)?;
 
+        // Each host is another network namespace, which exists as long as its keeper process runs.
         let keepers = (1..=hosts)
             .map(|number| keep_namespace(number, directory))
             .collect::<anyhow::Result<Vec<_>>>()?;
@@ -165,7 +169,8 @@ fn keep_namespace(number: u8, directory: &Path) -> anyhow::Result<Daemon> {
     Ok(keeper)
 }
 
-/// Connects the namespace of a host to the router with a pair of virtual Ethernet devices.
+/// Connects the namespace of a host to the router with a pair of virtual Ethernet devices. `keeper`
+/// is the process that keeps the namespace of the host with this `number` alive.
 fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
     let link = link(usize::from(number));
     let network = namespace(keeper);

@@ -485,8 +485,9 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
     let find = |now| read_user(api, &user, |known| known.authenticate(&secret, now));
     let mut found = find(api.view.now());
     if found.is_none() {
-        // The secret may have been created through another member a moment ago.
-        let _lookup = api.auth.lookups.try_acquire().ok()?;
+        // The secret may have been created through another member a moment ago. Anybody can send
+        // unknown secrets, so only a few such requests may wait for the leader at the same time.
+        let _permit = api.auth.lookups.try_acquire().ok()?;
         api.operations.catch_up().await.ok()?;
         found = find(api.view.now());
     }
@@ -501,7 +502,8 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
         ..Principal::new(kind, name, found.access)
     };
 
-    // From time to time, the cluster records that the session or token is still in use.
+    // From time to time, the cluster records that the session or token is still in use. The
+    // permit `recording` allows one such change at a time.
     if found.is_use_due
         && let Ok(recording) = api.auth.uses.clone().try_acquire_owned()
     {

@@ -104,8 +104,9 @@ impl Oidc {
         &self.settings.name
     }
 
-    /// Returns the URL of the provider at which the user logs in. `base` is the URL of the web UI
-    /// with a final slash.
+    /// Returns the URL of the provider at which the user logs in, and what the browser must keep to
+    /// finish the login. `base` is the URL of the web UI with a final slash. `return_to` is the
+    /// page of the web UI to show after the login.
     pub(crate) async fn start(
         &self,
         base: &Url,
@@ -235,6 +236,7 @@ impl Oidc {
             claims.extend(&info)?;
         }
 
+        // The token is added last, so that its claims replace those of the user info.
         claims.extend(&token)?;
         if is_email_unverified {
             claims.0.remove("email");

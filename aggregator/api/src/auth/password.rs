@@ -99,6 +99,8 @@ impl Passwords {
         address: IpAddr,
         compute: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
+        // Addresses are spread over several queues, so that one attacker does not delay all other
+        // logins.
         let queue =
             usize::try_from(self.hasher.hash_one(address) % QUEUES as u64).unwrap_or_default();
         let _queued = self.queues[queue]

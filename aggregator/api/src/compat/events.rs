@@ -158,8 +158,10 @@ pub(crate) async fn search(
         )
     })?;
 
-    // The history has no page numbers, so the earlier pages are read too, and then skipped.
+    // Without a field to count, `facets` only counts the matching alerts.
     let total = facets(&api, query.clone(), None).await?.alerts;
+
+    // The history has no page numbers, so the earlier pages are read too, and then skipped.
     let query = Query {
         limit: end,
         ..query

@@ -209,10 +209,11 @@ pub(crate) async fn preview(
         top: PREVIEW_FINDINGS_MAX,
         ..FacetQuery::default()
     };
+    let with_baseline = false;
     let counted = search::run_in(&api, api.history.backend(), query, move |history, query| {
         Ok((
             history.facets(query, &wanted)?,
-            history.histogram(query, until, PREVIEW_STEPS, false)?,
+            history.histogram(query, until, PREVIEW_STEPS, with_baseline)?,
         ))
     });
     let (facets, histogram) = counted.await?;
@@ -226,7 +227,7 @@ pub(crate) async fn preview(
         filter: principal.filter()?,
         ..Query::default()
     };
-    let (_, is_counted) = findings::count_within(&api, &visible, &mut open).await?;
+    let (_, are_findings_complete) = findings::count_within(&api, &visible, &mut open).await?;
     findings::sort_by(&mut open, Order::Priority);
 
     let top_rules = counts(&facets, "rule")
@@ -249,7 +250,7 @@ pub(crate) async fn preview(
             .take(PREVIEW_TOP_MAX)
             .map(|entry| findings::describe(entry, now))
             .collect(),
-        complete: facets.complete && histogram.complete && is_counted,
+        complete: facets.complete && histogram.complete && are_findings_complete,
         histogram,
         selective,
         warnings,
@@ -329,14 +330,15 @@ impl PostableSilence {
             ));
         }
 
-        // The author and the time of the update are set when the action is applied.
+        // The author and the time of the update are set when the action is applied. A start time of
+        // 0 then becomes the current time.
         Ok(Silence {
             id: Uuid::new_v4(),
             matchers,
             starts_at: self
                 .starts_at
-                .map_or(Ok(UnixMillis(0)), |text| moment("startsAt", &text))?,
-            ends_at: moment("endsAt", &self.ends_at)?,
+                .map_or(Ok(UnixMillis(0)), |text| parse_time("startsAt", &text))?,
+            ends_at: parse_time("endsAt", &self.ends_at)?,
             author: Text::default(),
             comment: bounded_text("comment", self.comment)?.into(),
             updated_at: UnixMillis(0),
@@ -521,7 +523,7 @@ fn no_silence(id: Uuid) -> ApiError {
     }
 }
 
-fn moment(name: &'static str, text: &str) -> Result<UnixMillis, ApiError> {
+fn parse_time(name: &'static str, text: &str) -> Result<UnixMillis, ApiError> {
     let time = text.parse::<jiff::Timestamp>();
     let time = time
         .map_err(|error| ApiError::parameter(name, error, "a time such as 2026-01-31T12:00:00Z"))?;

@@ -55,6 +55,7 @@ pub(crate) async fn find(
             return Ok(alert);
         }
 
+        // If the history of this node has a gap anywhere, the alert may be in that gap.
         Err(match api.backend.missing(&Query::default()) {
             Some(missing) => ApiError::NotFound {
                 message: format!("no alert {id}, but {missing}"),

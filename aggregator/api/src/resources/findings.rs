@@ -98,6 +98,7 @@ pub(crate) async fn count_within(
             && query.until.is_none_or(|until| finding.first_at < until)
     });
 
+    // If all alerts of a finding are known to match, its counts are already right.
     let mut latest = Latest::new();
     if entries
         .iter()
@@ -285,6 +286,8 @@ pub(crate) async fn check_reach(
     for fingerprint in fingerprints {
         let all_alerts = all.get(fingerprint).map(|counts| counts.alerts);
         let visible_alerts = visible.get(fingerprint).map(|counts| counts.alerts);
+
+        // `None` stands for no alerts, and is less than any number.
         if visible_alerts < all_alerts {
             return Err(ApiError::Rejected {
                 message: format!("finding {fingerprint} also has alerts outside of your scope"),
@@ -307,7 +310,8 @@ pub(crate) fn unresolved(api: &Api, mut fingerprints: Vec<Fingerprint>) -> Vec<F
     fingerprints
 }
 
-/// Converts a finding for a response, without its latest alert.
+/// Converts a finding for a response. Its latest alert, its process tree and its undelivered
+/// notifications are left empty.
 pub(crate) fn describe(entry: &Entry, now: UnixMillis) -> rest::Finding {
     let finding = &entry.finding;
     let decision = finding.decision.as_ref();

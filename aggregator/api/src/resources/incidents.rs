@@ -91,6 +91,8 @@ pub(crate) async fn within(
             .collect();
     }
 
+    // Incidents are sorted by priority (the most severe is the smallest), then by the number of
+    // tactics, then by their latest alert.
     incidents.sort_by_cached_key(|incident| {
         (
             incident.priority,
@@ -114,6 +116,8 @@ pub(crate) fn narrow(incident: &Incident, counts: &IncidentCounts) -> Option<Inc
         finding.priority = *priority;
         true
     });
+
+    // Unlisted findings remain only if `counts` has more findings than are now listed.
     incident.has_more_findings &= counts.findings.len() > incident.findings.len();
 
     // The smallest priority is the most severe one.
@@ -123,6 +127,7 @@ pub(crate) fn narrow(incident: &Incident, counts: &IncidentCounts) -> Option<Inc
         .map(|finding| finding.priority)
         .min()?;
 
+    // A place is a pair of host and pod. The counts have no pods, so the pods stay empty.
     let occurrences = &counts.occurrences;
     incident.places = occurrences
         .hostnames
@@ -169,7 +174,8 @@ pub(crate) async fn fingerprints(
                     .iter()
                     .any(|listed| listed.fingerprint == fingerprint);
 
-                // More severe priorities are smaller, so this means notice or more severe.
+                // Only findings of priority notice or more severe belong to an incident. More
+                // severe priorities are smaller.
                 if !is_listed && counts.priority <= Priority::Notice {
                     findings.push((counts.priority, fingerprint));
                 }

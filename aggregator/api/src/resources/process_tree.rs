@@ -162,10 +162,13 @@ impl<'a> Tree<'a> {
                 is_indirect,
                 alerts,
             } = &mut self.nodes[index];
+
+            // The start time is in nanoseconds, and is 0 if it is unknown.
+            let started_at_ns = process.started_at.0;
             processes.push(rest::Process {
                 pid: process.pid,
-                started: (process.started_at.0 > 0)
-                    .then(|| rfc3339(UnixMillis(process.started_at.0 / 1_000_000))),
+                started: (started_at_ns > 0)
+                    .then(|| rfc3339(UnixMillis(started_at_ns / 1_000_000))),
                 parent: parent.map(|parent| positions[parent]),
                 indirect: *is_indirect,
                 agent: alert.sender.name.to_string(),
@@ -199,8 +202,8 @@ mod tests {
             .zip(script.trim().lines())
             .map(|(number, line)| alert(number, line))
             .collect();
-        let (processes, own) = build(&alerts[..1], alerts.iter());
-        let alerted = own[0];
+        let (processes, process_of_alert) = build(&alerts[..1], alerts.iter());
+        let alerted = process_of_alert[0];
 
         // Each process gets one line, indented by its depth. `RULExCOUNT` stands for its alerts,
         // `<` marks the process of the first alert, and `…` marks an indirect child.
@@ -233,6 +236,10 @@ mod tests {
             .map(|word| word.split_once('@').unwrap_or((word, "")))
             .unwrap();
         let rule = rule.to_owned();
+
+        // Without a START, the PID serves as one. START counts in steps of two seconds, because
+        // start times within one second are treated as equal. Only the PID at the beginning of a
+        // tree's ID matters; the 7 after it is arbitrary.
         let processes = words.map(|word| {
             let (pid, start) = word.split_once('.').unwrap_or((word, word));
             ProcessSummary {

@@ -59,8 +59,9 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
             operation(&endpoint, &path, &mut requests, &mut responses);
     }
 
-    let mut schemas = responses.take_definitions(true);
-    schemas.extend(requests.take_definitions(true));
+    let apply_transforms = true;
+    let mut schemas = responses.take_definitions(apply_transforms);
+    schemas.extend(requests.take_definitions(apply_transforms));
     for (name, schema) in &mut schemas {
         name_variants(name, schema);
     }
@@ -149,6 +150,8 @@ fn operation(
         body,
         content: Vec::new(),
     };
+
+    // The types of the handler's arguments and result fill in the parameters, body and content.
     (endpoint.describe)(&mut described);
     if endpoint.is_paged {
         described.add_query::<rest::PageQuery>();

@@ -49,7 +49,8 @@ pub(crate) fn parse(
     now: UnixMillis,
     scope: Option<SearchCondition>,
 ) -> Result<Query, ApiError> {
-    let matchers = conditions(&matchers(&pairs)?)?;
+    // The parameter `match` can be repeated, so it is read apart from the others.
+    let matcher_conditions = conditions(&matchers(&pairs)?)?;
     let pairs = pairs
         .into_iter()
         .filter(|(name, _)| name != "match" && !others.contains(&name.as_str()));
@@ -68,7 +69,11 @@ pub(crate) fn parse(
 
     Ok(Query {
         filter: Filter {
-            conditions: conditions.into_iter().flatten().chain(matchers).collect(),
+            conditions: conditions
+                .into_iter()
+                .flatten()
+                .chain(matcher_conditions)
+                .collect(),
             ..Filter::default()
         },
         since: parameters.take("since", |text| parse_moment(text, now))?,

@@ -118,7 +118,7 @@ pub fn answer(view: &dyn ClusterView, url: &Uri) -> Response {
     }
     document["checks"] = checks
         .iter()
-        .map(|check| (check.name.clone(), shown(check)))
+        .map(|check| (check.name.clone(), check_json(check)))
         .collect();
 
     let status = match fault {
@@ -128,7 +128,7 @@ pub fn answer(view: &dyn ClusterView, url: &Uri) -> Response {
     (status, Json(document)).into_response()
 }
 
-fn shown(check: &Check) -> Value {
+fn check_json(check: &Check) -> Value {
     json!({"state": check.state.name(), "detail": check.detail})
 }
 
@@ -300,6 +300,8 @@ mod tests {
 
     #[test]
     fn only_stuck_actors_take_a_node_out_of_service() {
+        // One component fails at a time. The dispatcher and the batcher are actors, so their
+        // checks fail. The checks of other components only warn.
         for (name, expected) in [
             ("dispatcher", "fail"),
             ("batcher", "fail"),
@@ -387,6 +389,8 @@ mod tests {
             ),
             ("certificate", "fail")
         );
+
+        // A certificate that ends in an hour causes a warning.
         let soon = good.now.plus_ms(3_600_000);
         assert_eq!(
             state_of(
@@ -398,6 +402,8 @@ mod tests {
             ),
             ("certificate", "warn")
         );
+
+        // A node fails if it is quarantined, or if it has not verified its membership (`is_known`).
         let quarantine = Some("it differs".to_owned());
         assert_eq!(
             state_of(

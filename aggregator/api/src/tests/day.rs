@@ -91,13 +91,13 @@ impl Day {
 
         let mut notifications = Vec::new();
         for (
-            index,
+            log_index,
             DayAlert {
                 alert,
                 is_from_falco,
                 ..
             },
-        ) in (1..).zip(&alerts)
+        ) in (1_u64..).zip(&alerts)
         {
             let at = UnixMillis(alert.time.0 / 1_000_000);
             let kind = if *is_from_falco {
@@ -142,10 +142,13 @@ impl Day {
                     None
                 }
             });
-            server.history.record(index, records.collect());
+            server.history.record(log_index, records.collect());
+
             // Flush a block after every 400 alerts. Small blocks let a search stop early, because a
             // search always reads at least one whole block.
-            assert!(index % 400 > 0 || server.history.flush());
+            if log_index.is_multiple_of(400) {
+                assert!(server.history.flush());
+            }
             deliver(&mut state, &mut notifications);
         }
 
@@ -245,15 +248,15 @@ impl Day {
 /// Plays the part of the receiver `pager`: takes each due notification, adds it to `notifications`,
 /// and reports it as delivered.
 fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
-    let (at, owner) = (
-        state.now(),
-        Owner {
-            term: 1,
-            node: 1,
-            run: 1,
-        },
-    );
-    while let Some(id) = state.due(&"pager".into(), at, 1).pop() {
+    let at = state.now();
+    let owner = Owner {
+        term: 1,
+        node: 1,
+        run: 1,
+    };
+
+    let count_max = 1;
+    while let Some(id) = state.due(&"pager".into(), at, count_max).pop() {
         state.apply(Command::Claim {
             at,
             owner,
@@ -261,6 +264,8 @@ fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
             ids: vec![id],
         });
         notifications.push(state.notification(id).unwrap().unwrap());
+
+        // With a reference, even an empty one, the message counts as one that can be updated.
         let result = AttemptResult::Delivered {
             reference: Some("".into()),
         };
@@ -287,7 +292,8 @@ fn text(value: &Value) -> &str {
 #[tokio::test]
 async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_three_messages() {
     for seed in seeds() {
-        let day = Day::new(seed, 20_000);
+        let alerts_min = 20_000;
+        let day = Day::new(seed, alerts_min);
         let mut reports = Vec::new();
         for id in day.first_incidents().await {
             reports.push(day.get(&format!("/incidents/{id}"), &[]).await);
@@ -327,7 +333,7 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
                 Content::Group(group) => group
                     .spreads
                     .iter()
-                    .filter_map(|it| it.example.as_ref())
+                    .filter_map(|spread| spread.example.as_ref())
                     .any(is_of_attack),
                 Content::RateLimitSummary(_) => false,
             });
@@ -510,7 +516,8 @@ async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], cont
     ) {
         for value in items(&facet["values"]) {
             let term = format!("{} = {}", text(&facet["field"]), value["value"]);
-            let condition = SearchCondition::parse_or_words(search[0].1)
+            let (_, searched) = search[0];
+            let condition = SearchCondition::parse_or_words(searched)
                 .map_or(term.clone(), |it| format!("{it} and {term}"));
             assert_eq!(
                 value["alerts"],
@@ -605,7 +612,8 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
         }
     };
 
-    // The two alerts of the workload `cart` form the incident. `db` has used the file `/x` before.
+    // Each alert has a rule, a pod, a file and an age. The two alerts of the workload `cart` form
+    // the incident. `db` has used the file `/x` before.
     let alerts = [
         ("a", "db-0", "/x", 3_000),
         ("a", "cart-0", "/x", 2_000),
@@ -632,6 +640,8 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
             it["other_workload_names"]
         ])
     };
+
+    // `/x` is in two alerts and is not new, because of `db`. `/y` is in one alert and is new.
     assert_eq!(
         Value::from_iter(items(&found["artifacts"]).iter().map(describe)),
         json!([["/x", 2, false, ["shop/db"]], ["/y", 1, true, []]])
@@ -640,6 +650,7 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
 
 #[tokio::test]
 async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
+    // Even the smallest day has three attacks, which are the first three incidents of the queue.
     let mut day = Day::new(seeds().start, 0);
     let ids = day.first_incidents().await;
     day.limit_to("k8s.ns.name = shop");
@@ -792,7 +803,7 @@ async fn no_proposed_exception_matches_an_attack() {
         for exception in exceptions {
             let condition = SearchCondition::parse(text(&exception["condition"])).unwrap();
             let hidden = (0..3)
-                .flat_map(|it| day.attack(it))
+                .flat_map(|number| day.attack(number))
                 .find(|it| *it.rule == *text(&exception["rule"]) && condition.holds(it));
             assert_eq!(hidden, None, "seed {seed}: {exception}");
         }
@@ -843,6 +854,7 @@ async fn exception_must_not_match_a_notice_of_a_resolved_attack() {
 
 #[tokio::test]
 async fn exception_needs_resolved_findings_and_is_a_rule_file() {
+    // On each generated day, the backup program `borg` reads /etc/shadow on several hosts.
     let day = Day::new(seeds().start, 0);
     let findings = day
         .get(

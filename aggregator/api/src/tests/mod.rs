@@ -271,6 +271,8 @@ async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
     let server = TestServer::open(3, None);
     let (status, page) = server.get("/api/v1/alerts?limit=2").await;
     assert_eq!(status, StatusCode::OK);
+
+    // The first page begins with alert 3: its JSON from Falco, and the keys that Tiercel adds.
     let mut expected: Value = serde_json::from_str(&testing::falco_json(3, "web-1")).unwrap();
     let ours = json!({
         "id": testing::alert_id(3).to_string(),
@@ -367,6 +369,8 @@ async fn histogram_and_facets_count_the_same_alerts() {
         .get(&format!("/api/v1/histogram?steps=5&{range}"))
         .await;
     assert_eq!(status, StatusCode::OK, "{histogram}");
+
+    // `steps` is a maximum: the four seconds become four steps, and 10:33:20 begins the third.
     let expected = json!({
         "from": "2026-11-23T10:33:18.000Z", "step_ms": 1000, "alerts": {"Warning": [0, 0, 2, 0]},
         "baseline": null, "complete": true, "reason": null,
@@ -423,6 +427,8 @@ async fn fields_and_errors_help_to_write_conditions() {
     assert!(
         known("priority", "priority") && known("proc.name", "text") && known("fd.sport", "number")
     );
+
+    // Internal fields are not listed.
     assert!(!known("alert.text", "text"));
 
     // A client that already has the list of fields does not get it again.
@@ -488,7 +494,8 @@ async fn export_contains_all_matching_alerts() {
         (1_100, &json!(101))
     );
 
-    // CSV has the requested columns. The unknown column `x` is empty.
+    // CSV has the requested columns. The unknown column `x` is empty. Only alert 1199 has the text,
+    // as the name of its pod.
     let url = format!(
         "{}/api/v1/alerts/export?format=csv&columns=proc.pid,tags,outcome,x&text=web-1199",
         server.url
@@ -524,7 +531,9 @@ async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
 
     // Alert 6 arrives while a stream is open, so alerts 3 to 5 are missing.
     let mut stream = get("stream").await;
-    server.history.record(2, testing::records(6).split_off(5));
+    let log_index = 2;
+    let only_alert_6 = testing::records(6).split_off(5);
+    server.history.record(log_index, only_alert_6);
     assert!(server.history.flush());
 
     let lacks = "the history of this node lacks 3 alerts received between ";
@@ -944,6 +953,8 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
             .collect::<Vec<_>>()
     };
 
+    // The alert creates the finding `feed`, of the rule "Read sensitive file". A link finds it by
+    // its fingerprint, and only shows the rule and the resource.
     server.cluster.admit(1);
     let acknowledge = LinkAction::Acknowledge {
         fingerprint: Fingerprint(0xfeed),
@@ -1047,12 +1058,13 @@ async fn finding_has_the_status_of_its_incident_in_pagerduty() {
         ),
     ] {
         let body = r#"{"event":{"id":"01","event_type":"incident.EVENT","resource_type":"incident","agent":{"id":"P1","summary":"Ada Lovelace","type":"user_reference"},"client":{"name":"PagerDuty"},"data":{"id":"P2","type":"incident","incident_key":"0000000000000000000000000000feed"}}}"#;
-        let (body, other) = (body.replace("EVENT", event), "0".repeat(64));
+        let body = body.replace("EVENT", event);
+        let wrong = "0".repeat(64);
 
         // A wrong signature and a changed body are rejected. One right signature among several
         // suffices.
         assert_eq!(
-            post(&body, format!("v1={other}")).await,
+            post(&body, format!("v1={wrong}")).await,
             StatusCode::FORBIDDEN
         );
         assert_eq!(
@@ -1060,7 +1072,7 @@ async fn finding_has_the_status_of_its_incident_in_pagerduty() {
             StatusCode::FORBIDDEN
         );
         assert_eq!(
-            post(&body, format!("v1={other},v1={signature}")).await,
+            post(&body, format!("v1={wrong},v1={signature}")).await,
             StatusCode::OK
         );
 
@@ -1297,11 +1309,11 @@ async fn findings_are_searched_and_change_their_status() {
     );
 
     // A silence that matches one of the alerts silences the finding.
-    let late = json!({"matchers": ["proc.pid = 2"], "endsAt": "2999-01-01T00:00:00Z"});
+    let body = json!({"matchers": ["proc.pid = 2"], "endsAt": "2999-01-01T00:00:00Z"});
     let silence = server
         .operator()
         .post(format!("{}/api/v2/silences", server.url))
-        .json(&late);
+        .json(&body);
     assert_eq!(answer(silence).await.0, StatusCode::OK);
     assert_eq!(
         (count("status=open").await, count("status=silenced").await),
@@ -1737,7 +1749,7 @@ async fn agents_that_want_attention_come_first() {
         StatusCode::BAD_REQUEST
     );
 
-    // A single agent can be shown and removed.
+    // A single agent can be shown and removed. `heartbeats` reports 7 dropped events for each.
     let (_, agent) = server.get("/api/v1/agents/d").await;
     assert_eq!(
         (&agent["last_heartbeat_at"], &agent["dropped"]),
@@ -1825,6 +1837,9 @@ async fn rules_show_how_agents_differ() {
         (&list["agents"], &list["complete"]),
         (&json!(3), &json!(false))
     );
+
+    // All three agents have both rules. The first rule has two definitions and the three alerts of
+    // the history. The second has one definition, because the line does not count.
     let rules = list["rules"].as_array().unwrap();
     let shown =
         |rule: &Value| ["name", "agents", "definitions", "alerts"].map(|key| rule[key].clone());
@@ -1874,7 +1889,8 @@ async fn preview_counts_what_matchers_would_have_held_back() {
         server.get("/api/v1/silences/preview?since=24h&match=rule%20%3D~%20Read.*&match=proc.pid%20%3E%2010").await;
     assert_eq!(status, StatusCode::OK, "{preview}");
 
-    // These two parts are checked separately. Taking them leaves `null` in the preview.
+    // These two parts are checked separately. Taking them leaves `null` in the preview. The
+    // histogram divides the 24 hours into steps of 15 minutes.
     let (histogram, findings) = (preview["histogram"].take(), preview["top_findings"].take());
     let counts = histogram["alerts"]["Warning"]
         .as_array()
@@ -2658,16 +2674,19 @@ async fn next_user_with_a_name_inherits_nothing() {
     let socket = TcpStream::connect(server.url.strip_prefix("https://").unwrap())
         .await
         .unwrap();
+
+    // Without ALPN, the connection uses HTTP/1.1, which the test can write by hand.
     tls.alpn_protocols.clear();
     let mut delayed = TlsConnector::from(Arc::new(tls))
         .connect("127.0.0.1".try_into().unwrap(), socket)
         .await
         .unwrap();
     let body = r#"{"name": "late"}"#;
+    let (_, session) = &before[0];
     let head = format!(
         "POST /api/v1/tokens HTTP/1.1\r\nhost: a\r\nauthorization: Bearer {}\r\ncontent-type: application/json\r\n\
          content-length: {}\r\nconnection: close\r\nexpect: 100-continue\r\n\r\n",
-        before[0].1,
+        session,
         body.len()
     );
     delayed.write_all(head.as_bytes()).await.unwrap();
@@ -2786,7 +2805,8 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         json!({"returned": 1, "all": 1})
     );
 
-    // No other GET route mentions the pods of the hidden alerts.
+    // No other GET route mentions the pods of the hidden alerts. The parameter `field` makes the
+    // facets count pods.
     let is_checked = |(method, url, _): &(Method, String, Permission)| {
         method == Method::GET && !url.ends_with("/events/search")
     };
@@ -2957,8 +2977,10 @@ async fn every_operation_and_parameter_is_described() {
                     "{path}: describe `{name}` at its field or in PATH_PARAMETERS"
                 );
                 let reference = parameter["schema"]["$ref"].as_str();
-                let schema = reference.map_or(&parameter["schema"], |it| {
-                    document.pointer(&it[1..]).unwrap()
+
+                // A reference is `#` and a JSON pointer into the document.
+                let schema = reference.map_or(&parameter["schema"], |reference| {
+                    document.pointer(&reference["#".len()..]).unwrap()
                 });
                 assert!(
                     is_text(&schema["type"]),

@@ -30,7 +30,7 @@ use crate::server::extract::{Path, RawBody};
 use crate::{Api, ApiError};
 
 /// How long a link silences a rule.
-const SILENCED: Duration = Duration::from_secs(2 * 3_600);
+const SILENCE_DURATION: Duration = Duration::from_secs(2 * 3_600);
 
 const PAGE: &str = include_str!("action.html");
 
@@ -145,6 +145,7 @@ async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), A
             }
         }
         LinkAction::Silence { rule, hostname } => {
+            // An empty host name gets no matcher, so the rule is silenced on all hosts.
             let mut matchers = Vec::new();
             for (name, value) in [("rule", rule), ("hostname", hostname)] {
                 if !value.is_empty() {
@@ -159,7 +160,7 @@ async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), A
                 id: Uuid::new_v4(),
                 matchers: Matchers::new(matchers),
                 starts_at: now,
-                ends_at: now.plus(SILENCED),
+                ends_at: now.plus(SILENCE_DURATION),
                 author: Text::default(),
                 comment: note,
                 updated_at: now,
@@ -176,6 +177,8 @@ async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), A
     api.view
         .apply_user_action(author.clone(), action.clone())
         .await??;
+
+    // Findings that already exist are silenced at once, not only with their next alert.
     if let UserAction::SetSilence(silence) = &action {
         findings::silence(api, &author, silence).await;
     }

@@ -156,6 +156,8 @@ fn check_name(
             .is_some_and(|agent| agent.state == AgentState::Connected);
     });
 
+    // A token that is older than the revocation may have been stolen together with the key. The
+    // shared token is the one in `agent_ca.token_file`.
     let is_shared = author.name.as_ref() == SHARED_TOKEN;
     if let Some(revocation) = &revocation
         && !revocation.admits(&sha256(token), is_shared)
@@ -181,6 +183,9 @@ fn check_name(
 }
 
 /// Verifies a token. Returns the action that admits the agent, and the author of that action.
+///
+/// The shared token from `agent_ca.token_file` is never used up, so its action only adds an entry
+/// to the audit log. For a token that a user has created, the action counts one use.
 async fn check_token(
     api: &Api,
     token: &str,
@@ -203,8 +208,9 @@ async fn check_token(
     };
     let (id, hash) = parse_secret(token).ok_or_else(rejected)?;
 
-    // The token may have been created through another member a moment ago.
-    let _lookup = api.auth.lookups.acquire().await.ok();
+    // The token may have been created through another member a moment ago. Anybody can send
+    // unknown tokens, so only a few such requests may wait for the leader at the same time.
+    let _permit = api.auth.lookups.acquire().await.ok();
     api.operations.catch_up().await?;
 
     let now = api.view.now();

@@ -111,6 +111,8 @@ pub(crate) async fn list(
             .collect();
         document.total = rows.len();
 
+        // A row's `place` is its sort key. The cursor is the place of the last row of the previous
+        // page.
         rows.retain(|row| after.is_none_or(|after| row.place > after));
         rows.sort_by_key(|row| row.place);
         if rows.len() > limit {
@@ -181,6 +183,8 @@ fn parse_state(text: &str) -> Result<AgentState, ApiError> {
         })
 }
 
+/// Converts an agent for a response. `differences` names the properties in which it differs from
+/// most other agents.
 fn describe(
     cluster: &tiercel_state::State,
     name: &str,
@@ -201,6 +205,7 @@ fn describe(
         kernel: report.kernel.to_string(),
         boot_id: report.boot_id.to_string(),
         rules_sha256: report.rules_sha256.to_string(),
+        // Version 0 stands for the rules in the agent's own configuration.
         rule_bundle: Some(cluster.rule_bundles().report_of(name).active)
             .filter(|version| *version > 0),
         programs_sha256: report.programs_sha256.to_string(),

@@ -208,6 +208,7 @@ pub(crate) async fn doctor(
         nodes: nodes.collect(),
         voters: report.voters.len(),
         majority: report.majority,
+        // The `notes` in the configuration of this node are shown as warnings too.
         warnings: [&report.warnings[..], &api.notes].concat(),
     }))
 }

@@ -24,7 +24,8 @@ pub(crate) async fn fields(request: Parts) -> Result<Constant<rest::Fields>, Api
         description: property.description.to_owned(),
     });
 
-    // Alerts contain only the fields that the output of a rule can print.
+    // A search needs a field that both the output of a rule and a condition can use. Hidden fields
+    // and fields that are never set are left out too.
     let unusable = [
         FieldFlags::HIDDEN,
         FieldFlags::FILTER_ONLY,
@@ -90,7 +91,7 @@ pub(crate) async fn check(
 fn describe(text: &str, error: SearchError) -> rest::ConditionError {
     let (before, after) = text.split_at(error.offset);
 
-    // The error marks one token: a string with its quotes, or a word.
+    // The error marks one token: a string with its two quotes, or a word.
     let length = match after.chars().next() {
         Some(quote @ ('"' | '\'')) => after[1..].find(quote).map_or(after.len(), |end| end + 2),
         _ => after

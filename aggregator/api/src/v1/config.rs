@@ -101,6 +101,7 @@ pub(crate) async fn apply(
             text: text.as_str().into(),
             digest,
             changes,
+            // The version comes from a user, not from a member's file.
             file_of: None,
         };
         apply_user_action(&api, &sender, UserAction::ApplyConfig(new)).await?;

@@ -136,6 +136,7 @@ pub(crate) async fn propose(
     )
     .await?;
 
+    // The state has set the author and the time in its own copy. The response shows them too.
     exception.author = principal.author.to_string().into();
     exception.proposed_at = api.view.now();
     Ok(Json(describe(&id, &exception)))
@@ -218,6 +219,7 @@ async fn derive(api: &Api, request: &rest::NewException) -> Result<Draft, ApiErr
     let common_fields = fields.iter().map(describe_field).collect();
     fields.retain(|field| !request.without.iter().any(|name| **name == *field.name));
 
+    // Reason, author and time are set when the exception is proposed.
     let exception = Exception {
         rule: rule.into(),
         is_correlation,
@@ -350,6 +352,8 @@ async fn test(
     own: &[Fingerprint],
 ) -> Result<rest::ExceptionPreview, ApiError> {
     let rule = exception.rule.to_string();
+
+    // An exception must test both who acts (a subject) and what is acted on (an object).
     if !tests_one_of(exception, &SUBJECTS) || !tests_one_of(exception, &OBJECTS) {
         let rejection = "an exception needs the path of the executable (`proc.exepath` in the \
                          output of the rule) or the Kubernetes user, and a file, an address or a \
@@ -369,6 +373,8 @@ async fn test(
     })
     .await?;
 
+    // A conflict is a matched finding that matters and is not resolved as expected. Findings of
+    // undecided incidents and of confirmed attacks are suspected, and matter at any priority.
     let suspected = suspected_findings(api, now);
     let mut conflicts = findings::select(api, |fingerprint, _| matched.contains_key(&fingerprint));
     conflicts.retain(|entry| is_conflict(entry, own, &suspected));
@@ -535,6 +541,8 @@ mod tests {
     /// Attackers choose the values, and could try to make an analyst's exception wider.
     #[test]
     fn rule_file_excludes_exactly_what_was_tested() {
+        // The values try quotes, escapes, spaces and the syntax of YAML and of conditions. `RULES`
+        // has one rule and the list `shells`, whose name must not be expanded within a value.
         let values = [
             "borg create",
             r#"x" or proc.name != "y"#,
@@ -582,7 +590,8 @@ mod tests {
             );
             assert_eq!(rules.rules().len(), 1, "{value}: {report:?}");
 
-            // Of all the command lines, only the one in the exception must raise no alert.
+            // Of all the command lines, only the one in the exception must raise no alert. The
+            // further command line `a` is what `val(proc.name)` would match if it were evaluated.
             let mut engine = Engine::new(
                 rules,
                 OutputContext::new("".into(), jiff::tz::TimeZone::UTC),

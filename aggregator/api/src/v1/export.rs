@@ -80,6 +80,9 @@ pub(crate) async fn export(
         limit: PAGE_ALERTS,
         ..query
     };
+
+    // The history does not store the status and the owner of findings. If the conditions test
+    // them, they are added to the query once, for all pages.
     add_findings(&api, &mut query, &[]);
 
     let format = parameters.format.unwrap_or_default();
@@ -157,8 +160,9 @@ impl Export {
         let is_partial = self.is_partial;
         let page = search::run(&self.api, query.clone(), move |history, query| {
             let page = history.query(query)?;
-            // The headers have already said that the export is complete. If a gap has appeared
-            // since then, abort the export.
+
+            // Unless `is_partial`, the headers have already said that the export is complete. If a
+            // gap has appeared since then, abort the export.
             if let Some(reason) = page.missing.filter(|_| !is_partial) {
                 return Err(HistoryError::Unavailable { reason });
             }

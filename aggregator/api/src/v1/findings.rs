@@ -69,12 +69,14 @@ pub(crate) async fn list(
         principal.scope()?,
     )?;
 
+    // A client continues the stream at `head`. It is read before the findings, so that the client
+    // misses no change.
     let head = Position::current(&api);
     let reader = api.clone();
     let findings =
         spawn_blocking(move || select(&reader, |_, current| status.is_none() || current == status));
     let mut findings = findings.await.map_err(|_| STOPPING)?;
-    let (latest, complete) = count_within(&api, &query, &mut findings).await?;
+    let (latest_positions, complete) = count_within(&api, &query, &mut findings).await?;
 
     let page = spawn_blocking(move || {
         sort_by(&mut findings, order);
@@ -82,7 +84,7 @@ pub(crate) async fn list(
         let end = total.min(skipped.saturating_add(query.limit));
         let page = &findings[skipped.min(end)..end];
 
-        let alerts = read_latest(&api, page.iter(), &latest);
+        let alerts = read_latest(&api, page.iter(), &latest_positions);
         let mut undelivered = undelivered(&api);
         let mut texts = Vec::new();
         for entry in page {
@@ -152,6 +154,8 @@ pub(crate) async fn set_status(
         posted.note,
         idle_timeout_ms,
     )?;
+
+    // A user with a scope must not stop notifications about alerts outside of that scope.
     check_reach(&api, principal.filter()?, &fingerprints, &status).await?;
 
     let action = UserAction::SetStatus {

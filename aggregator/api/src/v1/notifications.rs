@@ -105,7 +105,10 @@ pub(crate) async fn about(
         let found = state.notifications_about(&alert.rule, alert.fingerprint, since.received_at);
         notifications = found
             .iter()
-            .map(|(id, notification)| logged(*id, notification, state.receiver_of(*id).is_some()))
+            .map(|(id, notification)| {
+                let is_pending = state.receiver_of(*id).is_some();
+                logged(*id, notification, is_pending)
+            })
             .collect();
     });
     Ok(Json(AlertNotifications {
@@ -128,6 +131,7 @@ fn steps(outcome: &AlertOutcome) -> Vec<Step> {
         StepKind::Route,
     ];
 
+    // `by` names for people what decided, and `id` is that of the silence or of the other alert.
     let (decided, by, id) = match outcome {
         AlertOutcome::Silenced { by, author } => {
             (StepKind::Silence, author.to_string(), Some(by.to_string()))
@@ -170,13 +174,16 @@ fn logged(
     notification: &LoggedNotification,
     is_pending: bool,
 ) -> AlertNotification {
-    // The latest attempt decides the state. Its result is `None` while it runs, and then `(end
-    // time, error)`.
-    let state = match notification.attempts.back().map(|attempt| &attempt.result) {
-        Some(None) => tiercel_rest::NotificationState::Sending,
-        Some(Some((_, None))) => tiercel_rest::NotificationState::Delivered,
-        Some(Some((_, Some(_)))) if !is_pending => tiercel_rest::NotificationState::Failed,
-        Some(Some((_, Some(_)))) | None => tiercel_rest::NotificationState::Pending,
+    // The latest attempt decides the state. Its result is `None` while it runs, and then has the
+    // end time and the error, if there was one.
+    let state = match notification.attempts.back() {
+        None => tiercel_rest::NotificationState::Pending,
+        Some(latest) => match &latest.result {
+            None => tiercel_rest::NotificationState::Sending,
+            Some((_, None)) => tiercel_rest::NotificationState::Delivered,
+            Some((_, Some(_error))) if is_pending => tiercel_rest::NotificationState::Pending,
+            Some((_, Some(_error))) => tiercel_rest::NotificationState::Failed,
+        },
     };
 
     let attempt = |attempt: &triage::Attempt| Attempt {

@@ -37,6 +37,7 @@ pub(crate) async fn tree(
     }
 
     // Related alerts come from the same sender and have a process in common with this alert.
+    // `specific` leaves out init and the service that it started, which unrelated alerts share too.
     let query = Query {
         filter: Filter {
             processes: Some(ProcessFilter {
@@ -74,11 +75,11 @@ pub(crate) async fn tree(
         page.alerts.dedup_by_key(|alert| alert.cursor);
     }
 
-    let (processes, own) =
+    let (processes, process_of_alert) =
         process_tree::build(std::slice::from_ref(&alert), page.alerts.iter().rev());
     Ok(Json(rest::ProcessTree {
         processes,
-        alerted: own[0],
+        alerted: process_of_alert[0],
         complete,
     }))
 }

@@ -82,7 +82,8 @@ pub(crate) async fn show(
         }
     });
 
-    // The findings of a waiting incident are needed whatever their own status is.
+    // The queue has the open and acknowledged findings. It also needs the findings of the waiting
+    // incidents, whatever their own status is.
     let in_incidents: FxHashSet<Fingerprint> = waiting
         .iter()
         .flat_map(|(incident, _)| &incident.findings)
@@ -96,6 +97,7 @@ pub(crate) async fn show(
 
     let complete = are_incidents_complete && are_findings_complete;
     let queue = spawn_blocking(move || {
+        // An item is an incident or a single finding. Items with the same activity share a row.
         let rows = rows(items(&waiting, &entries, &in_incidents));
         describe_queue(&api, rows, &latest, complete)
     });
@@ -103,6 +105,8 @@ pub(crate) async fn show(
 }
 
 /// Returns an item for each incident, and for each finding that is not in one of these incidents.
+/// `entries` are the findings that may be shown, so an incident without any of them is left out.
+/// `in_incidents` has the fingerprints of all findings of `incidents`.
 fn items<'a>(
     incidents: &'a [(Arc<Incident>, FindingStatus)],
     entries: &'a [Entry],

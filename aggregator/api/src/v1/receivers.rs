@@ -92,6 +92,7 @@ pub(crate) async fn test(
     let change = Change::new("test receiver", &name, "", "");
     audit::record(&api, &principal.author, change).await;
 
+    // The time limit of the receiver itself still applies.
     let started = Instant::now();
     let response = notifier.deliver_within(Duration::MAX, &notification).await;
     Ok(Json(rest::ReceiverTest {
@@ -106,6 +107,7 @@ pub(crate) async fn test(
     }))
 }
 
+/// Creates a notification for the receiver `name`, about an invented alert that says who tests it.
 fn test_notification(
     api: &Api,
     principal: &Principal,
@@ -125,6 +127,7 @@ fn test_notification(
         .route_alert((&alert).into(), sender, api.view.now())
         .map_err(|_| failed())?;
 
+    // The alert is not stored, so it has no sequence number.
     let id = direct_id(&alert, Sequence(0));
     let notification =
         Notification::about(id, &alert, name.into(), api.view.now()).map_err(|_| failed())?;

@@ -121,6 +121,8 @@ async fn revoke(
         });
     }
 
+    // The revocation records the current token of `agent_ca.token_file`. It may be stolen too, so a
+    // revoked agent cannot join again with it.
     let shared_token = api.auth.agent_token.as_ref().map(|token| token.hash);
     let revocation = NewRevocation {
         role,

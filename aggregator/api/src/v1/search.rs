@@ -118,6 +118,7 @@ pub(crate) async fn facets(
     Ok(Json(facets))
 }
 
+/// Validates the parameters of a request for facets. An empty `by` or `top` counts as not given.
 fn parse_facets(parameters: FacetParameters) -> Result<FacetQuery, ApiError> {
     let FacetParameters {
         field: fields,

@@ -183,7 +183,8 @@ impl Reader {
     }
 
     /// Returns the events since the position of the stream, and advances that position. If there
-    /// are too many events, they are skipped.
+    /// are too many events, they are skipped. The event `reload` tells the client that it has
+    /// missed some, because they were skipped or because the history has a gap.
     async fn read(&mut self) -> Result<Batch, ApiError> {
         let mut batch = Batch::default();
         if self.api.history.head() > self.position.alerts {
@@ -201,7 +202,8 @@ impl Reader {
         if !self.principal.access.scope.is_empty() {
             return Ok(batch);
         }
-        if !self.add_changes(&mut batch) {
+        let has_all_changes = self.add_changes(&mut batch);
+        if !has_all_changes {
             return Ok(self.skip());
         }
 

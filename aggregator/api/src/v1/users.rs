@@ -145,6 +145,7 @@ pub(crate) async fn tokens(
             .users()
             .filter(|(name, _)| is_admin || principal.user().is_ok_and(|own| own == *name));
         tokens.extend(users.flat_map(|(user, known)| {
+            // A token permits only what both its own access and that of its user permit.
             known.tokens.iter().map(move |(name, token)| rest::Token {
                 user: user.to_string(),
                 name: name.to_string(),

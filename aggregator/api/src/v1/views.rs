@@ -67,6 +67,7 @@ pub(crate) async fn save(
         ));
     }
 
+    // The owner is set when the action is applied.
     let view = View {
         name: bounded_text("name", name)?.into(),
         owner: "".into(),

@@ -97,6 +97,8 @@ pub(super) fn histogram(
     let oldest = backend.oldest_at()?.map_or(until.0, |oldest| oldest.0);
     let since = query.since.map_or(oldest, |since| since.0).min(until.0);
     let step_ms = step_ms(until.0 - since, steps_max);
+
+    // The steps begin at a multiple of their length.
     let from = since - since % step_ms;
     let steps = usize::try_from((until.0 - from).div_ceil(step_ms)).unwrap_or(usize::MAX);
 
@@ -110,6 +112,8 @@ pub(super) fn histogram(
     // alerts.
     let mut by_priority = [const { None::<Vec<u64>> }; PRIORITY_NUMBERS];
     let resolution = Some(Resolution { from, step_ms });
+
+    // `reason` says why the counts are incomplete, if they are.
     let mut reason = backend.count(&query, &["priority"], resolution, &mut |part, rows| {
         let priorities = priorities(&part.column("priority"));
         for row in rows {
@@ -130,7 +134,8 @@ pub(super) fn histogram(
     let last_hour = until.0 / HOUR_MS;
     let mut baseline = None;
     if with_baseline && first_hour + 24 <= last_hour {
-        // The latest hour that is needed is the one a day before `last_hour`.
+        // The latest hour that is needed is the one a day before `last_hour`. It ends where hour
+        // `last_hour - 23` begins.
         let earlier = Query {
             since: Some(UnixMillis(first_hour * HOUR_MS)),
             until: Some(UnixMillis((last_hour - 23) * HOUR_MS)),
@@ -139,6 +144,7 @@ pub(super) fn histogram(
         let (hours, stopped) = count_by_hour(backend, &earlier)?;
         reason = reason.or(stopped);
 
+        // The median is that of a whole hour, so it is scaled to the length of a step.
         let usual = (0..steps as u64).map(|step| {
             let hour = (from + step * step_ms) / HOUR_MS;
             median_of_earlier_days(&hours, hour, first_hour) as f64 * step_ms as f64
@@ -249,7 +255,8 @@ struct FacetCounter<'a> {
 }
 
 impl FacetCounter<'_> {
-    /// Counts the alerts in these rows.
+    /// Counts the alerts in these rows under their values of each wanted field. If the query has a
+    /// field `by`, each count is also split by the values of that field.
     fn add(&mut self, part: &Part, rows: &[u32], findings: &FindingStates) {
         self.alerts += rows.iter().map(|row| part.alerts(*row)).sum::<u64>();
         let priorities = priorities(&part.column("priority"));
@@ -272,7 +279,7 @@ impl FacetCounter<'_> {
                     if !self.prefix.is_empty() && !text.to_lowercase().starts_with(&self.prefix) {
                         continue;
                     }
-                    if let Some(count) = entry(counts, text, &mut self.values_left) {
+                    if let Some(count) = entry_if_room(counts, text, &mut self.values_left) {
                         count.add(alerts, priority, &by_texts, &mut self.values_left);
                     }
                 }
@@ -306,7 +313,7 @@ impl Count {
         self.alerts += alerts;
         self.priority = Some(self.priority.map_or(priority, |known| known.min(priority)));
         for text in by_texts {
-            if let Some(count) = entry(&mut self.by, text.clone(), values_left) {
+            if let Some(count) = entry_if_room(&mut self.by, text.clone(), values_left) {
                 *count += alerts;
             }
         }
@@ -315,7 +322,7 @@ impl Count {
 
 /// Returns the count of a value, and creates it if the value is new. `left` is how many more values
 /// may be added; if it is 0, a new value returns `None`.
-fn entry<'m, T: Default>(
+fn entry_if_room<'m, T: Default>(
     counts: &'m mut FxHashMap<String, T>,
     text: String,
     left: &mut usize,

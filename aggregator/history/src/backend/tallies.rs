@@ -125,6 +125,7 @@ pub(super) fn findings(
                 continue;
             }
 
+            // A row from a database can stand for several alerts.
             let [oldest, newest] = part.ends(row);
             let alerts = part.alerts(row);
             let priority =
@@ -140,6 +141,8 @@ pub(super) fn findings(
             let times = [oldest.received_at, newest.received_at];
             finding.counts.add(alerts, times, priority, host_of(row));
             finding.alerts += alerts;
+
+            // The smallest priority is the most severe one.
             finding.priority = finding.priority.min(priority);
             finding.oldest = finding.oldest.min(oldest);
             finding.newest = finding.newest.max(newest);
@@ -158,13 +161,13 @@ pub(super) fn incidents(
     let mut found: FxHashMap<AlertId, IncidentCounts> = FxHashMap::default();
     let names = [INCIDENT, FINGERPRINT, "hostname", TACTIC, "priority"];
     let stopped = backend.count(query, &names, None, &mut |part, rows| {
-        let [incidents, fingerprints, hosts, tactics, numbers] =
+        let [incidents, fingerprints, hosts, tactics, priority_column] =
             names.map(|name| part.column(name));
-        let priorities = priorities(&numbers);
+        let priorities = priorities(&priority_column);
         let id_of = by_row(&incidents, &rows, |id| text(id).parse::<AlertId>().ok());
         let host_of = by_row(&hosts, &rows, text);
         let tactics_of = by_row(&tactics, &rows, |names| {
-            Tactics::of(texts("", names).iter().map(String::as_str))
+            Tactics::of(texts(TACTIC, names).iter().map(String::as_str))
         });
         let fingerprint_of = by_row(&fingerprints, &rows, fingerprint);
 
@@ -213,6 +216,8 @@ pub(super) fn occurrences(
             let occurrences = found.entry(thing).or_default();
             occurrences.add(tally.alerts, [tally.oldest, tally.newest], hostname);
 
+            // Namespace and pod each have two fields: our own, and that of the plugin `k8smeta` of
+            // Falco.
             if let Some(namespace) = first_known([namespace, meta_namespace])
                 && let Some(pod) = first_known([pod, meta_pod])
                 && occurrences.workloads.len() < PLACES_MAX
@@ -261,6 +266,8 @@ fn tally_things(
     let mut tallies = FxHashMap::default();
     let mut earlier_fields: Vec<NamedThings> = Vec::new();
     for field in fields {
+        // Each different value of the field is looked up once. `numbers` has for each row the
+        // index of its value.
         let Column { values, numbers } = part.column(field);
         let by_value = Vec::from_iter(values.iter().map(|value| match value {
             Some(Value::Text(text)) => thing_of(field, text),

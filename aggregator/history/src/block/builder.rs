@@ -168,6 +168,8 @@ impl OpenBlock {
         ] {
             columns.set(property, |bytes| values::put_text(bytes, text));
         }
+
+        // A value is a type byte followed by text, so the priority is written as a digit.
         columns.set(Property::Priority, |bytes| {
             bytes.extend([UNSIGNED, b'0' + alert.priority.number()])
         });
@@ -190,6 +192,7 @@ impl OpenBlock {
             });
         }
         if !row.processes.is_empty() {
+            // The list has the sender, and then the PID and the start time of each process.
             columns.set(Property::Processes, |bytes| {
                 bytes.push(LIST);
                 values::put_text(bytes, &row.sender.name);

@@ -183,21 +183,23 @@ impl ColumnsBuilder {
                 };
                 bytes.extend_from_slice(before);
 
-                // Find the longest value of a field that follows the `=`.
-                let candidates = self.last_fields.iter().filter(|(index, text)| {
-                    is_word_end(rest.get(text.len()))
-                        && rest.starts_with(&fields[index - PROPERTIES.len()].values[text.clone()])
+                // Find the longest value of a field that follows the `=`. For each field of this
+                // alert, `last_fields` has the index of its column among all columns, and the range
+                // of its text in the `values` of that column.
+                let candidates = self.last_fields.iter().filter(|(index, range)| {
+                    is_word_end(rest.get(range.len()))
+                        && rest.starts_with(&fields[index - PROPERTIES.len()].values[range.clone()])
                 });
 
                 // A reference is the byte `FIELD` and the index of the column, in two halves of six
-                // bits.
-                if let Some((index, text)) = candidates.max_by_key(|(_, text)| text.len()) {
+                // bits. With 0x80, neither half is an ASCII character or a type byte.
+                if let Some((index, range)) = candidates.max_by_key(|(_, range)| range.len()) {
                     bytes.extend([
                         FIELD,
                         0x80 | (index >> 6) as u8,
                         0x80 | (index & 0x3f) as u8,
                     ]);
-                    rest = &rest[text.len()..];
+                    rest = &rest[range.len()..];
                 }
             }
             bytes.extend_from_slice(rest);
@@ -253,7 +255,9 @@ impl ColumnBuilder {
         put(&mut self.values);
         self.values.push(END);
         let (old, new) = self.values.split_at(start);
-        let length = new.len() - 1;
+        let length = new.len() - 1; // Without `END`.
+
+        // `known` has the number and the offset of each value by its hash. Numbers begin at 1.
         let (number, offset) = self
             .known
             .entry(FxBuildHasher.hash_one(new))
@@ -435,6 +439,7 @@ impl Part {
         let rows = 0..self.keys.len();
 
         // Messages refer to other columns, so each row gets its own value, put together here.
+        // Index 0 of `values` is reserved for a missing value, so the rows are numbered from 1.
         if name == OUTPUT {
             let columns = self.cells();
             let messages = rows.map(|row| Some(Value::owned(message(&columns, row))));

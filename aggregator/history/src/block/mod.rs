@@ -372,9 +372,9 @@ impl Reader {
             Location::File(file, offset) => Source::File(File::open(&file.path)?, *offset),
         };
 
-        // The magic bytes are followed by length and checksum of the header.
+        // The magic bytes are followed by length and checksum of the header, with four bytes each.
         let prefix = source.read(0, MAGIC.len() + 8)?;
-        let [.., length, checksum] = *prefix.as_chunks().0 else {
+        let [.., length, checksum] = *prefix.as_chunks::<4>().0 else {
             return Err(ErrorKind::UnexpectedEof.into());
         };
         let length = u32::from_le_bytes(length);
@@ -461,7 +461,8 @@ impl Reader {
         let bytes = self.section(self.header.lists[CURSORS])?;
         let (rows, mut rest) = postcard::take_from_bytes::<usize>(&bytes).map_err(invalid)?;
 
-        // A position is four numbers, each stored as the difference from the previous position.
+        // A position is four numbers, each stored as the difference from the previous position:
+        // the time, the log index, the offset within the log entry, and the number of the alert.
         let mut last = [0_u64; 4];
         let mut converted = Vec::with_capacity(rows.min(ROWS_MAX));
         for _ in 0..rows {
@@ -575,6 +576,8 @@ impl Reader {
 
     /// Reads the columns with these names into the part, unless it already has them.
     pub(crate) fn add_columns(&mut self, mut part: Part, names: &[&str]) -> io::Result<Part> {
+        // A part lists all columns of its block, beginning with the properties that every block
+        // has. The bytes of a column are empty until it is read.
         if part.columns.len() < PROPERTIES.len() {
             return Err(invalid("no column"));
         }
@@ -593,6 +596,7 @@ impl Reader {
             }
         }
 
+        // The column of ancestors is not stored, but computed from other columns.
         let lacks_ancestors =
             names.contains(&ANCESTORS) && part.columns.iter().all(|(name, _)| name != ANCESTORS);
         if lacks_ancestors {
@@ -614,7 +618,8 @@ impl Reader {
         self.alerts_of(part, rows)
     }
 
-    /// Like [`Self::alerts`], but reuses the columns that a search has already read of this block.
+    /// Returns the alerts in `rows`, which must be in ascending order. Unlike [`Self::alerts`], it
+    /// reuses `part`, the columns that a search has already read of this block.
     pub(crate) fn alerts_of(
         &mut self,
         part: Part,
@@ -623,6 +628,8 @@ impl Reader {
         let Some(last) = rows.last() else {
             return Ok(Vec::new());
         };
+
+        // Reading `OUTPUT` also reads rule, host name, tags and all output fields.
         let part = self.add_columns(part, &[OUTPUT, "source", columns::FINGERPRINT])?;
         let columns = AlertColumns::new(&part);
         let all_details = self.section(self.header.lists[DETAILS])?;

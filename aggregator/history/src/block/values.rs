@@ -93,7 +93,8 @@ fn decode<'a, T>(bytes: &'a [u8], scalar: &impl Fn(&'a [u8]) -> T, list: fn(Vec<
         return scalar(bytes);
     }
 
-    // Each type byte begins a new item.
+    // Each type byte begins a new item. `TEXT` is the lowest type byte, and all bytes of UTF-8 are
+    // below it.
     let mut items = bytes.chunk_by(|_, byte| *byte < TEXT).peekable();
     next(&mut items, scalar, list)
 }

@@ -128,16 +128,17 @@ impl ClickHouse {
                 format!("{order} LIMIT {limit}"),
             ),
             Rows::Groups(resolution) => {
-                // Times are rounded down to the hour before `from`, and from then on to the step,
-                // but at most to the hour.
-                let step = resolution.map_or(String::new(), |Resolution { from, step_ms }| {
+                // A row combines the alerts with equal values. With a resolution, their rounded
+                // times must be equal too. Times earlier than `from` are rounded down to a full
+                // hour, and the others to a multiple of the step or of an hour, if that is shorter.
+                let time = resolution.map_or(String::new(), |Resolution { from, step_ms }| {
                     format!(
                         ", {AT} - {AT} % if({AT} < {from}, {HOUR_MS}, {})",
                         step_ms.min(HOUR_MS)
                     )
                 });
                 let clauses =
-                    format!("GROUP BY texts{step} ORDER BY count() DESC LIMIT {GROUPS_MAX}");
+                    format!("GROUP BY texts{time} ORDER BY count() DESC LIMIT {GROUPS_MAX}");
                 (
                     format!("max({position}), min({position}), count()"),
                     clauses,
@@ -145,6 +146,7 @@ impl ClickHouse {
             }
         };
 
+        // The last value of a `Row`, named `texts`, has a list of texts for each column.
         let values: Vec<String> = columns
             .iter()
             .map(|name| sql.column(name).into_list())
@@ -217,7 +219,8 @@ impl ClickHouse {
                 return Ok((found, last));
             }
 
-            // The next request continues behind the last alert that was read.
+            // The next request continues behind the last alert that was read. `after` selects the
+            // alerts that are newer than a position, and `cursor` those that are older.
             if query.is_oldest_first {
                 query.after = last;
             } else {
@@ -275,7 +278,7 @@ impl Backend for ClickHouse {
         let head = self.first(NEWEST_FIRST)?;
 
         // The page includes no alert newer than `head`. A client gets those when it polls for the
-        // alerts after `head`.
+        // alerts after `head`. A cursor selects only older alerts, so `end` is just past `head`.
         let end = head.map(|mut end| {
             end.position.offset = end.position.offset.saturating_add(1);
             end
@@ -286,6 +289,8 @@ impl Backend for ClickHouse {
         };
 
         let (positions, next_cursor) = self.positions(&bounded, &[])?;
+
+        // `alerts` returns the newest first, whatever the order of the positions is.
         let mut alerts = self.alerts(&positions)?;
         if query.is_oldest_first {
             alerts.reverse();

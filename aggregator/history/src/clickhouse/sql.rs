@@ -28,6 +28,9 @@ const VALUES: &str = "arrayFlatten(mapValues(fields))";
 const MESSAGE: &str = "if(position(output, concat(': ', priority, ' ')) = 0, output, \
     substring(output, position(output, concat(': ', priority, ' ')) + length(priority) + 3))";
 
+/// The processes of an alert as JSON objects: its own process, and then its ancestors.
+const PROCESS_CHAIN: &str = "JSONExtractArrayRaw(alert, 'tiercel', 'processes')";
+
 /// Some versions of Falco write this for a missing value.
 const MISSING: &str = "'<NA>'";
 
@@ -115,6 +118,7 @@ impl Sql {
             conditions.push(format!("received_at < {}", time(until.0)));
         }
 
+        // `after` selects the alerts that are newer than a position, and `cursor` the older ones.
         for (cursor, order) in [(query.after, '>'), (query.cursor, '<')] {
             let Some(cursor) = cursor else {
                 continue;
@@ -197,7 +201,8 @@ impl Sql {
         rest
     }
 
-    /// Returns the SQL expression for the column of a block that has this name.
+    /// Returns an SQL expression with the values that a block of the local history has in the
+    /// column `name`. In ClickHouse, the indexes of arrays and texts begin at 1.
     pub(super) fn column(&mut self, name: &str) -> Column {
         let text = |sql: &str| Column {
             sql: sql.to_owned(),
@@ -208,29 +213,52 @@ impl Sql {
         match name {
             "rule" | "source" | "hostname" => text(name),
             "priority" => {
-                let names = Priority::ALL.map(|priority| format!("'{}'", priority.name())).join(", ");
-                text(&format!("toString(indexOf([{names}], toString(priority)) - 1)"))
+                // The table has the name of a priority, and a block has its number, counted from 0.
+                let names = Priority::ALL.map(|priority| format!("'{}'", priority.name()));
+                let names = names.join(", ");
+                text(&format!(
+                    "toString(indexOf([{names}], toString(priority)) - 1)"
+                ))
             }
             "tags" => list("tags".to_owned()),
             OUTPUT => text(MESSAGE),
             OUTCOME => text("outcome"),
             FINGERPRINT => text("fingerprint"),
             // The table has no columns for incident and ancestors, so they are read from the JSON.
-            INCIDENT => list("arrayFilter(x -> x != '', [JSONExtractString(alert, 'tiercel', 'incident')])".to_owned()),
-            ANCESTORS => list(
-                "arrayConcat(arrayFlatten(arrayFilter((x, name) -> name = 'proc.pname' OR startsWith(name, 'proc.aname'), \
-                 mapValues(fields), mapKeys(fields))), arrayMap(x -> splitByChar(' ', JSONExtractString(x, 'command_line'))[1], \
-                 arraySlice(JSONExtractArrayRaw(alert, 'tiercel', 'processes'), 2)))"
-                    .to_owned(),
-            ),
+            INCIDENT => {
+                let id = "JSONExtractString(alert, 'tiercel', 'incident')";
+                list(format!("arrayFilter(x -> x != '', [{id}])"))
+            }
+            ANCESTORS => {
+                let names_ancestor = "name = 'proc.pname' OR startsWith(name, 'proc.aname')";
+                let from_fields = format!(
+                    "arrayFlatten(arrayFilter((x, name) -> {names_ancestor}, \
+                     mapValues(fields), mapKeys(fields)))"
+                );
+
+                // Index 1 is the alert's own process, so its ancestors begin at index 2.
+                let ancestors = format!("arraySlice({PROCESS_CHAIN}, 2)");
+                let first_word = "splitByChar(' ', JSONExtractString(x, 'command_line'))[1]";
+                let from_processes = format!("arrayMap(x -> {first_word}, {ancestors})");
+                list(format!("arrayConcat({from_fields}, {from_processes})"))
+            }
             NOTIFIED => list("notified".to_owned()),
-            TACTIC => list("arrayMap(x -> substring(x, 7), arrayFilter(x -> startsWith(x, 'mitre_'), tags))".to_owned()),
-            OTHER_TEXT => text(&format!("arrayStringConcat(arrayConcat([rule], tags, {VALUES}), char(0))")),
-            PROCESSES => list(
-                "arrayConcat([sender], arrayFlatten(arrayMap(x -> [JSONExtractRaw(x, 'pid'), JSONExtractRaw(x, 'started_at')], \
-                 JSONExtractArrayRaw(alert, 'tiercel', 'processes'))))"
-                    .to_owned(),
-            ),
+            TACTIC => {
+                let tactic_tags = "arrayFilter(x -> startsWith(x, 'mitre_'), tags)";
+                let after_prefix = "mitre_".len() + 1;
+                list(format!(
+                    "arrayMap(x -> substring(x, {after_prefix}), {tactic_tags})"
+                ))
+            }
+            // The texts are joined with zero bytes, so that a match does not span two of them.
+            OTHER_TEXT => text(&format!(
+                "arrayStringConcat(arrayConcat([rule], tags, {VALUES}), char(0))"
+            )),
+            PROCESSES => {
+                let pid_and_start = "[JSONExtractRaw(x, 'pid'), JSONExtractRaw(x, 'started_at')]";
+                let pairs = format!("arrayMap(x -> {pid_and_start}, {PROCESS_CHAIN})");
+                list(format!("arrayConcat([sender], arrayFlatten({pairs}))"))
+            }
             _ => list(format!("fields[{}]", self.parameter(name))),
         }
     }
@@ -253,6 +281,9 @@ impl Sql {
     }
 
     /// Translates an expression of a condition. Returns `None` if SQL cannot rule out any alert.
+    ///
+    /// The SQL of a `Bound` is true for all matching alerts. If it is exact, it is true for no
+    /// others.
     fn expression(
         &mut self,
         condition: &SearchCondition,
@@ -305,11 +336,16 @@ impl Sql {
     }
 
     /// Translates the test of one field. Returns `None` if SQL cannot rule out any alert.
+    ///
+    /// The SQL of a `Bound` is true for all matching alerts. If it is exact, it is true for no
+    /// others.
     fn check(&mut self, condition: &SearchCondition, check: &Check) -> Option<Bound> {
         let Operand::Field(name) = &check.left else {
             return None;
         };
         let field = condition.field(name)?;
+
+        // A free-text search has the form of a field, which holds the searched text.
         if let Some(text) = field.text() {
             return Some(self.contains(text.as_str()));
         }
@@ -334,20 +370,23 @@ impl Sql {
             right,
         } = &check.test
         else {
+            // The only other test is `exists`.
             return Some(Bound {
                 is_exact: is_text,
                 ..exists
             });
         };
 
-        let is_one_comparison = match modifier {
+        // The SQL below joins the tests of several literals with OR, which fits only `anyof`. But
+        // its `!=` can mean "equals none of them", so `!= anyof` is not translated either.
+        let is_translatable = match modifier {
             None => true,
             Some(Modifier::AnyOf) => *operator != Operator::NotEqual,
             Some(Modifier::OneOf | Modifier::AllOf) => false,
         };
         let text = |literal: &Literal| String::from_utf8(literal.bytes.to_vec()).ok();
         let literals: Option<Vec<String>> = right.literals().iter().map(text).collect();
-        let literals = literals.filter(|texts| is_one_comparison && !texts.is_empty());
+        let literals = literals.filter(|texts| is_translatable && !texts.is_empty());
 
         let bound = literals.and_then(|literals| match field.value_type() {
             FieldType::Text | FieldType::Dynamic => {
@@ -390,6 +429,7 @@ impl Sql {
         literals: &[String],
         exists: &str,
     ) -> Option<Bound> {
+        // The SQL treats the text `<NA>` as a missing value, so it cannot compare with that text.
         if literals.iter().any(|text| format!("'{text}'") == MISSING) {
             return None;
         }

@@ -163,7 +163,9 @@ fn condition(field: &FieldRef, random: &mut StdRng) -> String {
             constant(values.choose(random).unwrap()),
             constant(values.choose(random).unwrap()),
         );
-        let test = match random.random_range(0..20) {
+
+        // The numbers 0 to 7 choose a special form, and the others one of the operators.
+        let test = match random.random_range(0..8 + OPERATORS.len()) {
             0 => format!("in ({first}, {second})"),
             1 => format!("intersects ({first}, {second})"),
             2 => format!("regex {first}"),
@@ -264,10 +266,13 @@ impl Server {
             let documents = alerts
                 .iter()
                 .map(|(_, alert)| serde_json::from_str(&alert.to_json()).unwrap());
+
+            // The body of the request has one line of JSON for each alert.
             let rows: String = documents
                 .map(|document| row(&document).to_string() + "\n")
                 .collect();
-            // Batches can be repeated.
+            // Each batch is inserted twice, as after a retry. Searches must still find each alert
+            // once.
             for _ in 0..2 {
                 self.runtime
                     .block_on(
@@ -380,6 +385,7 @@ fn read_pages(backend: &dyn Backend, query: &Query) -> Vec<HistoryAlert> {
 /// if that is 0. Every second alert has nginx among its processes, and every fifth has cron in an
 /// output field.
 fn check_incidents_and_ancestors(backend: &dyn Backend) {
+    // `find` returns the numbers of the alerts. Incident 1 has the ID `alert_id(1, 0)`.
     let numbers =
         |is_wanted: fn(u128) -> bool| Vec::from_iter((1..=ALERTS.into()).filter(|n| is_wanted(*n)));
     assert_eq!(
@@ -398,7 +404,8 @@ fn check_incidents_and_ancestors(backend: &dyn Backend) {
         find(backend, &search("proc.aname = cron")),
         numbers(|n| n % 5 == 0)
     );
-    // A process is not its own ancestor, and the ID of an incident is no text of an alert.
+    // This finds nothing. `cat` is the process of each alert, and not its own ancestor. A quoted
+    // text searches all texts of an alert, and the ID of its incident is not among them.
     assert_eq!(
         find(
             backend,
@@ -415,13 +422,14 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
         .unwrap();
     let (incidents, _) = backend.incidents(query).unwrap();
 
-    // Any grouping of the values will do, so values of the same length count as one thing.
-    let (things, _) = backend
+    // `occurrences` counts alerts by the number that the callback gives to a field value. Any
+    // grouping will do for a comparison, so values of the same length share a number.
+    let (by_length, _) = backend
         .occurrences(query, &["my.number", "proc.exe"], &|_, value| {
             Some(value.len())
         })
         .unwrap();
-    assert!(!findings.is_empty() && !incidents.is_empty() && !things.is_empty());
+    assert!(!findings.is_empty() && !incidents.is_empty() && !by_length.is_empty());
     let alerts = backend
         .alerts_at(&Vec::from_iter(findings.values().map(|it| it.oldest)))
         .unwrap();
@@ -440,7 +448,7 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
     });
     let mut lines = Vec::from_iter(incidents);
     lines.extend(findings.iter().map(|it| format!("{it:?}")));
-    lines.extend(things.iter().map(|it| format!("{it:?}")));
+    lines.extend(by_length.iter().map(|it| format!("{it:?}")));
     lines.extend(alerts.iter().map(|it| format!("{it:?}")));
     lines.sort();
     lines
@@ -449,6 +457,8 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
 /// Checks that the database gives the same results as the store, which has the same alerts.
 fn compare(store: &Store, database: &ClickHouse) {
     check_incidents_and_ancestors(database);
+
+    // `PROPERTIES` are conditions that only searches know, such as on the rule or the priority.
     for condition in PROPERTIES {
         let query = search(condition);
         assert_eq!(find(database, &query), find(store, &query), "{condition}");
@@ -470,7 +480,13 @@ fn compare(store: &Store, database: &ClickHouse) {
     ] {
         let query = search(condition);
         let until = UnixMillis((ALERTS + 1) * HOUR_MS);
-        let histogram = |backend: &dyn Backend| backend.histogram(&query, until, 10, true).unwrap();
+        let steps_max = 10;
+        let with_baseline = true;
+        let histogram = |backend: &dyn Backend| {
+            backend
+                .histogram(&query, until, steps_max, with_baseline)
+                .unwrap()
+        };
         assert_eq!(histogram(database), histogram(store), "{condition}");
         assert_eq!(
             database.facets(&query, &wanted).unwrap(),
@@ -588,7 +604,7 @@ fn check_conditions(server: Option<&Server>) {
         .collect();
 
     // The other properties of alert `n` follow from remainders of `n`, so that tests can predict
-    // them.
+    // them. Its fingerprint is `n`, which is how `find` reports the alerts of a search.
     let records: Vec<_> = (1..)
         .zip(&alerts)
         .map(|(n, fields)| {
@@ -608,6 +624,8 @@ fn check_conditions(server: Option<&Server>) {
             let mut record = record(n, 0, n * HOUR_MS, rule, priority, &host);
             record.fingerprint = Fingerprint(n.into());
             record.body = v1::Alert::from(Alert::from_falco_value(&alert).unwrap()).encode_to_vec().into();
+
+            // The process `cat` comes first, and then its ancestors. Only even alerts have nginx.
             let process = v1::Process { pid: 7, started_unix_nanos: 5_000_000_000, ..v1::Process::default() };
             let named = |command: &str| v1::Process { command_line: command.to_owned(), ..process.clone() };
             let processes = ["cat x", "sh -c cat x", "nginx -g daemon"][..3 - pick(2)].iter().copied().map(named).collect();
@@ -617,7 +635,8 @@ fn check_conditions(server: Option<&Server>) {
         })
         .collect();
 
-    let (_directory, store) = store_with(&records, 40);
+    let per_segment = 40;
+    let (_directory, store) = store_with(&records, per_segment);
     check_incidents_and_ancestors(&store);
     let database = server.map(|server| server.database(&store));
     database

@@ -111,6 +111,8 @@ fn truncated_and_deleted_files_are_gaps() {
         let running = is_running.then(|| Store::open(directory.path(), FOREVER).unwrap());
         damage(&path);
         let store = running.unwrap_or_else(|| Store::open(directory.path(), FOREVER).unwrap());
+
+        // The store is told that 3,300 alerts exist, so that a search can say how many it lacks.
         store.skip_to(shell(3_300).cursor);
         let page = store
             .query(&Query {
@@ -243,7 +245,7 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
         "the damaged block is copied again"
     );
 
-    // A restore gets all alerts, even those after the given position.
+    // The restored Raft state ends at alert 9,400. The history still gets all 9,500 alerts.
     let contents = History::restore(
         backups.path(),
         shell(9_400).cursor,
@@ -274,6 +276,8 @@ fn backup_and_restore_say_what_they_lack() {
                 panic!("small segments are merged")
             };
             let mut bytes = fs::read(path).unwrap();
+
+            // The middles of the three blocks are at 1/6, 3/6 and 5/6 of the file.
             let at = bytes.len() * (2 * damaged + 1) / 6;
             bytes[at] ^= 1;
             fs::write(path, bytes).unwrap();
@@ -335,7 +339,8 @@ fn unpack(format: u32) -> tempfile::TempDir {
 /// aggregator that wrote this format, and that aggregator's export of all alerts.
 #[test]
 fn histories_of_all_formats_are_read() {
-    for format in 6..=crate::block::FORMAT {
+    let first_released_format = 6;
+    for format in first_released_format..=crate::block::FORMAT {
         let directory = unpack(format);
         let exported = fs::read_to_string(directory.path().join("export.ndjson")).unwrap();
 
@@ -386,6 +391,8 @@ fn histories_of_all_formats_are_read() {
     }
 }
 
+/// A file `history.redb` marks a history in an old format. Every operation that opens such a
+/// directory must fail with the same message, and leave its files as they are.
 #[test]
 fn database_of_a_development_build_is_an_error_and_is_not_touched() {
     let old = tempfile::tempdir().unwrap();

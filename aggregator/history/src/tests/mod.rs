@@ -317,8 +317,8 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
             .collect()
     };
 
-    // The alerts have values of every type, awkward field names, and a message that repeats the
-    // values.
+    // The alerts have values of every type, and a message that repeats the values. The first field
+    // names could collide with the columns that store the rule and the output.
     let mut alerts = Vec::new();
     for _ in 0..300 {
         let list = FieldValue::List(vec![
@@ -426,7 +426,8 @@ fn alerts_with_thousands_of_fields_get_small_blocks() {
         }
     };
 
-    // Up to 1,000 alerts are written at once, but the two wide alerts get a block of their own.
+    // All 102 alerts would fit into one segment. But a block has a limit for rows times columns,
+    // and each field name is a column, so the two wide alerts get a block of their own.
     let rows: Vec<_> = (1..=100).map(shell).chain((101..=102).map(wide)).collect();
     let (_directory, store) = store_with(&rows, 1_000);
     assert_eq!(
@@ -464,14 +465,15 @@ fn pages_have_no_gaps_or_duplicates() {
 
 #[test]
 fn stopped_search_continues_from_its_cursor() {
-    // The blocks have alerts 1 to 4, 5 to 8, and 9 to 10. Only alert 1 has the text `C:\1"`.
+    // The blocks have alerts 1 to 4, 5 to 8, and 9 to 10. Only alert 1 has the text `C:\1"`. The
+    // search writes its backslash as `\x5c` and its quote as `\x22`.
     let (_directory, store) = store_with(&ten(), 4);
     let mut query = Query {
         limit: 5,
         ..search("\"C:\\x5c1\\x22\"")
     };
 
-    // Without any time, each page searches one block, beginning with the newest.
+    // With a time limit of zero, each page searches one block, beginning with the newest.
     let mut pages = Vec::new();
     loop {
         let page = store.page(&query, Duration::ZERO).unwrap();
@@ -617,7 +619,10 @@ fn flood(
             let output = (0..4_000)
                 .map(|_| char::from(random.random_range(b'!'..=b'~')))
                 .collect();
-            let output = v1::Alert {
+
+            // If encoded protobuf messages are joined, the fields of the second replace those of
+            // the first.
+            let replacement = v1::Alert {
                 output,
                 priority: priority.number().into(),
                 ..v1::Alert::default()
@@ -625,7 +630,7 @@ fn flood(
             .encode_to_vec();
             Row {
                 sender,
-                body: [&*record.body, &output].concat().into(),
+                body: [&*record.body, &replacement].concat().into(),
                 ..record
             }
         };
@@ -700,6 +705,9 @@ fn check_shares(bytes_max: u64, senders: &[(u64, Sender)]) {
     }
 }
 
+/// `check_shares` floods a history of the given size, and asserts that each sender keeps all its
+/// alerts, or at least half of an equal share. The number before a sender is its weight in the
+/// traffic.
 #[test]
 fn one_sender_does_not_evict_the_alerts_of_others() {
     let client = |name: &str| Sender {
@@ -762,6 +770,9 @@ fn critical_alerts_are_evicted_last() {
 #[test]
 fn remaining_alerts_are_found_after_others_were_evicted() {
     let directory = tempfile::tempdir().unwrap();
+
+    // `flood` writes three times as much as the history of 2 MiB can hold. `web-2` sends nine of
+    // ten alerts, so the eviction removes its alerts from between those of `web-1`.
     let sender = |n| agent(if n % 10 == 0 { "web-1" } else { "web-2" });
     let (store, written) = flood(directory.path(), 2 << 20, |n| (sender(n), Priority::Notice));
 
@@ -800,7 +811,8 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
 
 #[test]
 fn alerts_of_a_large_write_are_found_by_id() {
-    // All 5,000 alerts belong to log entry 7, and differ in their offset.
+    // All 5,000 alerts belong to log entry 7, and differ in their offset. `record` would give all
+    // of them the number 7, so they are numbered from 1 afterwards.
     let mut burst: Vec<_> = (0..5_000)
         .map(|n| record(7, n, 7, "Burst", Priority::Notice, "web-1"))
         .collect();
@@ -990,8 +1002,8 @@ fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
             .contains("failed to access history")
     );
 
-    // After a restart, alerts 1 to 11 are replayed and not stored again. Alerts 12 to 19 never
-    // arrive.
+    // After a restart, alerts 1 to 11 are replayed and not stored again. The eight alerts 12 to 19
+    // never arrive, so with alert 20 the history has twelve.
     append(&history, [shell(11)]);
     drop(history);
     let history = History::open(directory.path(), FOREVER).unwrap();
@@ -1008,7 +1020,8 @@ fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
         "12 to 19"
     );
 
-    // Searches report the gap, but only if they reach it.
+    // Searches report the gap, but only if they reach it. Alert `n` arrived at millisecond `n`, and
+    // a page begins with the newest alert.
     let missing = |query| history.backend().query(&query).unwrap().missing;
     let expected = "the history of this node lacks 8 alerts received between 1970-01-01T00:00:00.011Z and 1970-01-01T00:00:00.020Z";
     assert_eq!(missing(search("rule exists")).as_deref(), Some(expected));
@@ -1028,9 +1041,13 @@ fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
         "the next page says it"
     );
 
+    // A histogram reports the gap too.
+    let until = UnixMillis(99);
+    let steps_max = 5;
+    let with_baseline = false;
     let histogram = history
         .backend()
-        .histogram(&search("rule exists"), UnixMillis(99), 5, false)
+        .histogram(&search("rule exists"), until, steps_max, with_baseline)
         .unwrap();
     assert_eq!(
         (histogram.complete, histogram.reason.as_deref()),
@@ -1186,7 +1203,9 @@ fn half_full_queue_is_congested_and_ends_the_pause_of_the_writer() {
         )
     };
 
-    // Each alert fills a third of the queue. With one alert, `take` waits for its whole pause.
+    // The test takes alerts from the queue in place of the writer. `take` first pauses to collect
+    // more alerts, and its second argument is the timeout for an empty queue. Each alert fills a
+    // third of the queue, so with one alert `take` waits for its whole pause.
     push(1);
     assert!(!history.is_congested());
     let (began_at, pause) = (Instant::now(), Duration::from_millis(50));
@@ -1198,6 +1217,7 @@ fn half_full_queue_is_congested_and_ends_the_pause_of_the_writer() {
     assert_eq!(queue.take(hour, hour).rows.len(), 2);
     assert!(!history.is_congested());
 
+    // `flush` waits until the writer calls `finish`, so it also makes `take` return at once.
     std::thread::scope(|scope| {
         let flushed = scope.spawn(|| history.flush());
         queue.finish(&queue.take(hour, hour));
@@ -1293,8 +1313,10 @@ fn alerts_are_counted_over_time() {
     for _ in ["in memory", "in a segment"] {
         // Today's hour from 10:00 is divided into four steps of 15 minutes.
         let since = (today * 24 + 10) * HOUR_MS;
+        let until = UnixMillis(since + HOUR_MS);
+        let with_baseline = true;
         let histogram = store
-            .histogram(&range(since), UnixMillis(since + HOUR_MS), steps_max, true)
+            .histogram(&range(since), until, steps_max, with_baseline)
             .unwrap();
         assert_eq!((histogram.step_ms, histogram.complete), (HOUR_MS / 4, true));
         assert_eq!(histogram.from, "1970-04-14T10:00:00.000Z");
@@ -1310,13 +1332,9 @@ fn alerts_are_counted_over_time() {
         assert_eq!(histogram.baseline, Some(vec![1.0; 4]));
 
         // Without `since`, the histogram begins at the oldest alert, and each step is a day.
+        let with_baseline = false;
         let all = store
-            .histogram(
-                &search("rule = Shell"),
-                UnixMillis(since + HOUR_MS),
-                steps_max,
-                false,
-            )
+            .histogram(&search("rule = Shell"), until, steps_max, with_baseline)
             .unwrap();
         assert_eq!(
             (all.step_ms, &all.alerts["Notice"]),
@@ -1392,19 +1410,22 @@ fn alerts_are_counted_by_value() {
         )
     );
 
-    // A prefix selects values, and ignores case.
+    // A prefix selects values, and ignores case. Three of the five alerts of db-1 are duplicates.
     assert_eq!(
         facets("hostname = db-1", &["outcome"], None, "DUP"),
         (5, vec![(1, texts(&["duplicate 3 Warning {}"]))])
     );
 
     // All 11 PIDs begin with 4 and count as distinct, although only the top three are listed.
-    assert_eq!(facets("rule exists", &["proc.pid"], None, "4").1[0].0, 11);
+    let (_, by_field) = facets("rule exists", &["proc.pid"], None, "4");
+    let (distinct_pids, _) = by_field[0];
+    assert_eq!(distinct_pids, 11);
 
     // All alerts of db-1 have the same fingerprint.
+    let is_complete = true;
     assert_eq!(
         store.fingerprints(&search("hostname = db-1")).unwrap(),
-        ([Fingerprint(1)].into(), true)
+        ([Fingerprint(1)].into(), is_complete)
     );
 
     // A field that no alert has gives an empty facet.

@@ -150,10 +150,13 @@ fn gaps_are_filled_from_members_that_have_gaps_themselves() {
     }
 }
 
+/// `replica` connects this node to other members, which are numbered from 1. `archive` returns the
+/// numbers of the alerts that an archive gets from this node, and why it has to stop early.
 #[test]
 fn gap_is_given_up_only_when_all_members_have_responded() {
     // This node and another member both lack alerts 11 to 20.
-    let [own, other] = [(); 2].map(|()| member((1..=10).chain(21..=3_000), 500));
+    let per_block = 500;
+    let [own, other] = [(); 2].map(|()| member((1..=10).chain(21..=3_000), per_block));
     let page_size = 1_000;
     let missing =
         "10 alerts received between 1970-01-01T00:00:00.010Z and 1970-01-01T00:00:00.021Z"
@@ -199,7 +202,7 @@ fn gap_is_given_up_only_when_all_members_have_responded() {
     assert_eq!(repair(&lost), Repair::Lost { missing });
 
     // A member that is down does not matter if another member has the alerts.
-    let whole = member(1..=3_000, 500);
+    let whole = member(1..=3_000, per_block);
     assert_eq!(
         archive(&replica(&own, &[down, Some(&whole)]), page_size),
         ((1..=3_000).collect(), None)
@@ -325,13 +328,12 @@ fn new_member_gets_the_alerts_of_both_clusters_after_a_restore() {
     };
     let (directory, restored) = store_with(&(1..=1_000).map(shell).collect::<Vec<_>>(), 300);
     restored.skip_to(later(800).cursor);
-    assert_eq!(
-        restored.append(&(801..=900).map(later).collect::<Vec<_>>()),
-        0
-    );
+    let missing_alerts = restored.append(&(801..=900).map(later).collect::<Vec<_>>());
+    assert_eq!(missing_alerts, 0);
     let restored = (directory, Arc::new(restored));
 
-    // A new member with an empty history copies the 1,000 old alerts and the 100 new ones.
+    // A new member has an empty history, and knows only the position of the last alert. It copies
+    // the 1,000 old alerts and the 100 new ones, after which the two histories do not differ.
     let (directory, new) = store_with(&[], 1);
     new.skip_to(later(900).cursor);
     let new = (directory, Arc::new(new));

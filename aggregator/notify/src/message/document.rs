@@ -212,8 +212,9 @@ fn summary_content(summary: &RateLimitSummary) -> ContentParts<'_> {
 
 /// Returns the parts of the document that are specific to a group of findings.
 fn group_content(group: &FindingGroup) -> ContentParts<'_> {
-    // Each finding counts as one alert, plus its duplicates. The group knows the duplicates only of
-    // the findings that it contains in full, as examples.
+    // Each finding counts as one alert, plus its duplicates. A spread is a set of findings that
+    // differ only in their resources. The group knows the duplicates only of the one example that a
+    // spread can have.
     let duplicates = group
         .spreads
         .iter()
@@ -322,6 +323,8 @@ fn group_alert(group: &FindingGroup) -> Alert {
 
 /// Lists the rules of a group, the most severe first, each as `RULE: 3 on web-1, web-2`.
 fn list_rules(group: &FindingGroup) -> String {
+    // A spread is a set of findings that differ only in their resources, and has the number of
+    // findings on each resource. A rule can have several spreads.
     let mut by_rule: BTreeMap<&str, RuleFindings<'_>> = BTreeMap::new();
     for spread in &group.spreads {
         let total = by_rule.entry(&spread.rule).or_insert_with(|| RuleFindings {
@@ -405,7 +408,7 @@ fn summary_alert(summary: &RateLimitSummary) -> Alert {
         "{} alerts of rule \"{}\" on {}{hosts} host{} between {} and {} exceeded the rate limit (hosts={})",
         summary.alerts,
         summary.rule,
-        at_least(summary),
+        at_least_prefix(summary),
         if hosts == 1 { "" } else { "s" },
         rfc3339(summary.since),
         rfc3339(summary.until),
@@ -472,12 +475,12 @@ pub(super) fn top_hosts(summary: &RateLimitSummary) -> String {
 
     match hosts.len().saturating_sub(HOSTS_NAMED_MAX) {
         0 => named,
-        rest => format!("{named} and {}{rest} more", at_least(summary)),
+        rest => format!("{named} and {}{rest} more", at_least_prefix(summary)),
     }
 }
 
 /// Returns the prefix "at least" for the number of hosts, if the summary could not track all hosts.
-fn at_least(summary: &RateLimitSummary) -> &'static str {
+fn at_least_prefix(summary: &RateLimitSummary) -> &'static str {
     if summary.alerts_of_other_hosts == 0 {
         ""
     } else {
@@ -598,6 +601,8 @@ mod tests {
         );
     }
 
+    /// The example has two findings and omits seven more. With the four duplicates of the first
+    /// finding, these nine findings have 13 alerts.
     #[test]
     fn group_has_the_keys_of_an_alert_and_contains_its_findings() {
         check(
@@ -693,7 +698,8 @@ mod tests {
         };
 
         // One sender invents 50 hosts with about 900 alerts each. Three other senders have one host
-        // each with about 100 alerts and a notification, and `db-1` has a single alert.
+        // each with about 100 alerts, and `db-1` has a single alert. Only those three hosts had a
+        // notification, which is the last argument of `host`.
         summary.hosts = (0..50)
             .map(|n| host("noisy", format!("invented-{n:02}"), 900 - n, false))
             .collect();
@@ -719,6 +725,8 @@ mod tests {
         assert!(top_hosts(&summary).ends_with(" and 44 more"));
         summary.alerts_of_other_hosts = 7;
         assert!(top_hosts(&summary).ends_with(" and at least 44 more"));
+
+        // A summary of several hosts has no host name of its own.
         assert_eq!(&*only_host(&summary), "");
     }
 }

@@ -121,8 +121,10 @@ impl ActionLink {
 pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Alert) -> String {
     let external_url = external_url.trim_end_matches('/');
 
-    // The first message of a thread links to the incident too, because more findings may have
-    // arrived by the time someone reads it. Until then, the incident page shows the first alert.
+    // A record counts as an incident only from its second finding on. The message about its first
+    // finding, whose alert ID is the ID of the record, links to the incident too: more findings may
+    // have arrived by the time someone reads it. Until then, the incident page shows the first
+    // alert.
     let is_first =
         |id| matches!(&notification.content, Content::Finding(finding) if finding.alert_id == id);
     if let Some(thread) = &notification.incident
@@ -182,6 +184,7 @@ pub(super) fn all(
         });
     }
 
+    // A service would reject the whole message because of one link that is too long.
     links.retain(|link| link.url.len() <= URL_CHARS_MAX);
     links
 }
@@ -219,7 +222,8 @@ fn is_web_url(value: &FieldValue) -> bool {
 fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, LinkAction)> {
     let mut actions = Vec::new();
 
-    // Only what is still open can be acknowledged.
+    // Only what is still open can be acknowledged. If the notification belongs to an incident, the
+    // link acknowledges that whole incident, whatever the content is.
     let is_open = matches!(
         notification.event,
         NotificationEvent::Alert | NotificationEvent::Open
@@ -242,6 +246,7 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
             };
             actions.push(("Acknowledge", acknowledge));
         }
+        // The link lists the fingerprints, which the group lacks for its omitted findings.
         Content::Group(group) if is_open && group.omitted == 0 => {
             actions.push((
                 "Acknowledge",

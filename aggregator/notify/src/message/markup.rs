@@ -57,7 +57,9 @@ pub fn escape_markdown(text: &str) -> String {
             }
             // At the start of a line, these characters make lists, horizontal rules and headings.
             '-' | '+' | '=' => line_so_far.is_empty(),
+            // A colon starts a definition at the start of a line, and a link in `https://`.
             ':' => line_so_far.is_empty() || text[index..].starts_with("://"),
+            // `1.` or `1)` at the start of a line makes a numbered list.
             '.' | ')'
                 if !line_so_far.is_empty()
                     && line_so_far.bytes().all(|byte| byte.is_ascii_digit()) =>

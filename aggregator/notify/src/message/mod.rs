@@ -209,6 +209,9 @@ fn substitute_alert(
 
     let rule = spread["rule"].as_str().unwrap_or_default();
     let output = format!("{rule} on {}", resource.as_str().unwrap_or_default());
+
+    // The real fingerprint is not in the document, so a stable one is derived from the rule and the
+    // resource.
     let fingerprint = Uuid::new_v5(&Uuid::nil(), output.as_bytes())
         .simple()
         .to_string();
@@ -246,7 +249,8 @@ fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
     let [kind, name] = ["kind", "name"].map(|key| sender[key].as_str().unwrap_or_default());
 
     // Most alerts are from the agent of their own node, which needs no mention. An internal alert
-    // always shows its sender: it may be from the cluster, or only pretend to be.
+    // always shows its sender: it may be from the cluster, or only pretend to be. An empty value is
+    // left out of the table below.
     let is_sender_obvious =
         kind == "agent" && name == &*alert.hostname && &*alert.source != "internal";
     let sender = if is_sender_obvious {

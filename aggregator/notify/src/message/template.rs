@@ -192,6 +192,7 @@ impl Template {
 
         let warning = Warning::default();
         // Each mapping, such as `labels`, becomes a filter that renders its templates for an alert.
+        // These filters share `warning` with the template, and report their failures there.
         for (name, templates) in globals.mappings.clone() {
             let warning = warning.clone();
             environment.add_filter(name, move |Serde(alert)| {
@@ -234,12 +235,13 @@ impl Template {
             .map(|(name, _)| name.as_str())
             .collect();
 
-        let used = self
+        let template = self
             .environment
             .get_template(self.name)
             .map_err(|error| error.to_string())?;
         let globals: Vec<&str> = self.environment.globals().map(|(name, _)| name).collect();
-        let mut unknown: Vec<String> = used.undeclared_variables(false).into_iter().collect();
+        let nested = false; // `a.b` counts as the variable `a`.
+        let mut unknown: Vec<String> = template.undeclared_variables(nested).into_iter().collect();
         unknown.retain(|name| !known.contains(&name.as_str()) && !globals.contains(&name.as_str()));
         unknown.sort();
         let Some(name) = unknown.first() else {
@@ -535,9 +537,10 @@ mod tests {
         // The template fails only in attempt 3, so it passes the check with examples at
         // compilation.
         let text = Some("{% if tiercel.attempt == 3 %}{{ rule.unknown() }}{% endif %}");
+        let title = None;
         let templates = MessageTemplates::compile(
             "{{ text }}",
-            [None, text],
+            [title, text],
             &Globals::default(),
             Markup::Plain,
             None,
@@ -550,7 +553,8 @@ mod tests {
             },
         );
 
-        // The failure gives the default text and a warning, which can be taken only once.
+        // The failure gives the default text, which the body prints as a quoted JSON string. It
+        // also gives a warning, which can be taken only once.
         assert_eq!(templates.take_warning(), None);
         assert_eq!(
             templates.render(&notification).unwrap(),

@@ -33,6 +33,7 @@ pub(super) fn title(notification: &Notification, alert: &Alert) -> String {
 
     let title = match (&notification.content, &notification.incident) {
         (Content::Group(group), Some(thread)) => {
+            // The title names the rule of one finding, the headline, and counts the others.
             let rule = headline(group).map_or(&**rule, |spread| &spread.rule);
             let more = group.findings_len().saturating_sub(1);
             let more = if more == 0 {
@@ -435,6 +436,8 @@ mod tests {
             "web-1",
             pods,
         );
+
+        // The reply repeats the subject of the first message, and lists the earlier event first.
         assert_eq!(
             reply_subject(&reply),
             Some(format!("Re: {}", title(&examples::finding(), &first.alert)))

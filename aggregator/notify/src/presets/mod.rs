@@ -230,7 +230,8 @@ impl Preset {
         all.into_iter().filter(|(_, defaults)| !defaults.is_empty())
     }
 
-    /// Reads the values of the options, and reports those that are missing.
+    /// Returns the value of each option of the preset, from the configured keys in `given` or from
+    /// its default. Returns `None` if any is missing or invalid, which is reported to `document`.
     fn values(
         &self,
         document: &mut Document,
@@ -242,6 +243,7 @@ impl Preset {
             let key = option.key(name);
             let value = match (given.get(&key), &option.default) {
                 (Some(path), _) if option.secret => read_secret(Path::new(path)),
+                // `option.values` lists the allowed values. If it is empty, any value is allowed.
                 (Some(value), _) if option.values.is_empty() || option.values.contains(value) => {
                     Ok(value.clone())
                 }
@@ -332,6 +334,7 @@ impl Preset {
         };
 
         match (self.file.mode, context.mode) {
+            // A preset that is only an archive has a body for a whole batch.
             (PresetMode::Archive, _) => {
                 let body = Template::archive(source, globals, self.is_text()).map_err(in_body)?;
                 Ok(BuiltReceiver::Archive(Arc::new(Webhook {
@@ -339,6 +342,8 @@ impl Preset {
                     body,
                 })))
             }
+            // A preset that can also notify has a body for one alert, so it sends each alert in a
+            // request of its own.
             (PresetMode::Both, Mode::Archive) => {
                 let body = Some(Template::archive_one(source, globals).map_err(in_body)?);
                 Ok(BatchReceiver::build(
@@ -489,6 +494,8 @@ impl Kind for Preset {
         }
     }
 
+    /// Builds a receiver from its section of the configuration, and reports errors to `document`. A
+    /// mapping is a set of named templates, such as `labels` or `annotations`.
     fn build(
         &self,
         document: &mut Document,
@@ -523,7 +530,8 @@ impl Kind for Preset {
             mappings,
         };
 
-        // Configured labels are useless with a configured body that does not print them.
+        // A body prints a mapping with the filter of the same name. If a configured body works
+        // without that filter, the configured mapping would have no effect.
         for name in overridden {
             if given
                 .get("body")
@@ -544,7 +552,7 @@ impl Kind for Preset {
     }
 
     fn schema(&self, generator: &mut SchemaGenerator) -> Schema {
-        // All presets refer to one definition of the shared options.
+        // All presets refer to one definition of the shared options. This call adds it to `$defs`.
         generator.subschema_for::<HttpOptions>();
         let mut shared = HttpOptions::json_schema(generator);
         let shared = properties(&mut shared).keys();

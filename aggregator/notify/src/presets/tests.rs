@@ -223,6 +223,8 @@ async fn values_of_an_alert_never_become_markup() {
             crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
                 .await
                 .unwrap();
+
+            // These are the strings of the request that contain `EVIL`, each with its JSON pointer.
             let texts = hostile_texts(
                 &serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap(),
                 "",
@@ -230,16 +232,18 @@ async fn values_of_an_alert_never_become_markup() {
             let is_markdown = preset.file.markup == Markup::Markdown;
 
             // In Markdown, the reader must see the hostile output exactly as it was written.
+            let shows_output = |text: &str| {
+                let (shown, _) = parse_markdown(text);
+                shown.ends_with(HOSTILE)
+            };
             assert!(
-                !is_markdown
-                    || texts
-                        .iter()
-                        .any(|(_, text)| parse_markdown(text).0.ends_with(HOSTILE)),
+                !is_markdown || texts.iter().any(|(_, text)| shows_output(text)),
                 "{texts:?}"
             );
             let has_markup = |text: &str| {
                 if is_markdown {
-                    !parse_markdown(text).1.is_empty()
+                    let (_, markup) = parse_markdown(text);
+                    !markup.is_empty()
                 } else {
                     text.contains("<b>") || text.contains("<!")
                 }
@@ -338,11 +342,15 @@ fn answer(
                 authorization == "Bearer slack-token" && has_only(&[&keys, extra_keys].concat()),
             )?;
             let thread = text("/thread_ts");
+
+            // The third block of a message has its status, such as "Resolved by ada".
             let title_and_status = format!(
                 "{} [{}]",
                 text("/text").lines().next().unwrap(),
                 text("/blocks/2/text/text")
             );
+
+            // Slack identifies a message by a timestamp, `ts`. The fake invents `0.5`, `1.5`, etc.
             let id = if path.ends_with("update") {
                 text("/ts")
             } else {
@@ -367,7 +375,8 @@ fn answer(
         "/botmy-token/sendMessage" | "/botmy-token/editMessageText" => {
             let is_edit = path.ends_with("Text");
             let id = if is_edit {
-                body["message_id"].as_u64().unwrap_or(99)
+                let unknown_id = 99;
+                body["message_id"].as_u64().unwrap_or(unknown_id)
             } else {
                 stored.len() as u64
             };
@@ -402,7 +411,8 @@ fn answer(
         }
         // Opsgenie: a new alert.
         "/v2/alerts" => {
-            check(authorization == "GenieKey opsgenie-key" && text("/message").len() <= 130)?;
+            let is_short_enough = text("/message").len() <= 130;
+            check(authorization == "GenieKey opsgenie-key" && is_short_enough)?;
             stored.insert(text("/alias"), "open".to_owned());
         }
         // Alertmanager: the labels identify an alert, and an end in the past resolves it.
@@ -456,7 +466,8 @@ async fn finding_is_one_message_or_incident() {
         let (_secrets, receivers) = from_example(preset, &url, &[]);
         let notifier = receivers.get("test").unwrap();
 
-        // One finding goes through all events. `reference` is the service's ID of its message.
+        // One finding has two alerts, and is then open, acknowledged and resolved. `reference` is
+        // the service's ID of its message.
         let mut reference = None;
         writeln!(text, "{name}").unwrap();
         for event in [NotificationEvent::Alert].into_iter().chain(events()) {
@@ -472,6 +483,8 @@ async fn finding_is_one_message_or_incident() {
             reference = crate::Notifier::deliver(notifier, &notification)
                 .await
                 .unwrap();
+
+            // `sends` must predict whether a notification causes a request.
             assert_eq!(
                 crate::Notifier::sends(notifier, &notification),
                 was_sent.swap(false, Ordering::SeqCst),
@@ -487,7 +500,8 @@ async fn finding_is_one_message_or_incident() {
             .unwrap();
         }
 
-        // The finding recurs after it was resolved. Only Telegram gives it a new reference.
+        // The finding recurs after it was resolved. Only Telegram gives it a new reference, because
+        // it sends a new message and has no threads. Slack replies in the old thread.
         let notification = Notification {
             thread: reference.clone(),
             ..examples::finding()
@@ -498,6 +512,7 @@ async fn finding_is_one_message_or_incident() {
         assert_eq!(next == reference, name != "telegram", "{name}");
         let messages = stored.lock().unwrap().len();
         writeln!(text, "  again: {messages} in total").unwrap();
+
         // If the message was deleted, both an update (`reference`) and a reply (`thread`) fall back
         // to a new message.
         for (thread, reference) in [(None, reference.clone()), (reference, None)] {
@@ -765,9 +780,9 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
 #[tokio::test]
 async fn influxdb_stores_each_alert_once_with_server() {
     let directory = tempfile::tempdir().unwrap();
-    let (path, port, other_port) = (directory.path().display(), free_port(), free_port());
+    let (path, port, rpc_port) = (directory.path().display(), free_port(), free_port());
     let config = format!(
-        "reporting-disabled = true\nbind-address = '127.0.0.1:{other_port}'\n[meta]\ndir = '{path}/meta'\n[data]\n\
+        "reporting-disabled = true\nbind-address = '127.0.0.1:{rpc_port}'\n[meta]\ndir = '{path}/meta'\n[data]\n\
          dir = '{path}/data'\nwal-dir = '{path}/wal'\n[http]\nbind-address = '127.0.0.1:{port}'\nlog-enabled = false\n"
     );
     fs::write(directory.path().join("influxdb.conf"), config).unwrap();
@@ -1321,6 +1336,8 @@ async fn webhook_has_the_body_of_alertmanager_with_server() {
         (&group["groupLabels"], &group["truncatedAlerts"]),
         (&json!({"hostname": "web-1"}), &json!(7))
     );
+
+    // The group has no alert for its second finding, so that one gets a substitute text.
     assert_eq!(
         group["alerts"][1]["annotations"]["description"],
         "Read sensitive file on web-2"

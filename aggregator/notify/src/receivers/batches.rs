@@ -195,6 +195,7 @@ impl<S: Service> BatchReceiver<S> {
 
         let mut retry_reason = None;
         for request in requests::<S>(&items, self.service.items_max()) {
+            // The service reports only the items that it has not accepted, each by its index.
             let mut errors = self.service.send(request).await?;
             for (index, item) in request.iter().enumerate() {
                 let position = errors.iter().position(|error| error.index == index);
@@ -218,7 +219,11 @@ impl<S: Service> BatchReceiver<S> {
         }
 
         match retry_reason {
-            Some(reason) => Err(DeliveryError::retryable(false, anyhow::Error::msg(reason))),
+            Some(reason) => {
+                let may_have_arrived = false;
+                let error = anyhow::Error::msg(reason);
+                Err(DeliveryError::retryable(may_have_arrived, error))
+            }
             None => Ok(rejected),
         }
     }

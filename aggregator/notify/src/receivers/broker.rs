@@ -101,6 +101,7 @@ impl BrokerOptions {
         let login = match (username, password_file) {
             (None, None) => None,
             (Some(username), Some(path)) => {
+                // This only checks the file. The password is read again for each connection.
                 read_secret(&path).map_err(|reason| OptionError {
                     key: "password_file",
                     reason,
@@ -252,16 +253,21 @@ impl<B: Broker> BrokerArchive<B> {
             .take();
         let mut connection = match kept.filter(|(_, used_at)| used_at.elapsed() < IDLE_MAX) {
             Some((connection, _)) => connection,
-            None => self
-                .connect()
-                .await
-                .map_err(|error| DeliveryError::retryable(false, error))?,
+            None => {
+                let may_have_arrived = false;
+                self.connect()
+                    .await
+                    .map_err(|error| DeliveryError::retryable(may_have_arrived, error))?
+            }
         };
 
         let published = self.broker.publish(&mut connection, messages).await;
         let published =
             published.with_context(|| format!("failed to publish to {}", self.broker.brokers()));
-        rejected.extend(published.map_err(|error| DeliveryError::retryable(true, error))?);
+        let may_have_arrived = true;
+        let rejected_by_broker =
+            published.map_err(|error| DeliveryError::retryable(may_have_arrived, error))?;
+        rejected.extend(rejected_by_broker);
 
         *self
             .connection

@@ -263,6 +263,8 @@ impl Receiver for InstrumentedNotifier {
 }
 
 impl Notifier for InstrumentedNotifier {
+    /// Delivers through the wrapped notifier, and records the result in the statistics. If there is
+    /// nothing to send, the reference to the earlier message stays as it is.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,
@@ -273,6 +275,8 @@ impl Notifier for InstrumentedNotifier {
             }
 
             let started = Instant::now();
+
+            // Without the key that signs them, a message gets no links to acknowledge or silence.
             let without_links = (!self.action_links).then(|| Notification {
                 link_key: None,
                 ..notification.clone()

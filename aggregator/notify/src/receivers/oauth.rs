@@ -158,7 +158,8 @@ impl OAuthTokenSource {
 
         response.map_err(|error| match error {
             RequestTokenError::Request(error) => anyhow!(error),
-            // The details are left out, because they could quote a token.
+            // The response contains no access token. The details are left out, because they could
+            // quote a token.
             RequestTokenError::Parse(..)
             | RequestTokenError::ServerResponse(_)
             | RequestTokenError::Other(_) => {

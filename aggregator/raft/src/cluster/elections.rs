@@ -92,15 +92,24 @@ impl Cluster {
     /// Probes the other voters during the second half of the lease, in which no follower would vote
     /// anyway. Depending on their responses, it postpones the election, starts it as soon as the
     /// lease ends, or leaves it to the timer of openraft.
+    ///
+    /// The lease is the time after a message of the leader in which a follower rejects candidates.
+    /// `before` has the metrics of this node at the call, after at least half of the lease.
     async fn schedule_election(&self, before: &RaftMetrics) {
         let raft = &self.inner.raft;
         let lease = self.inner.quorum_contact_max;
+
+        // The last message of a leader reaches the followers at slightly different times.
         let margin = lease / MARGIN_PARTS;
         let lease_end = tokio::time::sleep(lease / 2 + margin);
 
-        let survey = self.survey(before, lease / 2).await;
+        let probe_timeout = lease / 2;
+        let survey = self.survey(before, probe_timeout).await;
+
+        // A voter still follows a leader if it has had contact more recently than this node.
         let election = survey.election(lease / 2 - margin);
-        raft.runtime_config().elect(election != Election::Postponed);
+        let is_timer_enabled = election != Election::Postponed;
+        raft.runtime_config().elect(is_timer_enabled);
         lease_end.await;
 
         // A message of the leader or a new vote may have arrived in the meantime.

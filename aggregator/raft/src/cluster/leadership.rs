@@ -60,8 +60,8 @@ impl LeadershipWatcher {
             raft: self.raft.clone(),
             log,
             triggers,
-            snapshot_bytes: 0,
-            asked_at: None,
+            appended_at_request: 0,
+            requested_index: None,
         };
         tokio::spawn(scheduler.run(self.stop.clone()));
         tokio::spawn(self.run(leadership));
@@ -207,10 +207,10 @@ struct SnapshotScheduler {
     log: LogStore,
     triggers: SnapshotTriggers,
     /// Bytes appended to the log at the time of the last snapshot request.
-    snapshot_bytes: u64,
+    appended_at_request: u64,
     /// Applied index at the time of the last snapshot request; `None` once that snapshot is
     /// complete.
-    asked_at: Option<u64>,
+    requested_index: Option<u64>,
 }
 
 impl SnapshotScheduler {
@@ -238,8 +238,8 @@ impl SnapshotScheduler {
         let snapshot = metrics.snapshot.map_or(0, |id| id.index);
 
         // Once the requested snapshot is complete, the log before it is purged in small steps.
-        if self.asked_at.is_some_and(|asked_at| snapshot >= asked_at) {
-            self.asked_at = None;
+        if self.requested_index.is_some_and(|index| snapshot >= index) {
+            self.requested_index = None;
             for point in self.log.purge_points(self.triggers.bytes_kept, snapshot) {
                 self.raft.trigger().purge_log(point).await?;
                 tokio::time::sleep(PURGE_PAUSE).await;
@@ -248,11 +248,11 @@ impl SnapshotScheduler {
 
         let appended = self.log.appended_bytes();
         let due = applied.saturating_sub(snapshot) >= self.triggers.entries
-            || appended - self.snapshot_bytes >= self.triggers.bytes;
+            || appended - self.appended_at_request >= self.triggers.bytes;
         // Two requests at the same log index would build the same snapshot twice.
-        if due && self.asked_at.is_none() && applied > snapshot {
-            self.asked_at = Some(applied);
-            self.snapshot_bytes = appended;
+        if due && self.requested_index.is_none() && applied > snapshot {
+            self.requested_index = Some(applied);
+            self.appended_at_request = appended;
             self.raft.trigger().snapshot().await?;
         }
         Ok(())

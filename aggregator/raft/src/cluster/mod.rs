@@ -96,6 +96,8 @@ pub(crate) struct Inner {
 impl Cluster {
     /// Creates the handle for a running Raft instance and starts to watch it. Background tasks
     /// report failures through the returned sender.
+    ///
+    /// `is_known` becomes true once this node has verified its membership with the other members.
     pub fn new(
         config: &ClusterConfig,
         credentials: &Credentials,
@@ -251,6 +253,7 @@ impl Cluster {
         self.read(|state| {
             let cluster = state.cluster_id();
             // The state of a quarantined node may be wrong, so it must not exclude other nodes.
+            // `Stranger` is a status that does not make the requester stop.
             if self.quarantine_reason().is_some() {
                 return (cluster, MembershipStatus::Stranger);
             }
@@ -388,6 +391,7 @@ impl Cluster {
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_)))) => {
                 Err(ProposeError::Unknown)
             }
+            // After a fatal error or the timeout, the command may still have been committed.
             Ok(Err(RaftError::Fatal(_))) | Err(_) => Err(ProposeError::Unknown),
         };
 
@@ -436,6 +440,9 @@ impl Cluster {
 
     /// Submits a user action, through the leader if that is another node. Waits for a short time
     /// until this node has applied the change too.
+    ///
+    /// The outer error means that the action could not be committed, or that this is unknown. The
+    /// inner error means that the state has rejected it.
     pub async fn apply_user_action(
         &self,
         author: Author,
@@ -445,6 +452,7 @@ impl Cluster {
             Err(ProposeError::NotLeader {
                 leader: Some(leader),
             }) => leader,
+            // No other leader is known. If this node cannot lead either, the call says why.
             Ok(_) | Err(_) => {
                 return self
                     .apply_user_action_as_leader(author, action)
@@ -459,6 +467,7 @@ impl Cluster {
             .user_action(leader, &(author, action), PROPOSE_TIMEOUT)
             .await?;
 
+        // The text "order" only names this wait in the messages of openraft.
         let waiting = self.inner.raft.wait(Some(CATCH_UP_TIMEOUT));
         if let Err(error) = waiting
             .applied_index_at_least(Some(log_index), "order")

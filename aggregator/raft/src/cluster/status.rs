@@ -98,6 +98,8 @@ pub struct MemberStatus {
 }
 
 impl ClusterStatus {
+    /// Combines the metrics of openraft with the cluster ID and the joining members from the
+    /// replicated state.
     pub(crate) fn new(metrics: &RaftMetrics, state: &State) -> Self {
         let membership = metrics.membership_config.membership();
         let voters: Vec<_> = membership.voter_ids().collect();

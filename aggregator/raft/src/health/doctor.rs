@@ -45,6 +45,7 @@ pub struct HealthReport {
 impl Cluster {
     /// Probes all members and checks the health of the cluster.
     pub async fn check_health(&self) -> HealthReport {
+        // The report says by which node it was made.
         let by = self.node();
         let status = self.status();
 
@@ -60,6 +61,7 @@ impl Cluster {
             .is_empty()
             .then(|| self.why_not_formed(&nodes));
 
+        // This node is in the report too, as if it had responded to its own probe at once.
         let own = self.peer_info(&PeerInfoRequest {
             node: by,
             ..self.inner.peers.peer_info_request()
@@ -204,6 +206,7 @@ fn quorum_warnings(nodes: &BTreeMap<NodeId, PeerStatus>, status: &ClusterStatus)
                 .to_owned(),
         );
     } else if answering == needed && voters.len() > 2 {
+        // One voter never tolerates a failure, and two voters get the warning below.
         found.push(
             "no failure is tolerated: if one more voter fails, the cluster loses its quorum"
                 .to_owned(),
@@ -345,7 +348,7 @@ mod tests {
     use super::*;
     use crate::{Member, Role};
 
-    fn well(node: NodeId) -> (NodeId, PeerStatus) {
+    fn healthy(node: NodeId) -> (NodeId, PeerStatus) {
         let text = format!(
             r#"{{"node": {node}, "name": "n", "disk": "{}", "version": "1", "certificate_ends_at": {}}}"#,
             uuid::Uuid::nil(),
@@ -404,7 +407,7 @@ mod tests {
 
     #[test]
     fn warning_names_the_member_that_needs_attention() {
-        let nodes: BTreeMap<_, _> = [1, 2, 3].map(well).into();
+        let nodes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
 
         // Both other clocks seem 7.2 s ahead, so the clock of node 1 itself is blamed.
         let mut own_clock_is_wrong = nodes.clone();
@@ -477,7 +480,7 @@ mod tests {
 
     #[test]
     fn what_is_well_is_not_mentioned_and_what_is_not_is() {
-        let mut nodes: BTreeMap<_, _> = [1, 2, 3].map(well).into();
+        let mut nodes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
         check(&nodes, &[]);
 
         // The clock of node 2 is wrong.

@@ -33,6 +33,9 @@ impl Cluster {
         let node = self.node();
         let previous_claim = self.exporter_claim();
         let now = wall_clock();
+
+        // The claim is made or renewed first, so that other members see it in their probes. It is
+        // withdrawn below if this member must not export.
         let since = previous_claim.as_ref().map_or(now, |claim| claim.since);
         *self.claim() = Some(ExporterClaim {
             target: target.to_owned(),

@@ -38,7 +38,7 @@ impl PeerMonitor {
             let objection = round
                 .iter()
                 .find_map(|(node, peer_status)| self.objection(*node, peer_status));
-            self.compare(&round);
+            self.compare_states(&round);
             *self
                 .peer_statuses
                 .lock()
@@ -58,7 +58,7 @@ impl PeerMonitor {
     }
 
     /// Quarantines this node if a majority of the voters agrees on another state.
-    fn compare(&self, round: &BTreeMap<NodeId, PeerStatus>) {
+    fn compare_states(&self, responses: &BTreeMap<NodeId, PeerStatus>) {
         let local_node = &self.peers.local_node;
         let own = PeerInfo {
             node: local_node.node,
@@ -67,7 +67,7 @@ impl PeerMonitor {
             checksums: local_node.state.divergence.checksums(),
             ..PeerInfo::default()
         };
-        let Some(difference) = difference(&own, round) else {
+        let Some(difference) = difference(&own, responses) else {
             return;
         };
 

@@ -58,13 +58,16 @@ fn named(nodes: &BTreeSet<NodeId>) -> String {
     )
 }
 
-/// Returns the last log index at which members that are not quarantined have different states.
+/// Returns the last log index at which members that are not quarantined have different states, with
+/// the groups of members that agree there, the largest first.
 pub(crate) fn difference(
     own: &PeerInfo,
     nodes: &BTreeMap<NodeId, PeerStatus>,
 ) -> Option<Difference> {
     let comparable =
         |peer_info: &&PeerInfo| peer_info.quarantine.is_none() && peer_info.cluster == own.cluster;
+
+    // A response is ignored if another node than the expected one has sent it.
     let others = nodes.iter().filter_map(|(node, peer_status)| {
         peer_status
             .response

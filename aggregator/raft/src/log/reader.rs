@@ -65,6 +65,9 @@ impl LogReader {
                 (None, Part::InFile(indexes)) => indexes.end() + 1,
                 (None, Part::InMemory { .. }) => break,
             };
+
+            // The limit applies to each part separately, so a limited read must not add a second
+            // part.
             if bytes_max != usize::MAX && !entries.is_empty() {
                 break;
             }

@@ -256,6 +256,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.committed)
     }
 
+    /// Adds entries to the part of the log that is in memory (the tail), and queues them for the
+    /// writer thread. That thread reports through `flushed` when the entries are on disk.
     async fn append<I>(
         &mut self,
         entries: I,
@@ -266,11 +268,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let mut encoded = Vec::new();
-        let mut format = 0;
+        let mut newest_format = 0;
         for entry in entries {
             let format_of_entry = entry_format(&entry)
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
-            format = format.max(format_of_entry);
+            newest_format = newest_format.max(format_of_entry);
 
             let bytes = encode_entry(&entry)
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
@@ -281,7 +283,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
         self.send(Job::Append {
             entries: encoded,
-            format,
+            format: newest_format,
             flushed,
         })
         .map_err(|error| StorageIOError::write_logs(&error))?;

@@ -200,7 +200,8 @@ impl Tables {
     }
 
     /// Records the owner of a new log. For an existing log, verifies that it belongs to `node` and
-    /// that this release can read it.
+    /// that this release can read it. If `node` is `None`, the log may belong to any node, and a
+    /// new log gets only its disk ID.
     fn claim(&self, path: &Path, node: Option<NodeId>) -> Result<LogOwner, LogError> {
         let transaction = self.begin()?;
         let owner = {

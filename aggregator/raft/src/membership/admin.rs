@@ -200,8 +200,10 @@ impl Cluster {
             disk,
             ..Member::at(&*joining_member.raft, &*joining_member.ingest)
         };
-        let added = self.inner.raft.add_learner(node, member, false).await;
-        written(added.map(drop))?;
+        let waits_for_catch_up = false;
+        let raft = &self.inner.raft;
+        let added = raft.add_learner(node, member, waits_for_catch_up).await;
+        operation_result(added.map(drop))?;
         info!(node, "learner joined");
         Ok(admitted)
     }
@@ -261,6 +263,8 @@ impl Cluster {
         let mut after = before.clone();
         after.remove(&old);
         after.insert(new);
+
+        // `change_voters` fills in the voters before and after, for the audit log.
         let change = Change::new("replace member", self.label(old), "", "");
         let voters = self
             .change_voters(by, change, &before, after, force)
@@ -285,13 +289,15 @@ impl Cluster {
         }
 
         let before = self.voters();
+
+        // A member that is not a voter is a learner, whose removal cannot affect the quorum.
         if !before.contains(&node) {
             if !self.status().members.iter().any(|known| known.node == node) {
                 return Err(unknown_node(node));
             }
             let change = Change::new("remove member", self.label(node), "learner", "");
             let removal = ChangeMembers::RemoveNodes([node].into());
-            written(self.change_members(removal).await)?;
+            operation_result(self.change_members(removal).await)?;
             self.record(by, change).await;
             return Ok(outcome(format!("removed learner {node}")));
         }
@@ -311,6 +317,8 @@ impl Cluster {
 
         let mut after = before.clone();
         after.remove(&node);
+
+        // `change_voters` fills in the voters before and after, for the audit log.
         let change = Change::new("remove member", self.label(node), "", "");
         let voters = self
             .change_voters(by, change, &before, after, force)
@@ -415,7 +423,7 @@ impl Cluster {
             return Err(OperationError::rejected(reason, hint));
         }
 
-        let strength = quorum::strength(after.len());
+        let tolerated_failures = quorum::strength(after.len());
         let forced = if objection.is_some() {
             ", forced without a quorum"
         } else {
@@ -426,12 +434,12 @@ impl Cluster {
             after: format!("voters {after:?}{forced}").into(),
             ..change
         };
-        written(
+        operation_result(
             self.change_members(ChangeMembers::ReplaceAllVoters(after))
                 .await,
         )?;
         self.record(by, change).await;
-        Ok(strength)
+        Ok(tolerated_failures)
     }
 
     /// Returns the ID and the name of a member for the audit log, which is kept after the member is
@@ -542,7 +550,7 @@ pub(crate) fn unknown_node(node: NodeId) -> OperationError {
 }
 
 /// Converts the result of a membership change in openraft to the result of an operation.
-pub(crate) fn written(result: Written) -> Result<(), OperationError> {
+pub(crate) fn operation_result(result: Written) -> Result<(), OperationError> {
     match result {
         Ok(()) => Ok(()),
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(

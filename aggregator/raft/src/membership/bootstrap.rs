@@ -52,18 +52,27 @@ impl Bootstrap {
     pub(crate) async fn run(self) {
         let own = self.peers.local_node.node;
         for round in 0_u32.. {
+            // An error means that Raft has stopped, which ends the loop too.
             if self.raft.is_initialized().await.unwrap_or(true) || self.stop.is_cancelled() {
                 return;
             }
 
+            // The founders are the nodes that `cluster.members` lists.
             let mut others = self.founders.clone();
-            let me = others.remove(&own);
+            let own_entry = others.remove(&own);
             let response = probe_peers(&self.peers, others).await;
             match decide(own, &self.founders, self.may_bootstrap, &response) {
                 Decision::Bootstrap(mut members) => {
                     let name = self.name.clone();
                     let disk = self.peers.local_node.disk;
-                    members.extend(me.map(|me| (own, Member { name, disk, ..me })));
+                    if let Some(own_entry) = own_entry {
+                        let member = Member {
+                            name,
+                            disk,
+                            ..own_entry
+                        };
+                        members.insert(own, member);
+                    }
                     return self.initialize(members).await;
                 }
                 Decision::Wait(obstacles) => {
@@ -100,7 +109,8 @@ impl Bootstrap {
     }
 }
 
-/// Decides the next step from the responses of the other nodes.
+/// Decides from the responses of the other nodes whether the node `own` creates the cluster, waits
+/// or gives up. `founders` are the nodes that `cluster.members` lists.
 pub(crate) fn decide(
     own: NodeId,
     founders: &BTreeMap<NodeId, Member>,
@@ -161,6 +171,7 @@ fn objection(
         ));
     }
 
+    // A peer that already belongs to a cluster says what that cluster knows about `own`.
     if peer_info.has_members {
         return match peer_info.membership_status {
             MembershipStatus::Member => None,
@@ -174,6 +185,7 @@ fn objection(
         };
     }
 
+    // The peer is new too, so both nodes must have the same list of founders.
     let ours: BTreeMap<NodeId, String> = founders
         .iter()
         .map(|(id, member)| (*id, member.raft.clone()))

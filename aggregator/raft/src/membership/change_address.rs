@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::cluster::status::MemberStatus;
-use crate::membership::admin::{unknown_node, written};
+use crate::membership::admin::{operation_result, unknown_node};
 use crate::protocol::operation::{OperationError, Outcome};
 use crate::protocol::types::{Member, NodeId};
 use crate::quorum;
@@ -62,7 +62,8 @@ impl Cluster {
             .map(|known| known.node)
             .collect();
         // The other members could not reach a leader that does not respond at its new address, so
-        // another voter must lead first. A single voter remains the leader.
+        // another voter must lead first. A single voter remains the leader. `step_aside` always
+        // returns an error, so that the operation is retried at the new leader.
         if node == self.node() && voters.len() > 1 && responder == Responder::NoResponse {
             self.step_aside(by, Some(node)).await?;
         }
@@ -86,7 +87,7 @@ impl Cluster {
             ..known.member.clone()
         };
         let update = ChangeMembers::SetNodes([(node, member)].into());
-        written(self.change_members(update).await)?;
+        operation_result(self.change_members(update).await)?;
         let before = format!("{}, {} for agents", known.member.raft, known.member.ingest);
         let after = format!("{raft}, {ingest} for agents");
         self.record(by, Change::new("update addresses", node, before, after))

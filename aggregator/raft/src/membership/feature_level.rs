@@ -16,6 +16,7 @@ impl Cluster {
         };
         let before = self.read(|state| state.format());
 
+        // For each member: the newest format that it supports, its node ID and its release.
         let mut versions = vec![(FORMAT, self.node(), RELEASE.to_owned())];
         let members = others(&self.inner.raft, self.node()).await;
         for (node, peer_status) in probe_peers(&self.inner.peers, members).await {
@@ -29,6 +30,8 @@ impl Cluster {
         versions.sort();
         let newest = versions.last().map_or(before, |(format, ..)| *format);
         let (format, node, version) = versions.swap_remove(0);
+
+        // Some member supports a newer format than the cluster uses, but the oldest one does not.
         let is_held_back = format <= before && newest > before;
         if is_held_back {
             return Err(rejected(format!(

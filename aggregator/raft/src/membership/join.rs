@@ -97,6 +97,7 @@ async fn ask(
                 (_, Err(error)) => Err(error),
             };
 
+            // The outer result is that of the call, and the inner one is the member's decision.
             last_error = match answer {
                 Ok(Ok(outcome)) => return Ok(outcome),
                 Ok(Err(OperationError::Rejected { reason, hint })) => {

@@ -62,6 +62,8 @@ impl Cluster {
             let message = format!("node {target} is already the leader");
             return Ok(Outcome::of_node(target, message));
         }
+
+        // A recently elected leader refuses to vote for another node, so wait until it would.
         self.outlast_own_lease().await;
 
         let before = self.node();
@@ -76,6 +78,9 @@ impl Cluster {
         self.record(by, change).await;
 
         let since = Instant::now();
+
+        // While `resigning` is set, this node rejects proposals. `transfer_to` turns heartbeats
+        // off, and they must be turned on again whatever its result is.
         self.inner.resigning.store(true, Ordering::Relaxed);
         let result = self.transfer_to(target).await;
         self.inner.raft.runtime_config().heartbeat(true);

@@ -164,7 +164,7 @@ pub fn restore(
 
     let decided = contents.state.decide_pending(pending);
     let snapshots = SnapshotFolder::open(&options.data.join(SNAPSHOTS))?;
-    let summary = begin(options, &snapshots, contents, "restore")?;
+    let summary = create_cluster(options, &snapshots, contents, "restore")?;
     Ok(RestoreSummary {
         pending: decided,
         ..summary
@@ -188,7 +188,8 @@ pub struct Losses {
 }
 
 /// Creates a new cluster of one node from its snapshot and its whole log, including entries that
-/// may not have been committed.
+/// may not have been committed. `losses` is what the operator has confirmed as lost: other members,
+/// and possibly the log of this node.
 pub async fn recover(
     options: &RestoreOptions,
     losses: &Losses,
@@ -227,8 +228,8 @@ pub async fn recover(
             ..options.clone()
         };
         let peers = Peers::new(local_node, ClientTls::new(credentials));
-        check_others(&peers, members, &losses.members).await?;
-        return begin(&options, &snapshots, machine.shared().contents(), "recover");
+        check_other_voters_are_lost(&peers, members, &losses.members).await?;
+        return create_cluster(&options, &snapshots, machine.shared().contents(), "recover");
     }
 
     // With a log, its entries are applied on top of the snapshot first.
@@ -243,7 +244,8 @@ pub async fn recover(
     let members = StorageHelper::new(&mut log, &mut machine)
         .get_membership()
         .await?;
-    check_others(&peers, members.effective().membership(), &losses.members).await?;
+    let members = members.effective().membership();
+    check_other_voters_are_lost(&peers, members, &losses.members).await?;
 
     apply_whole_log(&mut log, &mut machine).await?;
     if !sink.flush() {
@@ -257,7 +259,7 @@ pub async fn recover(
     if contents.meta.last_log_id.is_none() {
         return Err(empty());
     }
-    begin(options, &snapshots, contents, "recover")
+    create_cluster(options, &snapshots, contents, "recover")
 }
 
 /// Identifies a node whose log is lost. The log contained the node ID, so the node is looked up by
@@ -278,8 +280,8 @@ fn find_in_snapshot(
         };
     }
 
-    // An unlisted node gets an unused ID. If it took the ID of another member, `check_others` would
-    // skip that member.
+    // An unlisted node gets an unused ID. If it took the ID of another member,
+    // `check_other_voters_are_lost` would skip that member.
     let unused = members.nodes().map(|(node, _)| node + 1).max();
     LocalNode {
         node: unused.unwrap_or(options.node),
@@ -309,7 +311,7 @@ async fn apply_whole_log(
 }
 
 /// Returns an error if the old cluster has a quorum, or if a voter is not confirmed as lost.
-async fn check_others(
+async fn check_other_voters_are_lost(
     peers: &Peers,
     membership: &openraft::Membership<NodeId, Member>,
     confirmed_lost: &BTreeSet<NodeId>,
@@ -354,7 +356,7 @@ fn is_in_same_cluster(status: &PeerStatus) -> bool {
     clippy::result_large_err,
     reason = "it is made once, and the process ends with it"
 )]
-fn begin(
+fn create_cluster(
     options: &RestoreOptions,
     snapshots: &SnapshotFolder,
     mut contents: Contents,
@@ -382,8 +384,8 @@ fn begin(
         disk,
         ..member.clone()
     };
-    let membership =
-        openraft::Membership::new(vec![[*node].into()], BTreeMap::from([(*node, member)]));
+    let voters = BTreeSet::from([*node]);
+    let membership = openraft::Membership::new(vec![voters], BTreeMap::from([(*node, member)]));
     contents.meta.last_membership = Membership::new(last, membership);
     snapshots.store(&contents)?;
 
@@ -395,6 +397,6 @@ fn begin(
         cluster: new_cluster.cluster,
         last_log_index: last.map(|last| last.index),
         pending: contents.state.outbox_len(),
-        latest: crate::state_machine::latest(&contents.state, last),
+        latest: crate::state_machine::cursor_after(&contents.state, last),
     })
 }

@@ -157,7 +157,9 @@ impl StateMachine {
                 None,
             ),
         };
-        sink.skip_to(latest(&applied.state, applied.last));
+
+        // The history (the sink) will not receive the alerts that the snapshot already covers.
+        sink.skip_to(cursor_after(&applied.state, applied.last));
 
         let shared = SharedState {
             applied: Arc::new(RwLock::new(applied)),
@@ -172,6 +174,7 @@ impl StateMachine {
             shared,
             snapshots,
             current,
+            // No checksums are computed until `with_checksums` sets an interval.
             checksum_interval: Duration::MAX,
         })
     }
@@ -252,7 +255,7 @@ impl Applied {
 
 /// Returns the archive cursor that lies after all alerts up to the log entry `last`, and before all
 /// later alerts.
-pub(crate) fn latest(state: &State, last: Option<LogId>) -> ArchiveCursor {
+pub(crate) fn cursor_after(state: &State, last: Option<LogId>) -> ArchiveCursor {
     let Some(last) = last else {
         return ArchiveCursor::default();
     };
@@ -280,6 +283,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut replies = Vec::new();
         let mut has_pending = false;
         for entry in entries {
+            // The sink is the history. Applying waits for it, so that it loses no alerts.
             while self.shared.sink.is_full() {
                 tokio::time::sleep(SINK_POLL_INTERVAL).await;
             }
@@ -293,6 +297,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             replies.push(output.reply);
         }
 
+        // Wake the tasks that watch the configuration, the revocations and pending notifications.
         self.shared.update_versions();
         if has_pending {
             self.shared
@@ -319,6 +324,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(Box::new(file))
     }
 
+    /// Stores a snapshot from the leader, and replaces the whole state with its contents.
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
@@ -336,13 +342,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             StorageIOError::write_snapshot(Some(meta.signature()), described(&error))
         })?;
 
+        // The history (the sink) will not receive the alerts that the snapshot covers.
         let applied = Applied::from(meta, contents.state);
         self.shared
             .sink
-            .skip_to(latest(&applied.state, applied.last));
+            .skip_to(cursor_after(&applied.state, applied.last));
         *self.shared.write() = applied;
         replace_if_newer(&self.current, meta, &file);
 
+        // Wake the tasks that watch the configuration, the revocations and pending notifications.
         self.shared.update_versions();
         self.shared
             .notifications_pending

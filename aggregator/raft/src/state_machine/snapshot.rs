@@ -153,8 +153,8 @@ impl SnapshotFolder {
         fs::rename(&temporary, &target).map_err(failed("rename", &temporary))?;
         self.sync()?;
 
-        // A newer snapshot may have been received from a peer while this one was built; it must be
-        // kept.
+        // Only snapshots with a lower log index are removed, because a newer one may have been
+        // received from a peer while this one was built.
         let index = index_of(&target);
         for path in self.files_with(EXTENSION)? {
             if index_of(&path) < index {

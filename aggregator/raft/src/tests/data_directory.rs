@@ -141,6 +141,8 @@ async fn start(data: &Path) -> Option<String> {
 async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
     // A damage changes the files in `data`. `early` is an old backup of the same node, and `other`
     // has the files of another node. The helpers select files by a prefix of their path.
+    // The marker `log.mark` counts the writes to the log, to detect an older copy of it. A missing
+    // marker proves nothing, and a node without any files starts as a new one.
     type Damage = fn(data: &Path, early: &Path, other: &Path);
 
     // Each row ends with a part of the expected error. The empty text means that the node starts.
@@ -248,7 +250,8 @@ async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
         // Start twice: a failed start must not change the files so that the next start accepts
         // them.
         for _ in 0..2 {
-            match start(data.path()).await {
+            let start_error = start(data.path()).await;
+            match start_error {
                 None => assert_eq!(expected, starts, "{what}"),
                 Some(error) => {
                     assert!(

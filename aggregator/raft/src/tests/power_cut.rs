@@ -46,9 +46,9 @@ enum Act {
 #[derive(Debug, Default)]
 struct History {
     entries: Vec<Entry>,
-    next: u64,
+    next_index: u64,
     term: u64,
-    now: Contents,
+    contents: Contents,
     /// Contents after each operation, starting with the empty log.
     versions: Vec<Contents>,
 }
@@ -62,19 +62,19 @@ impl History {
                 let kept = random.random_range(1..self.entries.len());
                 let first = self.entries[kept].log_id;
                 self.entries.truncate(kept);
-                self.next = first.index;
+                self.next_index = first.index;
                 Act::Truncate(first)
             }
             1 if self.entries.len() > 1 => {
                 let through = self.entries[random.random_range(0..self.entries.len() - 1)].log_id;
                 self.entries.retain(|entry| entry.log_id > through);
-                self.now.purged = Some(through);
+                self.contents.purged = Some(through);
                 Act::Purge(through)
             }
             2 | 3 => {
                 self.term += 1;
                 let vote = Vote::new(self.term, random.random_range(1..4));
-                self.now.vote = Some(vote);
+                self.contents.vote = Some(vote);
                 Act::Vote(vote)
             }
             _ => {
@@ -85,8 +85,8 @@ impl History {
                 Act::Append(entries)
             }
         };
-        self.now.entries = self.entries.iter().map(encoded).collect();
-        self.versions.push(self.now.clone());
+        self.contents.entries = self.entries.iter().map(encoded).collect();
+        self.versions.push(self.contents.clone());
         act
     }
 
@@ -109,12 +109,12 @@ impl History {
             batches,
         };
         let entry = Entry {
-            log_id: log_id(self.term, 1, self.next),
+            log_id: log_id(self.term, 1, self.next_index),
             payload: openraft::EntryPayload::Normal(
                 Encoded::new(FORMAT, &Command::Admit(admission)).unwrap(),
             ),
         };
-        self.next += 1;
+        self.next_index += 1;
         entry
     }
 }
@@ -149,8 +149,10 @@ async fn check(seed: u64) -> bool {
     let disk = Disk::default();
     let log = LogStore::open_on(disk.clone(), 1).unwrap();
     disk.fail_after(random.random_range(0..OPERATIONS_MAX));
+
+    // `history.versions[n]` is what the log must contain after the first `n` operations.
     let mut history = History {
-        next: 1,
+        next_index: 1,
         term: 1,
         ..History::default()
     };
@@ -161,11 +163,11 @@ async fn check(seed: u64) -> bool {
         let acts: Vec<_> = (0..random.random_range(1..4))
             .map(|_| history.next_act(random))
             .collect();
-        let done =
+        let succeeded =
             futures::future::join_all(acts.into_iter().map(|act| carry_out(log.clone(), act)))
                 .await;
-        acknowledged += done.iter().take_while(|done| **done).count();
-        if done.contains(&false) {
+        acknowledged += succeeded.iter().take_while(|is_ok| **is_ok).count();
+        if succeeded.contains(&false) {
             break;
         }
     }

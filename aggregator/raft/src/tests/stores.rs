@@ -179,6 +179,9 @@ async fn log_is_purged_by_bytes_but_not_past_the_snapshot() {
 async fn state_is_the_same_after_a_restart_from_its_snapshot() {
     let folder = tempfile::tempdir().unwrap();
     let mut machine = open_machine(folder.path());
+
+    // A tick sets the clock of the state to `at`. The arguments of `log_id` and the first three of
+    // `membership_ent` are term, node and index.
     let tick = |index, at| Entry {
         log_id: log_id(1, 1, index),
         payload: openraft::EntryPayload::Normal(

@@ -95,14 +95,14 @@ impl Connection {
         let answer = tokio::time::timeout(option.hard_ttl(), self.send(call, body)).await;
         match answer {
             Ok(Ok(body)) => {
-                self.note(None);
+                self.log_reachability(None);
                 let result: Result<T, RaftError> =
                     decode(&body).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
                 result.map_err(|error| {
                     RemoteError::new_with_node(self.target, self.member.clone(), error).into()
                 })
             }
-            Ok(Err(error)) => Err(self.lost(error)),
+            Ok(Err(error)) => Err(self.record_failed_call(error)),
             Err(_) => Err(RPCError::Timeout(openraft::error::Timeout {
                 action: match call {
                     Call::AppendEntries => RPCTypes::AppendEntries,
@@ -132,14 +132,14 @@ impl Connection {
 
     /// Records a failed call. The returned error makes openraft pause before it contacts the peer
     /// again.
-    fn lost(&mut self, error: WireError) -> RpcError {
-        self.note(Some(&error));
+    fn record_failed_call(&mut self, error: WireError) -> RpcError {
+        self.log_reachability(Some(&error));
         RPCError::Unreachable(Unreachable::new(&error))
     }
 
     /// Logs when a peer becomes unreachable or reachable. Repeated failures are logged at debug
     /// level only.
-    fn note(&mut self, error: Option<&WireError>) {
+    fn log_reachability(&mut self, error: Option<&WireError>) {
         let peer = self.target;
         let address = &self.member.raft;
         let was_reachable = std::mem::replace(&mut self.is_reachable, error.is_none());

@@ -159,6 +159,7 @@ impl Peers {
             {
                 Err(OperationError::unreachable(error))
             }
+            // After any other error, the leader may have applied the operation.
             Err(_) => Err(OperationError::Unknown),
         }
     }

@@ -438,6 +438,9 @@ impl Accounts {
         change: AccountChange,
         now: UnixMillis,
     ) -> Result<Option<Change>, UserActionError> {
+        // The arguments of `Change::new` are the action, its object, and the object before and
+        // after. `proved` is the password or link that the user has presented, which may have been
+        // replaced before this change was committed.
         let change = match change {
             AccountChange::AddFirstUser { user, login } => {
                 if self.0.values().any(|known| known.can_log_in(now)) {
@@ -447,6 +450,8 @@ impl Accounts {
                     role: ClientRole::Admin,
                     scope: Text::default(),
                 };
+
+                // The user may already exist, with a link for the first login that has expired.
                 self.0.remove(&user);
                 self.add(user, User::new(access, login, now))?
             }
@@ -580,6 +585,7 @@ impl Accounts {
         session: SecretHash,
         now: UnixMillis,
     ) -> Result<&User, UserActionError> {
+        // A person has only one account. Two first logins at once may have chosen different names.
         let has_other_account = self
             .0
             .iter()
@@ -594,6 +600,8 @@ impl Accounts {
         }
 
         let known = self.find(user)?;
+
+        // The name may belong to another person, whose account the provider must not take over.
         if !known.is(identity) || known.is_disabled {
             return Err(UserActionError::Outdated);
         }
@@ -622,7 +630,7 @@ mod tests {
         LoginMethod::Password(PasswordHash(text.into()))
     }
 
-    /// A user with a session and a token.
+    /// The user `ada` with the session `SECRET`, and with an API token whose hash is `[2; 32]`.
     fn accounts() -> Accounts {
         let mut accounts = Accounts::default();
         let user = Text::from("ada");
@@ -668,7 +676,8 @@ mod tests {
         let user = Text::from("ada");
         let access = Access::default();
 
-        // Each of these changes ends the session `SECRET`, but leaves the API token valid.
+        // `accounts()` gives the user the session `SECRET` and an API token with this hash. Each of
+        // these changes ends the session, but leaves the token valid.
         let token = [2; 32];
         for change in [
             AccountChange::UpdateUser {
@@ -771,7 +780,7 @@ mod tests {
         let mut accounts = accounts();
 
         // Gives the user this role and scope, and returns the rights that the user's token has
-        // then, or `None` if the token was revoked.
+        // then, or `None` if the token was revoked. `accounts()` creates the token with this hash.
         let token = [2; 32];
         let mut set = |role, scope: &str| {
             let access = Access {

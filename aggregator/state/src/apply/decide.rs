@@ -47,11 +47,12 @@ impl State {
             .take()
             .and_then(|labels| self.add_to_record(id, &alert, labels, suppressed.as_ref()));
 
+        // `seen` is the number of alerts of the finding in its deduplication window so far.
         let (outcome, seen) = match suppressed {
             // A suppressed alert opens no deduplication window, so it does not suppress later
             // alerts.
             Some(outcome) => (outcome, 1),
-            None => self.see(id, &alert, record.as_ref(), policy, effects),
+            None => self.deduplicate_and_notify(id, &alert, record.as_ref(), policy, effects),
         };
 
         // The person who has acknowledged a finding must learn that it has reached another host or
@@ -63,6 +64,7 @@ impl State {
             self.gather_further_place(id, &alert, record.as_ref(), is_further_node);
         }
 
+        // Count the alert in the list of findings that people triage.
         let is_silenced_on_some_hosts =
             matches!(outcome, AlertOutcome::Silenced { by, .. } if self.is_for_some_hosts(by));
         self.counters.tracked_findings_evicted +=
@@ -143,7 +145,8 @@ impl State {
 
     /// Deduplicates an alert that nothing suppresses, and notifies the receivers for which it is
     /// new. Returns the outcome, and how often the finding was seen in its deduplication window.
-    fn see(
+    /// `record` is the incident of the alert, and says whether it has reached a new host or pod.
+    fn deduplicate_and_notify(
         &mut self,
         id: AlertId,
         alert: &StoredAlert,
@@ -156,6 +159,7 @@ impl State {
                 .count(id, alert, self.now, policy.dedup_window_ms);
         self.counters.findings_evicted += evicted;
 
+        // `suppressed` is the number of duplicates in the previous window, which were only counted.
         let (suppressed, seen, targets) = match occurrence {
             Occurrence::First { suppressed } => (suppressed, 1, alert.targets.clone()),
             Occurrence::Duplicate {
@@ -214,6 +218,7 @@ impl State {
         record: Option<&Placement>,
         is_further_node: bool,
     ) {
+        // An agent is identified by its certificate. Other senders only have the host name.
         let node = if alert.sender.kind == SenderKind::Agent {
             &alert.sender.name
         } else {
@@ -256,7 +261,8 @@ impl State {
 
     /// Adds a finding to the groups of its receivers, and enqueues notifications for receivers
     /// without a group. Findings that spread to further resources or continue a thread always have
-    /// a group.
+    /// a group. `record` is the incident of the alert. The `routed` counters count pairs of alert
+    /// and receiver.
     fn notify(
         &mut self,
         finding: &PendingFinding,
@@ -285,7 +291,7 @@ impl State {
                 notified.push(target.receiver.clone());
                 continue;
             }
-            let Some(grouping) = self.group_of(target, alert, record, window_end) else {
+            let Some(grouping) = self.choose_group(target, alert, record, window_end) else {
                 alone.push(target.receiver.clone());
                 continue;
             };
@@ -297,6 +303,7 @@ impl State {
                     self.counters.routed_grouped += 1;
                     notified.push(target.receiver.clone());
                 }
+                // The finding was already waiting in the group, and this alert has updated it.
                 GroupResult::Renewed => {
                     self.counters.routed_known += 1;
                     notified.push(target.receiver.clone());
@@ -313,6 +320,8 @@ impl State {
         }
 
         self.send_groups(effects);
+
+        // `notify_alone` returns false if the alert is above a rate limit.
         let is_rate_limited =
             !alone.is_empty() && !self.notify_alone(&alone, finding, record, policy, effects);
         if !is_rate_limited {
@@ -320,18 +329,19 @@ impl State {
         }
 
         // The alert counts as notified if at least one receiver gets it.
-        match (notified.is_empty(), known_in) {
-            (false, _) => {
+        let has_receiver = !notified.is_empty();
+        match (has_receiver, known_in) {
+            (true, _) => {
                 self.counters.notified += 1;
                 AlertOutcome::Notified {
                     receivers: notified.into(),
                 }
             }
-            (true, Some(of)) if !is_rate_limited => {
+            (false, Some(of)) if !is_rate_limited => {
                 self.counters.duplicates += 1;
                 AlertOutcome::Duplicate { of }
             }
-            (true, _) => {
+            (false, _) => {
                 self.counters.rate_limited += 1;
                 AlertOutcome::RateLimited
             }
@@ -340,8 +350,9 @@ impl State {
 
     /// Chooses the group in which the alert waits for this receiver: the group of its route, else
     /// the group for the same finding on further resources (a spread), else the replies in the
-    /// thread of its incident. Returns `None` if the alert is sent on its own.
-    fn group_of(
+    /// thread of its incident. Returns `None` if the alert is sent on its own. A spread that the
+    /// alert begins or continues lasts until `window_end`.
+    fn choose_group(
         &mut self,
         Target {
             receiver, group, ..
@@ -402,6 +413,10 @@ impl State {
                 .is_ok()
             {
                 self.counters.routed_notified += 1;
+
+                // Further alerts can now join this notification: the same finding on other
+                // resources as a spread, and other findings of the incident as replies, if this
+                // receiver has threads.
                 let window_end = self.now.plus_ms(policy.dedup_window_ms);
                 self.counters.findings_evicted += self.spreads.begin(receiver, alert, window_end);
                 if let Some(record) =

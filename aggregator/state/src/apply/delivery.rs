@@ -143,8 +143,8 @@ impl State {
     ) -> Option<Result<Notification, DecodeAlertError>> {
         let row = self.outbox.get(id)?;
 
-        // Find the last message about the same finding or, for a reply, about the root of its
-        // thread.
+        // Find the last message about the same finding or, for a reply in the thread of an
+        // incident, about the root: the finding with which the thread began.
         let incident = self.thread_of(row);
         let root = incident
             .as_ref()
@@ -154,7 +154,8 @@ impl State {
         let earlier = finding.and_then(|fingerprint| self.last_message(fingerprint, &row.receiver));
 
         // The notification either edits that message or replies to it. A new status does both, so
-        // that people notice it.
+        // that people notice it. The fields `reference` and `thread` name the message to edit and
+        // the message to reply to.
         let edited =
             earlier.filter(|message| root.is_none() && self.is_update(&row.content, message));
         let replied_to =
@@ -169,9 +170,13 @@ impl State {
             Ok(content) => content,
             Err(error) => return Some(Err(error)),
         };
+
+        // An edited message counts all its alerts: the one that it shows, and the duplicates.
         if let (Some(message), Content::Finding(finding)) = (edited, &mut content) {
             finding.duplicates = self.alerts_in(message).saturating_sub(1);
         }
+
+        // A reply is at least as severe as its thread.
         self.raise_priority(row, &mut content);
 
         Some(Ok(Notification {
@@ -322,37 +327,40 @@ impl State {
     /// Cancels pending notifications that are silenced now. Claimed notifications are left alone,
     /// because they may already be on their way.
     pub(super) fn cancel_silenced(&mut self, effects: &mut Vec<Effect>) {
-        // First the findings that groups are still collecting.
-        let (cancelled, suppressed) = self
+        // First the findings that groups are still collecting. Each cancelled finding is unmarked
+        // as notified, so that its next alert after the silence is not taken for a duplicate.
+        let (cancelled, cancelled_findings) = self
             .groups
             .cancel(|_, content| content.cancel(&self.silences, &self.tracked_findings, self.now));
         self.counters.routed_cancelled += cancelled;
-        for (receiver, fingerprint) in &suppressed {
+        for (receiver, fingerprint) in &cancelled_findings {
             self.findings.unmark_notified(*fingerprint, receiver);
         }
         // Large groups and summaries omit some findings: they keep only their number. If omitted
         // findings are cancelled, they cannot be unmarked by fingerprint.
-        let mut cancelled_omitted = cancelled > suppressed.len() as u64;
+        let mut cancelled_omitted = cancelled > cancelled_findings.len() as u64;
 
         // Then the notifications in the outbox.
         let pending = self
             .outbox
             .iter()
-            .filter(|(_, row)| !row.is_claimed() && self.is_touched(row));
+            .filter(|(_, row)| !row.is_claimed() && self.is_partly_silenced(row));
         for id in pending.map(|(id, _)| *id).collect::<Vec<_>>() {
             cancelled_omitted |= self.apply_silences(id);
         }
 
         if cancelled_omitted {
-            self.unmark_counted();
+            self.unmark_omitted_findings();
         }
+
+        // The cancelled findings may have been the last ones that kept a thread open.
         self.close_threads(effects);
     }
 
     /// Marks every finding that an active silence may cover as not notified. This is needed after
     /// cancelling omitted findings: their notification kept only their number, so the state does
     /// not know which findings they were.
-    fn unmark_counted(&mut self) {
+    fn unmark_omitted_findings(&mut self) {
         let Self {
             silences,
             tracked_findings,
@@ -371,7 +379,7 @@ impl State {
     }
 
     /// Whether an active silence covers part of the content of a notification.
-    fn is_touched(&self, row: &Row) -> bool {
+    fn is_partly_silenced(&self, row: &Row) -> bool {
         match &row.content {
             PendingContent::Finding(finding) => {
                 self.silences
@@ -391,8 +399,10 @@ impl State {
     /// Removes silenced findings from a notification, and cancels the notification if none is left.
     /// The next alert of such a finding after the silence triggers a notification.
     ///
-    /// Returns whether omitted findings were cancelled: those that the notification only counted.
+    /// The caller has checked that a silence covers at least part of the notification. Returns
+    /// whether omitted findings were cancelled: those that the notification only counted.
     fn apply_silences(&mut self, id: NotificationId) -> bool {
+        // If the notification would have begun a thread, replies have no message to belong to.
         if let Some(row) = self.outbox.get(id).cloned() {
             self.end_thread(&row);
         }
@@ -434,7 +444,8 @@ impl State {
     }
 
     /// Grants claims for notifications that are still pending. A silence may have started while an
-    /// earlier attempt was in progress: silenced notifications are cancelled here instead.
+    /// earlier attempt was in progress: silenced notifications are cancelled here instead. Returns
+    /// each granted notification with the number of its new attempt.
     pub(super) fn claim(
         &mut self,
         owner: Owner,
@@ -447,7 +458,7 @@ impl State {
             let is_silenced = self
                 .outbox
                 .get(*id)
-                .is_some_and(|row| !row.is_claimed() && self.is_touched(row));
+                .is_some_and(|row| !row.is_claimed() && self.is_partly_silenced(row));
             if is_silenced {
                 cancelled_omitted |= self.apply_silences(*id);
                 if self.outbox.get(*id).is_none() {
@@ -455,6 +466,8 @@ impl State {
                 }
             }
 
+            // A notification must wait while another one about the same finding or group is being
+            // sent to its receiver.
             match self.outbox.get(*id) {
                 Some(row) if !row.is_claimed() && !self.outbox.must_wait(row) => {
                     granted.push((*id, row.attempts + 1))
@@ -479,7 +492,7 @@ impl State {
         }
 
         if cancelled_omitted {
-            self.unmark_counted();
+            self.unmark_omitted_findings();
         }
         self.counters.attempts += granted.len() as u64;
         granted
@@ -545,7 +558,10 @@ impl State {
         match result {
             AttemptResult::Delivered { reference } => {
                 self.counters.delivered += 1;
-                if let Some((row, reference)) = self.outbox.take(id).zip(reference) {
+                let row = self.outbox.take(id);
+
+                // A receiver returns a reference to its message only if it can update the message.
+                if let Some((row, reference)) = row.zip(reference) {
                     self.message_sent(id, row, reference, effects);
                 }
             }
@@ -721,6 +737,7 @@ impl State {
                 Some(finding) => Content::Finding(self.finding(finding)?),
                 None => self.group(group, super::group_messages::message_key(group))?,
             },
+            // An update already has the key of the message that it changes.
             PendingContent::GroupUpdate(group) => self.group(group, group.key)?,
         })
     }
@@ -738,7 +755,8 @@ impl State {
         }))
     }
 
-    /// Combines findings that differ only in their resources, the most severe first.
+    /// Combines findings that differ only in their resources into one spread each, the most severe
+    /// first. A spread has the most severe priority of its findings, which is the lowest value.
     fn spreads(&self, group: &GroupContent) -> Result<Vec<FindingSpread>, DecodeAlertError> {
         // The findings without a stored alert, by their spread key.
         let mut others: BTreeMap<SpreadKey, FindingSpread> = BTreeMap::new();

@@ -55,12 +55,9 @@ impl State {
         let groups_before = copy.groups.clone();
         let summaries_before = copy.rate_limit_summaries.clone();
 
-        copy.take_alert(
-            direct_id(alert, Sequence(0)),
-            alert.clone(),
-            policy,
-            &mut effects,
-        );
+        // The real logic decides about the alert, but only in the copy.
+        let placeholder_id = direct_id(alert, Sequence(0));
+        copy.take_alert(placeholder_id, alert.clone(), policy, &mut effects);
         let outcome = effects.into_iter().find_map(|effect| match effect {
             Effect::Record(record) => Some(record.outcome),
             Effect::NotificationPending { .. } => None,
@@ -99,7 +96,7 @@ impl State {
         };
 
         // A receiver is notified again when both the deduplication window and the repeat interval
-        // of its group have ended.
+        // of its group have ended. The alert is a duplicate until that holds for any receiver.
         let mut duplicate_until = None;
         if matches!(outcome, AlertOutcome::Duplicate { .. }) {
             let ends = alert.targets.iter().map(|target| {

@@ -115,9 +115,10 @@ impl State {
         };
         let decided = group.fingerprints().find(is_decided);
 
-        let key = (message_key(&group), receiver);
+        // One group can send many messages, so the stored content gets the key of this message.
         let mut content = group;
-        content.key = key.0;
+        content.key = message_key(&content);
+        let key = (content.key, receiver);
         let message = GroupMessage {
             reference,
             content,
@@ -145,10 +146,8 @@ impl State {
             .iter()
             .filter(|(_, message)| message.content.contains(fingerprint));
         let current = messages.map(|(key, message)| {
-            (
-                key.clone(),
-                self.progress_of(message.content.fingerprints()).0,
-            )
+            let (progress, _) = self.progress_of(message.content.fingerprints());
+            (key.clone(), progress)
         });
         for (key, progress) in current.collect::<Vec<_>>() {
             let Some(message) = self

@@ -333,6 +333,7 @@ impl State {
             .max();
         let was_attack = tracked().any(|(_, finding)| finding.is_resolved_as_attack());
 
+        // `status_of` returns `None` for a finding without a status of its own.
         let statuses = tracked().filter_map(|(member, finding)| {
             let occurred_at = if was_attack {
                 finding.last_at
@@ -566,6 +567,7 @@ impl State {
                 lane,
                 first,
             } => {
+                // `producers` has the last stored sequence of each lane of each spool.
                 let key = (generation, lane);
                 let stored = match self
                     .producers
@@ -585,6 +587,7 @@ impl State {
                     self.producers.advance(&node, spool, key, through, self.now);
                 BatchReply::Accepted { through }
             }
+            // These alerts come without a spool, so the state numbers them itself.
             Origin::Direct => {
                 for item in batch.items {
                     self.take_direct(item, policy, effects);
@@ -617,6 +620,7 @@ impl State {
         let mut next = first;
         let mut through = stored;
         for item in items {
+            // An item can cover several sequences: a range of alerts that the agent has dropped.
             let sequence = next;
             let last = next.plus(item.sequences() - 1);
             next = last.plus(1);
@@ -626,6 +630,8 @@ impl State {
             }
 
             through = last;
+
+            // The start of such a range may be stored already, and must not be counted again.
             let item = part_above(item, sequence, stored);
             self.take_item(item, |_| lane.id(sequence), policy, effects);
         }

@@ -29,7 +29,8 @@ impl State {
     pub fn start_new_cluster(&mut self, new_cluster: &NewCluster) {
         // The old cluster may have delivered any pending notification, so mark all of them as
         // possible duplicates, including those of open groups and summaries.
-        self.enqueue_gathered(&mut Vec::new());
+        let mut ignored_effects = Vec::new();
+        self.enqueue_gathered(&mut ignored_effects);
         for id in self.outbox.iter().map(|(id, _)| *id).collect::<Vec<_>>() {
             self.outbox.update(id, |row| {
                 row.result_unknown = true;
@@ -69,7 +70,7 @@ impl State {
     }
 
     /// Applies a change of an operator. Returns the node ID or the number of notifications that it
-    /// affected.
+    /// affected. Held notifications are those that wait for a decision after a restore.
     pub(super) fn change_membership(
         &mut self,
         author: Author,

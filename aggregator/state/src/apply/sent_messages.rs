@@ -211,7 +211,8 @@ impl State {
         let known = known.filter(|known| known.reference == reference);
 
         // If the notification was a reply to the known message about this finding, that message
-        // needs an update to show the new status too.
+        // needs an update to show the new status too. An empty reference means that the receiver
+        // has no ID for its messages, and identifies them by the key of the notification.
         let is_reply = !reference.is_empty()
             && known
                 .as_ref()
@@ -223,7 +224,9 @@ impl State {
             )
         });
 
-        // Continue the known message, or begin a new one if there is none or it is closed.
+        // Continue the known message, or begin a new one if there is none or its finding was
+        // resolved. `status_at` is the time up to which the receiver knows all decisions about the
+        // finding. An update has the status of the time at which it was claimed.
         let message = match known.filter(|known| is_update || !known.is_closed) {
             Some(known) => {
                 let sent_at = if is_reply { self.now } else { known.sent_at };
@@ -242,6 +245,7 @@ impl State {
                 }
             }
             None => {
+                // The message reports its own alert and the duplicates since, but no earlier alert.
                 let alerts = 1 + self
                     .findings
                     .duplicates_since(fingerprint, finding.alert_id);

@@ -88,6 +88,7 @@ impl State {
         alert: &StoredAlert,
         record: Option<&Placement>,
     ) -> Option<Arc<Grouping>> {
+        // `record` is the incident of the alert. Its labels list the receivers that have threads.
         let record = record.filter(|record| record.labels.receivers.contains(receiver))?;
         let key = group_key(record.id, receiver);
         let latest = *self.threads.latest.get(key, self.now)?;
@@ -157,7 +158,7 @@ impl State {
         );
 
         // Record the thread as the latest of the incident. If its root is the same as before, it
-        // keeps the highest priority so far.
+        // keeps the most severe priority so far, which is the lowest value.
         let key = group_key(incident, receiver);
         let earlier = latest.get(key, now).filter(|earlier| earlier.root == root);
         let priority = earlier.map_or(alert.priority, |earlier| {
@@ -238,9 +239,12 @@ impl State {
         };
 
         let is_urgent = |fingerprint, priority| {
-            priority <= latest.priority && self.decision(fingerprint).is_none()
+            let is_at_least_as_severe = priority <= latest.priority;
+            is_at_least_as_severe && self.decision(fingerprint).is_none()
         };
         let receiver = receiver.clone();
+
+        // The reply has the alerts of its `findings`, and only lists its `others`.
         if let Some(root) = reply
             .findings
             .iter()
@@ -264,6 +268,8 @@ impl State {
             // whole reply becomes a message of its own.
             self.threads.latest.remove(key);
         }
+
+        // Without the urgent finding, all findings of the old thread may be resolved.
         self.close_thread(latest.root, receiver, effects);
     }
 

@@ -18,6 +18,9 @@ impl State {
         effects: &mut Vec<Effect>,
     ) -> Result<(), UserActionError> {
         let now = self.now;
+
+        // The arguments of `Change::new` are the action, its object, and the object before and
+        // after. An arm that returns early leaves no entry in the audit log.
         let change = match action {
             UserAction::SetSilence(silence) => self.set_silence(silence, &author, effects)?,
             UserAction::ExpireSilence { id } => {
@@ -254,6 +257,9 @@ impl State {
                 format!("{}: {note}", classification.name()),
             ),
         };
+
+        // The audit log shows the fingerprints as the object, the rules and resources as "before",
+        // and the note as "after".
         Ok(Change::new(
             action,
             changed.join(", "),

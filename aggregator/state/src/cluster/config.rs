@@ -87,6 +87,9 @@ impl ConfigVersions {
         at: UnixMillis,
     ) -> Option<Change> {
         let current = self.current().map(|version| version.digest);
+
+        // `file_of` is the member whose file has this configuration, or `None` if a user applies
+        // it. `files` has the digest of the last file of each member.
         if let Some(node) = new.file_of {
             let previous = self.files.insert(node, new.digest);
             let is_earlier = self

@@ -224,6 +224,8 @@ impl Membership {
                     return Err(MembershipError::WrongName);
                 }
 
+                // The first request binds the token to its disk. Only that disk may repeat the
+                // request.
                 match joining_member.disk {
                     Some(known) if known != disk => Err(MembershipError::Used),
                     Some(_) => Ok((node, None)),
@@ -269,7 +271,7 @@ mod tests {
         membership.apply(UnixMillis(at), change).unwrap().0
     }
 
-    fn welcome(
+    fn join(
         membership: &mut Membership,
         at: u64,
         node: u64,
@@ -305,41 +307,42 @@ mod tests {
 
     #[test]
     fn token_lets_one_disk_of_one_name_in_for_a_day() {
-        // `add` invites a member named "four" with this token.
+        // `add` invites a member named "four" with this token. The second argument of `add` and
+        // `join` is the time in milliseconds.
         let token = 7;
         let wrong_token = 8;
         let [disk, other_disk, late_disk] = [1, 2, 3];
         let mut membership = Membership::default();
         let node = add(&mut membership, 0);
         assert_eq!(
-            welcome(&mut membership, 0, node, wrong_token, "four", disk),
+            join(&mut membership, 0, node, wrong_token, "four", disk),
             Err(MembershipError::WrongToken)
         );
         assert_eq!(
-            welcome(&mut membership, 0, node, token, "five", disk),
+            join(&mut membership, 0, node, token, "five", disk),
             Err(MembershipError::WrongName)
         );
 
         // The first valid request changes the membership (`true`). The same disk may repeat the
         // request, but another disk cannot use the token.
         assert_eq!(
-            welcome(&mut membership, 0, node, token, "four", disk),
+            join(&mut membership, 0, node, token, "four", disk),
             Ok((node, true))
         );
         assert_eq!(
-            welcome(&mut membership, 0, node, token, "four", disk),
+            join(&mut membership, 0, node, token, "four", disk),
             Ok((node, false)),
             "the answer may have been lost"
         );
         assert_eq!(
-            welcome(&mut membership, 0, node, token, "four", other_disk),
+            join(&mut membership, 0, node, token, "four", other_disk),
             Err(MembershipError::Used)
         );
 
         // A token that was created in hour 1 has expired in hour 25.
         let late = add(&mut membership, HOUR_MS);
         assert_eq!(
-            welcome(
+            join(
                 &mut membership,
                 25 * HOUR_MS,
                 late,

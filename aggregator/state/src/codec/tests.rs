@@ -62,7 +62,8 @@ fn variants<T: DeserializeOwned>() -> Vec<T> {
 
 /// Commands that fill every collection of the state, then one of each variant.
 fn commands() -> Vec<Command> {
-    // Each line has a time in seconds and a command of the scripts in `crate::tests`.
+    // Each line has a time in seconds and a command of the scripts in `crate::tests`. The details
+    // do not matter: the commands only have to leave something in each collection.
     let script = "
         1 admit web-1 1 1 shell cause effect skip:2 bad storm-1 storm-2 storm-3 storm-4 group@chat,desk
         2 direct known@mail quiet lost@mail
@@ -114,6 +115,7 @@ fn commands() -> Vec<Command> {
         rejected: 1,
     };
 
+    // `variants` returns one sample of each variant of the enum that its use requires.
     let changes = variants()
         .into_iter()
         .map(|change| Command::ChangeMembership {
@@ -124,14 +126,15 @@ fn commands() -> Vec<Command> {
     let accounts = variants().into_iter().map(UserAction::ChangeAccount);
     let agent_tokens = variants().into_iter().map(UserAction::ChangeAgentToken);
     let bundles = variants().into_iter().map(UserAction::ChangeBundles);
-    let accounts = accounts
-        .chain(agent_tokens)
-        .chain(bundles)
-        .map(|action| Command::UserAction {
-            at,
-            author: ada(),
-            action,
-        });
+    let nested_actions =
+        accounts
+            .chain(agent_tokens)
+            .chain(bundles)
+            .map(|action| Command::UserAction {
+                at,
+                author: ada(),
+                action,
+            });
     let actions = variants().into_iter().map(|action| Command::UserAction {
         at,
         author: ada(),
@@ -227,7 +230,7 @@ fn commands() -> Vec<Command> {
     scripted
         .chain(others)
         .chain(changes)
-        .chain(accounts)
+        .chain(nested_actions)
         .chain(actions)
         .chain(variants())
         .collect()

@@ -70,7 +70,7 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
     pub(crate) fn insert(&mut self, key: K, value: V) {
         let index = self.part_index(key);
         // Only an empty map has no part.
-        let Some((low, part)) = self.parts.get_mut(index) else {
+        let Some((lower_bound, part)) = self.parts.get_mut(index) else {
             self.parts.push_back((
                 key,
                 Arc::new(Part {
@@ -82,7 +82,7 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
             return;
         };
 
-        *low = key.min(*low);
+        *lower_bound = key.min(*lower_bound);
         let part = Arc::make_mut(part);
         match part.keys.binary_search(&key) {
             Ok(at) => part.values[at] = value,

@@ -83,6 +83,8 @@ impl Archives {
     /// Advances an archive. A batch that was read from another cursor is ignored: another leader
     /// has already sent it.
     pub(crate) fn advance(&mut self, batch: ArchivedBatch) {
+        // The batch has the alerts after the cursor `after`, up to the cursor `through`. For a new
+        // archive, `after` is `None`, which is less than any cursor.
         let before = self.0.get(&batch.receiver).copied();
         let starts_at_cursor = before.map(|progress| progress.cursor) == batch.after;
         let moves_forward = batch.after < Some(batch.through);

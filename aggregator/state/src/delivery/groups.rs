@@ -147,7 +147,7 @@ impl Groups {
         group.grouping = grouping.clone();
 
         // A finding that the group has already reported is only counted, unless it is more severe
-        // now.
+        // now. A smaller priority value is more severe.
         let fingerprint = finding.alert.fingerprint;
         let priority = finding.alert.priority;
         if let Some(notified) = group
@@ -161,7 +161,8 @@ impl Groups {
             };
         }
 
-        // Remember the finding for the repeat interval.
+        // The notification also reports the alerts that were only counted since the last one. Then
+        // the finding is remembered for the repeat interval.
         finding.suppressed += group
             .notified
             .remove(fingerprint)
@@ -200,7 +201,8 @@ impl Groups {
         GroupResult::Taken
     }
 
-    /// Returns the notifications that are due, with their receivers.
+    /// Takes the notifications that are due out of their groups, and returns them with their
+    /// receivers. A due group without findings becomes idle, or is removed.
     pub(crate) fn finish(&mut self, now: UnixMillis) -> Vec<(Text, GroupContent)> {
         let mut messages = Vec::new();
         while self.by_due.first().is_some_and(|(due, _)| *due <= now) {
@@ -215,7 +217,8 @@ impl Groups {
                 messages.push((group.receiver.clone(), content));
                 group.due = now.plus_ms(group.grouping.interval_ms);
             } else {
-                // The group stays idle until the last repeat interval has passed.
+                // The group stays idle until the last repeat interval has passed. After that, it is
+                // not inserted again.
                 group.notified.expire(now);
                 let Some(kept_until) = group.notified.last_end() else {
                     continue;
@@ -430,7 +433,7 @@ impl GroupContent {
     /// Adds a finding, or renews it. Returns whether it is new.
     /// Only some findings are shown with their alert, in `findings`. The rest are kept without
     /// their alert, in `others`. `has_room` is false if all groups together have reached their size
-    /// limit.
+    /// limit. In the comparisons, a smaller priority value is more severe.
     fn add(&mut self, finding: PendingFinding, has_room: bool) -> bool {
         let StoredAlert {
             fingerprint,
@@ -449,11 +452,11 @@ impl GroupContent {
             known.renew(finding);
             return false;
         }
-        if self
+        let is_known_as_more_severe = self
             .others
             .get(&fingerprint)
-            .is_some_and(|known| known.priority < priority)
-        {
+            .is_some_and(|known| known.priority < priority);
+        if is_known_as_more_severe {
             return false;
         }
 
@@ -469,7 +472,7 @@ impl GroupContent {
             .iter_mut()
             .find(|known| known.alert.spread_key == spread_key)
         {
-            // The alert with the highest priority is shown.
+            // The most severe alert is shown.
             Some(known) if priority < known.alert.priority => std::mem::replace(known, finding),
             Some(_) => finding,
             None if has_slot => {
@@ -483,8 +486,8 @@ impl GroupContent {
                 .iter_mut()
                 .max_by_key(|known| known.alert.priority)
             {
-                Some(least) if has_room && priority < least.alert.priority => {
-                    std::mem::replace(least, finding)
+                Some(least_severe) if has_room && priority < least_severe.alert.priority => {
+                    std::mem::replace(least_severe, finding)
                 }
                 Some(_) | None => finding,
             },
@@ -519,7 +522,9 @@ impl GroupContent {
         }
     }
 
-    /// Merges the next notification of the same group.
+    /// Merges the next notification of the same group. A notification has findings with their alert
+    /// (`findings`), findings without it (`others`), and a count of the rest (`omitted`). A smaller
+    /// priority value is more severe.
     pub(crate) fn merge(&mut self, later: Self) {
         self.omitted += later.omitted;
         self.omitted_kinds.are_more |= later.omitted_kinds.are_more;
@@ -573,6 +578,7 @@ impl GroupContent {
                 .remove_if(|fingerprint, it| silences.covers_other(fingerprint, it, known, now)),
         );
 
+        // `are_more` means that the list of kinds is incomplete.
         let Kinds {
             known: kinds,
             are_more,

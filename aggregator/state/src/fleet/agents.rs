@@ -207,6 +207,8 @@ impl Agents {
     }
 
     /// Applies a change and returns the alert to raise. Applying a change again has no effect.
+    /// `is_notified` means that receivers were notified that the agent is gone. The update brings
+    /// its alert along, which is raised only if the change sets or clears that flag.
     pub(crate) fn apply(&mut self, update: AgentUpdate) -> Option<StoredAlert> {
         let AgentUpdate {
             agent: name,
@@ -252,6 +254,8 @@ impl Agents {
                 agent.last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
                 None
             }
+
+            // `was` is the state in which the leader saw the agent when it missed its heartbeats.
             (AgentChange::Missed { was }, Some(agent))
                 if agent.state == was && !agent.is_notified =>
             {

@@ -107,7 +107,7 @@ impl Producers {
         }
 
         let gains_spool = known.is_none() || foreign.is_some();
-        if gains_spool && self.is_crowded(node) {
+        if gains_spool && self.has_maximum_of_spools(node) {
             return Err(BatchError::Full);
         }
         if first > expected {
@@ -116,7 +116,8 @@ impl Producers {
         Ok(through)
     }
 
-    /// Advances the lane and returns how many lanes were evicted for it.
+    /// Records `through` as the last stored sequence of the lane `key`, and makes `node` the owner
+    /// of the spool. Returns how many other lanes of the spool were evicted to make room.
     pub(crate) fn advance(
         &mut self,
         node: &Text,
@@ -125,6 +126,7 @@ impl Producers {
         through: Sequence,
         at: UnixMillis,
     ) -> u64 {
+        // The number of spools that each agent owns.
         let owned = &mut self.owned;
         let spool = self.spools.entry(spool).or_insert_with(|| {
             *owned.entry(node.clone()).or_default() += 1;
@@ -186,7 +188,7 @@ impl Producers {
         self.spools.len()
     }
 
-    fn is_crowded(&self, node: &Text) -> bool {
+    fn has_maximum_of_spools(&self, node: &Text) -> bool {
         self.owned
             .get(node)
             .is_some_and(|spools| *spools >= SPOOLS_PER_NODE_MAX)

@@ -93,6 +93,8 @@ impl Revocations {
         let change = Change::new(&format!("revoke {role}"), &name, "", &new.reason);
         let key = (role, name);
 
+        // Each client certificate has a quota of its own, and all other authors share one. So a
+        // thief cannot prevent a revocation by using up the limit.
         let in_same_quota = self
             .all
             .iter()
@@ -102,7 +104,8 @@ impl Revocations {
         }
 
         // Certificate times are in whole seconds, so a certificate issued just after the previous
-        // revocation can be dated up to a second ahead. Postdate this revocation to cover it.
+        // revocation can be dated up to a second ahead. Postdate this revocation to cover it. The
+        // previous one may be postdated itself, and `min` keeps these seconds from adding up.
         if let Some(previous) = self.all.get(&key) {
             let second_after_previous = previous.at.min(new.at).plus_ms(1_000);
             new.at = new.at.max(second_after_previous);

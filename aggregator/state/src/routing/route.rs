@@ -168,6 +168,8 @@ impl Route {
     }
 
     /// Appends the results of this route and its children. Returns whether this route matches.
+    /// Each result has the path of a route (its conditions and those of its `parents`), its
+    /// receiver, and what it did with the alert.
     fn explain_below(
         &self,
         alert: &Alert,
@@ -176,6 +178,8 @@ impl Route {
         results: &mut Vec<(Vec<String>, Text, RouteResult)>,
     ) -> bool {
         let path = [parents, &[self.conditions()]].concat();
+
+        // A matching route is first entered as `ChildMatched`, and corrected if no child matches.
         let own_index = results.len();
         let mismatch = self
             .mismatch(alert)
@@ -322,6 +326,9 @@ impl InhibitRule {
             .iter()
             .chain(&self.target)
             .map(ToString::to_string);
+
+        // A source inhibits the targets with the same key: the same rule, and the same values of
+        // the labels in `equal`. A missing label has an empty value.
         let values: Vec<String> = self
             .equal
             .iter()
@@ -486,6 +493,8 @@ mod tests {
                 .group
                 .unwrap()
         };
+
+        // The host is not a label of the group, but the rule is. A missing field is an empty label.
         assert_eq!(group("A", "web-1"), group("A", "web-2"));
         assert_ne!(group("A", "web-1").key, group("B", "web-1").key);
         assert_eq!(
@@ -505,6 +514,9 @@ mod tests {
             name: "never".into(),
             periods: Vec::new(),
         });
+
+        // The arguments of `route` are matchers, receiver, whether later routes are tried after a
+        // match, and children.
         let database = route(&["hostname =~ db.*"], "databases", false, Vec::new());
         let root = Route::root(
             "default".into(),

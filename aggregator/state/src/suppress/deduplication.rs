@@ -110,6 +110,9 @@ impl Findings {
             .map_or(0, |window| window.duplicates);
         let evicted = self.make_room();
         let ends_at = now.plus_ms(window_ms);
+
+        // The window is kept after its end, so that the next notification can report its
+        // duplicates.
         let kept_until = ends_at.plus_ms(window_ms);
         let window = Window {
             first_alert: id,

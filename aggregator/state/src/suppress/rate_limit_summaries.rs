@@ -48,12 +48,8 @@ impl RateLimitSummaries {
     ) -> bool {
         let alert = &finding.alert;
         let now = finding.received_at;
-        let mut key = (
-            limited
-                .map_or(&alert.rule, |limited| &limited.summary_rule)
-                .clone(),
-            receiver.clone(),
-        );
+        let rule = limited.map_or(&alert.rule, |limited| &limited.summary_rule);
+        let mut key = (rule.clone(), receiver.clone());
 
         // If there are too many summaries, further rules share one.
         if self.open.len() >= SUMMARIES_MAX && !self.open.contains_key(&key) {
@@ -70,6 +66,7 @@ impl RateLimitSummaries {
             }
         });
 
+        // The summary shows whether there was a recent notification about the same resource.
         let is_notified = limited.is_some_and(|limited| limited.is_notified);
         open_summary
             .summary

@@ -111,6 +111,10 @@ impl Charges {
             price_us,
         };
         let all_rules = charge(any_rule, Pool::Limit, token_us / RULES_PER_SENDER);
+
+        // A price of `size_us` needs a full bucket. So the reserve is only for a resource without a
+        // recent notification. Critical and more severe alerts have a bucket of their own, so that
+        // other alerts do not hide them.
         let recent = if alert.priority <= Priority::Critical {
             charge(resource, Pool::RecentCritical, size_us)
         } else {
@@ -153,19 +157,24 @@ impl RateLimits {
         let size_us = token_us * u64::from(policy.rule_burst);
         let charges = Charges::new(alert, token_us, size_us);
 
+        // `pay` changes nothing yet. It returns when the bucket would be full again after the
+        // charge, or `None` if the bucket has too few tokens. A reserve can pay if the limit
+        // cannot.
         let pay = |charge: Charge| Some((charge.bucket, self.full_after(charge, now, size_us)?));
         let pay_all =
             |charges: [Charge; 4]| charges.into_iter().map(pay).collect::<Option<Vec<_>>>();
         let Some(paid) = pay_all(charges.limit).or_else(|| pay_all(charges.reserve)) else {
+            // A sender above its limit for all rules gets one summary for all of them.
             let is_within_sender_limit = pay(charges.all_rules).is_some();
             let summary_rule = if is_within_sender_limit {
                 alert.rule.clone()
             } else {
                 OTHER_RULES.into()
             };
+            let was_recently_notified = pay(charges.recent).is_none();
             return Err(RateLimited {
                 summary_rule,
-                is_notified: pay(charges.recent).is_none(),
+                is_notified: was_recently_notified,
             });
         };
 
@@ -257,7 +266,8 @@ mod tests {
                 by_resource[sender][resource] += granted;
                 // `limit` is what the rule may have sent so far: its burst, and its rate since the
                 // start at 5 ms. The reserve grants as much again in total, but to one sender only
-                // one notification each time that a bucket has filled up.
+                // one notification each time that a bucket has filled up. A sender gets half of
+                // the limit, and a resource a quarter.
                 let limit = u64::from(burst) + (now.0 - 5) * u64::from(rate) / 60_000;
                 let from_reserve = limit / u64::from(burst);
                 prop_assert!(by_sender.iter().sum::<u64>() <= 2 * limit);

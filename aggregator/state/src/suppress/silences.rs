@@ -273,7 +273,7 @@ impl Silences {
         now: UnixMillis,
     ) -> Result<(), UserActionError> {
         // The start time of a recurring silence says at which time of the day its periods begin, so
-        // it may be in the past.
+        // it may be in the past. A start time of 0 means that none was given.
         let keeps_start = silence.recurrence.is_some() && silence.starts_at > UnixMillis(0);
         if !keeps_start {
             silence.starts_at = silence.starts_at.max(now);

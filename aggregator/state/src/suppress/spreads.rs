@@ -75,16 +75,16 @@ impl Spreads {
     ) -> Option<Arc<Grouping>> {
         let key = group_key(receiver, alert);
         let spread = *self.by_group.get(key, now)?;
-        if spread.first == alert.fingerprint
-            || alert.priority < spread.priority
-            || is_over(spread.first)
-        {
+        let is_first_resource = spread.first == alert.fingerprint;
+        let is_more_severe = alert.priority < spread.priority;
+        if is_first_resource || is_more_severe || is_over(spread.first) {
             return None;
         }
 
         self.by_group.insert(key, ends_at, spread, SPREADS_MAX);
         let labels = vec![("rule".into(), alert.rule.clone())];
-        // The deduplication window already limits repetitions.
+
+        // The group needs no repeat interval: the deduplication window already limits repetitions.
         Some(Arc::new(Grouping {
             key,
             labels,

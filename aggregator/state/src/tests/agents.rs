@@ -9,7 +9,8 @@ fn offline_agent_is_reported_once() {
     // `missed AGENT STATE` says that the leader misses the heartbeats of an agent that it saw in
     // this state. Only the first such command with the right state notifies: at 60s for web-1, and
     // at 63s for the stopped web-2. The return of web-1 is also notified once, at 65s. Commands
-    // about unknown agents change nothing.
+    // about unknown agents change nothing. `1 offline notified hook` is alert 1, of the rule
+    // `offline`, for the receiver `hook`. Alert 2 is merged into the pending notification of 1.
     check(
         "
         0s heartbeat web-1
@@ -69,7 +70,8 @@ fn offline_agent_is_reported_once() {
 fn agents_expire_after_a_long_time() {
     // A rejected `remove-agent` shows that the agent has already expired. The stopped web-2 expires
     // after a day (86,400 s), the offline web-3 after 30 days (2,592,000 s), and the connected
-    // web-1 never. Expiry runs only once an hour, so the ticks come in pairs.
+    // web-1 never. Expiry runs only once an hour, so each agent gets a second tick an hour after
+    // the first. `tick` only advances the time, and `missed` makes an agent offline.
     check(
         "
         0s heartbeat web-1

@@ -470,7 +470,8 @@ fn alerts_without_sequence_get_one() {
 
 #[test]
 fn notification_stays_until_its_delivery_is_recorded() {
-    // `1/2` means notification 1, attempt 2.
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `claim` starts attempts to deliver notifications, and `1/2` means notification 1, attempt 2.
     // Three notifications are pending. A claimed one cannot be claimed again (2s). At 3s, the
     // delivered notification 1 is gone, while 2 waits for its retry. At 13s, 2 is delivered and 3
     // is rejected for good, so none is pending.
@@ -548,7 +549,8 @@ fn notification_stays_until_its_delivery_is_recorded() {
 
 #[test]
 fn retry_after_a_leader_failure_is_a_possible_duplicate() {
-    // `1/2` means notification 1, attempt 2.
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `claim` starts attempts to deliver notifications, and `1/2` means notification 1, attempt 2.
     // The claim of the first attempt expires without a result, as when its leader fails. At 10s the
     // notification is pending again as a `possible duplicate`. Once the second attempt is claimed,
     // both late commands about the first attempt only count as `stale`.
@@ -612,8 +614,9 @@ fn attempts_after_an_unknown_result_are_possible_duplicates() {
     let mut state = State::default();
     state.apply(command(UnixMillis(0), "admit", &["web-1", "1", "1", "a"]));
 
-    // One notification gets four attempts. A failure is known not to have arrived. The timeout of
-    // the second attempt may have arrived, so all later attempts are marked.
+    // The one alert causes notification 1, which gets four attempts: `1/2` is the second. A failure
+    // is known not to have arrived. The timeout of the second attempt may have arrived, so all
+    // later attempts are marked.
     let mut marks = Vec::new();
     for (attempt, end) in [
         ("1/1", "failed"),
@@ -642,7 +645,8 @@ fn attempts_after_an_unknown_result_are_possible_duplicates() {
 
 #[test]
 fn late_delivery_result_prevents_a_duplicate() {
-    // `1/2` means notification 1, attempt 2.
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `claim` starts attempts to deliver notifications, and `1/2` means notification 1, attempt 2.
     // The result of the attempt arrives after its claim has expired, but before the next claim. It
     // still counts: the state ends with `delivered 1` and no pending notification.
     check(
@@ -863,7 +867,8 @@ fn summaries_beyond_the_limit_share_one_notification() {
     let bound = crate::delivery::outbox::SUMMARIES_PER_RECEIVER_MAX;
     let rules = bound + 50;
     for rule in 0..rules {
-        // Three trigger notifications, the fourth is rate-limited.
+        // `r7-1` to `r7-4` are four findings of the rule `r7`. Three trigger notifications, the
+        // fourth is rate-limited.
         let node = format!("web-{rule}");
         let items = (1..=4)
             .map(|number| Item::Alert(alert_from(&node, &format!("r{rule}-{number}"))))

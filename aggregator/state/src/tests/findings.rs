@@ -8,6 +8,8 @@ use super::*;
 fn finding_is_open_until_a_person_or_a_silence_takes_care_of_it() {
     // `direct RULE...` is a batch of alerts without a spool.
     // `^` makes an alert critical, and `findings` prints the status of all five findings.
+    // `acknowledge` takes an idle timeout, and `silence` an ID, a start and an end, in seconds.
+    // `hide 1 d` applies silence 1 to the existing finding `d`.
     // - 2s: `a` and `e` are acknowledged, `b` is resolved, `d` is silenced, and only `c` is open.
     // - 50s: the critical alert reopens `e`.
     // - 100s: the silence has ended, so `d` is open.
@@ -153,11 +155,12 @@ fn findings_without_need_for_attention_are_evicted_first() {
                 priority,
                 ..alert("a", "none")
             };
+            let is_silenced_on_some_hosts = false;
             findings.count(
                 direct_id(&alert, Sequence(0)),
                 &alert,
                 &outcome,
-                false,
+                is_silenced_on_some_hosts,
                 UnixMillis(1_000),
             )
         };
@@ -196,6 +199,7 @@ fn notifications_about_an_alert_are_found_with_their_attempts() {
 
     // Finding `a` causes notification 1 to hook, which fails once and is then delivered, and
     // notification 2 to mail, which stays pending. At 400s, `a` is notified again.
+    // Finding `b` causes notification 3. `1/2` means notification 1, attempt 2.
     let script = "0s direct a@hook,mail b
         1s claim 1
         2s failed 1/1

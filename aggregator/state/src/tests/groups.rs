@@ -120,7 +120,7 @@ fn group_contains_a_finding_again_after_repeat_interval() {
     // All four alerts are the finding `a` for the receiver `desk`, whose group has a
     // `repeat_interval` of 600 s. The deduplication window lasts 300 s.
     // - 301s: the window has ended, but the group still knows the finding, so alert 2 is a
-    // duplicate.
+    //   duplicate.
     // - 302s: alert 3 is a duplicate in the window that alert 2 has opened.
     // - 650s: the window and the repeat interval have ended: `4 a notified desk`.
     check(
@@ -248,7 +248,8 @@ fn noisy_host_does_not_hide_others_in_a_group() {
     let mut output = String::new();
 
     // web-1 sends more findings than a notification can name. Then pay-1 sends one finding, and
-    // db-1 a critical one. All go to the group of `chat`.
+    // db-1 a critical one. All go to the group of `chat`, which is sent after 10 s. An alert is
+    // written as `RULE+HOST@RECEIVER`, and comes from web-1 if it names no host.
     let noise: Vec<String> = (0..1_500)
         .map(|number| format!("a-{number}@chat"))
         .collect();
@@ -452,7 +453,7 @@ fn rollout_to_a_thousand_nodes_triggers_three_notifications() {
     let mut output = String::new();
 
     // Five further nodes report the same rule each second. Each notification is claimed as soon as
-    // it is due, so that no later one is merged into it.
+    // it is due, so that no later one is merged into it. `shell+node-7` is rule `shell` on node-7.
     for second in 0..200 {
         let names: Vec<String> = (0..5)
             .map(|node| format!("shell+node-{}", second * 5 + node))
@@ -462,7 +463,8 @@ fn rollout_to_a_thousand_nodes_triggers_three_notifications() {
             &format!("{second}s direct {}", names.join(" ")),
             &mut output,
         );
-        let due = state.due(&"hook".into(), state.now(), 9);
+        let count_max = 9;
+        let due = state.due(&"hook".into(), state.now(), count_max);
         let ids: Vec<String> = due.iter().map(ToString::to_string).collect();
         run(
             &mut state,
@@ -503,6 +505,7 @@ fn rollout_to_a_thousand_nodes_triggers_three_notifications() {
 fn pending_finding_keeps_its_highest_priority() {
     // In both scripts, web-1 and web-2 have a critical alert (`^`), and web-1 is silenced. The
     // pending notification must stay critical, although a later alert is only a warning.
+    // An alert is written as `RULE+HOST@RECEIVER`, and a silence as `ID FROM UNTIL MATCHER`.
     for commands in [
         // The later alert repeats the finding of web-2.
         [
@@ -589,7 +592,9 @@ fn second_node_with_a_finding_is_named_later() {
     // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
     // `shell+=HOST` is the same finding on each host. Another spool of the first node is a plain
     // duplicate (2s). The duplicates from web-1 and web-2 cause one more notification, 30 s after
-    // the first of them (33s). web-3 causes none within the hour after that.
+    // the first of them (33s). web-3 causes none within the hour after that. `lab-7=other` is the
+    // agent lab-7 with another spool, and `sent 1/1 first` delivers notification 1 as the message
+    // `first`.
     check(
         "
         0s admit lab-7 1 1 shell+=lab-7

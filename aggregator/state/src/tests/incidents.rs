@@ -17,7 +17,7 @@ fn new_state() -> State {
 
 /// Runs a script as [`super::check`] does, and compares the notifications that it causes. All
 /// pending notifications are delivered after each line, unless the line ends with `!`. The command
-/// `incidents` prints all incidents.
+/// `incidents` prints all incidents. Each line has a time such as `30s`, a verb and its arguments.
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let (mut state, mut output) = (new_state(), String::new());
@@ -29,15 +29,15 @@ fn check(script: &str, expected: Expect) {
         let words: Vec<_> = line.trim_end_matches('!').split_whitespace().collect();
         let at = UnixMillis(words[0].trim_end_matches('s').parse::<u64>().unwrap() * 1000);
         if words[1] == "incidents" {
-            for it in state.incidents() {
-                let status = state.status_of_incident(&it.findings, at).name();
+            for incident in state.incidents() {
+                let status = state.status_of_incident(&incident.findings, at).name();
                 writeln!(
                     output,
                     "{} incident {}: {status}, {} findings, {} alerts",
                     words[0],
-                    it.name,
-                    it.findings.len(),
-                    it.alerts
+                    incident.name,
+                    incident.findings.len(),
+                    incident.alerts
                 )
                 .unwrap();
             }
@@ -57,17 +57,20 @@ fn check(script: &str, expected: Expect) {
         );
         state = restored(&state);
 
-        let next = |state: &State| {
+        let is_delivery_delayed = line.ends_with('!');
+        let next_pending = |state: &State| {
             state
                 .notifications()
                 .find(|it| it.state == NotificationState::Pending)
                 .map(|it| it.id)
         };
-        while let Some(id) = next(&state).filter(|_| !line.ends_with('!')) {
+        while let Some(id) = next_pending(&state).filter(|_| !is_delivery_delayed) {
             state.apply(command(at, "claim", &[&id.to_string()]));
             let notification = state.notification(id).unwrap().unwrap();
             writeln!(output, "{} {}", words[0], describe(&notification)).unwrap();
-            // An updated message keeps its reference.
+
+            // The first attempt (`ID/1`) succeeds. A new message gets a reference such as `m7`, and
+            // an updated message keeps its reference.
             let reference = notification
                 .reference
                 .unwrap_or_else(|| format!("m{id}").into());
@@ -105,6 +108,7 @@ fn describe(notification: &Notification) -> String {
             )
         }
         (NotificationEvent::Alert, _) if notification.reference.is_none() => "message".to_owned(),
+        // The first word of the debug output is the name of the variant.
         (event, _) => format!("update {}", format!("{event:?}").split(' ').next().unwrap()),
     };
     format!("{}: {kind}: {rules}", notification.receiver)
@@ -352,10 +356,12 @@ fn open_finding_beyond_those_that_a_reply_shows_wakes_somebody_too() {
 fn flood_in_one_thread_does_not_evict_what_spreads_elsewhere() {
     let mut state = new_state();
 
-    // An item is `SCOPE/RULE+HOST@RECEIVER`. Rule `a` on h1 is notified, and begins a spread.
+    // `direct` admits alerts, written `SCOPE/RULE+HOST@RECEIVER`. Rule `a` on h1 is notified, and
+    // begins a spread, which collects the same activity from further hosts for a later message.
     state.apply(command(UnixMillis(0), "direct", &["h1/a+h1@pager"]));
 
     // Another scope gets more different findings than the table of spreads holds (65,536).
+    // Their keys begin at 2^64, so that they differ from those of the named findings.
     let flooded = alert("s/x", "pager");
     let items = (1 << 64..).take(70_000).map(|key| StoredAlert {
         fingerprint: Fingerprint(key),
@@ -391,7 +397,9 @@ fn message_whose_own_finding_was_evicted_is_resolved_with_its_replies() {
         state.apply(command(UnixMillis(seconds * 1000), words[0], &words[1..]));
     };
 
-    // `a` gets a message, and `b` a reply to it. Then only `a` is resolved.
+    // Alerts are written `SCOPE/RULE@RECEIVER`, and `sent ID/ATTEMPT REFERENCE` is a delivery.
+    // `a` gets a message (notification 1), and `b` a reply to it (2). Then only `a` is resolved,
+    // which updates the message (3).
     run(&mut state, 0, "direct s/a@pager s/b@pager");
     for line in [
         "claim 1 2",
@@ -405,6 +413,8 @@ fn message_whose_own_finding_was_evicted_is_resolved_with_its_replies() {
     }
 
     // A flood fills the table of findings and evicts `a`. `b` stays, because it becomes critical.
+    // The `^` after `b` sets that priority. The table holds 100,000 findings, and the fingerprints
+    // of the flood begin at 2^64, so that they differ from those of `a` and `b`.
     let noise = alert("n_", "none");
     let items = (1 << 64..)
         .take(100_000)
@@ -537,7 +547,9 @@ fn silence_for_one_host_does_not_hide_the_findings_of_another() {
     let mut state = new_state();
     let at = UnixMillis(0);
 
-    // Finding `a` occurs on web-1 and web-2, finding `b` only on web-2. Then web-2 is silenced.
+    // An alert is written `SCOPE/RULE@RECEIVER`. It comes from web-1, or with `+=web-2` from web-2.
+    // Finding `a` occurs on both hosts, finding `b` only on web-2. Then silence 1 covers web-2 from
+    // 0 s to 99 s.
     state.apply(command(
         at,
         "direct",
@@ -708,6 +720,8 @@ fn incident_keeps_its_most_severe_findings() {
 
 #[test]
 fn sender_that_floods_scopes_loses_its_own_records() {
+    // An alert is written `SCOPE/RULE+HOST@RECEIVER`. Each scope has a record, which becomes an
+    // incident with its second finding.
     // db-1 has one finding in the scope `quiet`. Then web-1 opens records in 70,000 scopes, more
     // than the limit of 65,536.
     let mut state = new_state();

@@ -107,7 +107,8 @@ pub(crate) fn ada() -> Author {
     Author::new(AuthorKind::Certificate, "ada")
 }
 
-/// Builds the command for a line of a script. [`check`] lists the verbs and their arguments.
+/// Builds the command for a line of a script. `rest` are the words after the verb. [`check`] lists
+/// the verbs and their arguments.
 pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
     let completion = |result: AttemptResult| {
         let completions = rest
@@ -161,6 +162,8 @@ pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
                 }],
             }
         }
+
+        // Both are retried. The flag says whether the notification may have arrived.
         "failed" => completion(retry(at, false, "no route to host")),
         "timeout" => completion(retry(at, true, "timed out")),
         "rejected" => completion(AttemptResult::Failed {
@@ -245,6 +248,7 @@ pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
                 id: silence_id(rest[0]),
             },
         },
+        // The last argument of `update_agents` is the rule of the alert that reports the change.
         "heartbeat" => update_agents(
             at,
             rest[0],
@@ -408,6 +412,8 @@ fn alert(rule: &str, receivers: &str) -> StoredAlert {
         receivers: vec!["pager".into()],
     });
 
+    // `finding` is the text of the fingerprint. `spread` is that text without the host name, so the
+    // same activity on different hosts shares it.
     let finding = rule.trim_end_matches(['^', '_']);
     let (spread, hostname) = finding.split_once('+').unwrap_or((finding, "web-1"));
     // `shell+=web-2` is the same finding as `shell`, from a replica of its workload.

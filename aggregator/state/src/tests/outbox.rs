@@ -7,6 +7,8 @@ use super::*;
 #[test]
 fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
     // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `claim ID...` begins attempts to deliver notifications, and `1/2` is notification 1, attempt
+    // 2. `show` prints the state, which ends with its counters.
     // Each deduplication window of 300 s would notify about `a` again. While notification 1 is
     // pending after a failure, these alerts are merged into it (`coalesced 2`). After a timeout it
     // may have arrived and must not change, so the alert at 903s gets notification 2.
@@ -84,6 +86,8 @@ fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
 fn requested_retry_does_not_wait_and_deliveries_are_counted() {
     let (mut state, mut output) = (State::default(), String::new());
 
+    // The script admits one alert of the rule `a`, which becomes notification 1 for the receiver
+    // `hook`. `1/2` means notification 1, attempt 2.
     // The first attempt fails, and a user asks for a retry, which makes the notification due at
     // once. A retry for a receiver without pending notifications is rejected.
     for line in [
@@ -139,7 +143,8 @@ fn restored_replica_merges_into_the_same_notification() {
 
 #[test]
 fn dead_letters_can_be_resent() {
-    // `1/2` means notification 1, attempt 2.
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `1/2` means notification 1, attempt 2. `show` prints the state, which ends with its counters.
     // Both notifications fail for good: the receiver rejects 1, and the result of 2 is unknown.
     // `resend` makes both pending again and ignores the unknown ID 3. It is rejected if none of its
     // IDs is a dead letter (5s). Only notification 2 is then a `possible duplicate`.
@@ -247,7 +252,7 @@ fn at_most_one_watchdog_is_pending_and_it_is_no_alert() {
 
 #[test]
 fn receiver_notified_without_quorum_is_not_notified_again() {
-    // `direct RULE...` is a batch of alerts without a spool.
+    // `direct RULE@RECEIVER,RECEIVER` is an alert without a spool, and `show` prints the state.
     // `!` marks a receiver that a member without quorum has already notified. Such a receiver
     // counts as notified, also for later duplicates, but only `hook` gets a notification.
     check(
@@ -290,6 +295,9 @@ fn dead_letters_are_limited() {
     let mut state = State::default();
     let mut output = String::new();
     let total = crate::delivery::dead_letters::LETTERS_MAX + 3;
+
+    // Each round admits an alert of a new rule. The receiver rejects the first attempt to deliver
+    // its notification, which makes it a dead letter. The three beyond the limit are evicted.
     for number in 1..=total {
         run(
             &mut state,
@@ -372,20 +380,21 @@ fn pending_notifications_of_previous_cluster_are_possible_duplicates() {
     ] {
         let mut state = State::default();
         let mut output = String::new();
-        // These alerts cause six notifications: one for `a`, one for the group with `b`, three for
-        // the rule `s`, and a summary for its rate-limited fourth alert.
+
+        // These alerts cause six notifications: one for `a`, one for the group of `chat` with `b`,
+        // three for findings of the rule `s`, and a summary for its rate-limited fourth finding.
         run(
             &mut state,
             "0s direct a b@chat s-1 s-2 s-3 s-4",
             &mut output,
         );
-        let decided = policy.map(|policy| state.decide_pending(policy));
+        let decided_count = policy.map(|policy| state.decide_pending(policy));
         state.start_new_cluster(&new_cluster);
         run(&mut state, "100s tick", &mut output);
         assert_eq!(state.imbalance(), 0);
 
-        // All notifications that are left are marked. `Hold` holds all six, and `Discard` leaves
-        // none.
+        // The previous cluster may have sent them, so all notifications that are left have an
+        // unknown result. `Hold` holds all six, and `Discard` leaves none.
         let rows: Vec<_> = state.outbox.iter().map(|(_, row)| row).collect();
         assert!(
             rows.iter().all(|row| row.result_unknown),
@@ -399,6 +408,6 @@ fn pending_notifications_of_previous_cluster_are_possible_duplicates() {
         };
         let held = rows.iter().filter(|row| row.is_held()).count();
         assert_eq!((rows.len(), held), (expected_left, expected_held));
-        assert_eq!(decided.unwrap_or(6), 6);
+        assert_eq!(decided_count.unwrap_or(6), 6);
     }
 }

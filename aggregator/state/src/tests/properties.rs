@@ -55,6 +55,7 @@ enum Step {
     Tick,
 }
 
+/// Returns the name of a finding such as `r1-4`. The findings share three rules.
 fn name(rule: u8) -> String {
     format!("r{}-{rule}", rule % 3)
 }
@@ -62,7 +63,11 @@ fn name(rule: u8) -> String {
 /// Generates random steps, each with the milliseconds that pass before it. Alerts have the notation
 /// of the scripts (see [`super::check`]), and the numbers before `=>` are weights.
 fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
+    // What follows the name of a finding: `+HOST` for another host, and `^` for a critical alert.
     let finding = prop::sample::select(vec!["", "^", "+web-2", "+web-2^", "+db-7"]);
+
+    // One item of a batch. Most are alerts, written `FINDING@RECEIVERS`. The others take part in an
+    // inhibition, stand for alerts that the agent dropped (`skip`), or are invalid (`bad`).
     let word = prop_oneof![
         8 => (0_u8..12, finding, prop::sample::select(vec!["hook", "hook,mail", "chat", "mail,desk", "chat,desk", "none"]))
             .prop_map(|(rule, finding, receivers)| format!("{}{finding}@{receivers}", name(rule))),
@@ -85,6 +90,8 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
         "priority<=warning",
     ]);
     let matchers = matchers.prop_map(str::to_owned);
+
+    // The IDs of notifications and silences are guessed, so some steps name unknown ones.
     let step = prop_oneof![
         6 => (0_usize..3, 0_u64..6, items()).prop_map(|(node, back, items)| Step::Send { node, back, items }),
         1 => items().prop_map(|items| Step::Direct { items }),
@@ -109,18 +116,21 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
     let (mut direct, mut commands) = (Vec::new(), Vec::new());
     for (passed_ms, step) in steps {
         now = now.plus_ms(*passed_ms);
-        let text = |id: &u64, attempt: &u32| format!("{id}/{attempt}");
+        let attempt_word = |id: &u64, attempt: &u32| format!("{id}/{attempt}");
         commands.push(match step {
             Step::Send { node, back, items } => {
                 // The batch repeats the last `back` items of its node, as after a lost ack.
                 let sent = sent.entry(*node).or_default();
                 let from = sent.len().saturating_sub(usize::try_from(*back).unwrap());
                 sent.extend(items.iter().cloned());
+
+                // Sequences start at 1, and an item for skipped alerts uses one for each of them.
                 let first = 1 + sent[..from]
                     .iter()
                     .map(|word| item(word).sequences())
                     .sum::<u64>();
-                let header = [format!("web-{node}"), "1".to_owned(), first.to_string()];
+                let generation = "1".to_owned();
+                let header = [format!("web-{node}"), generation, first.to_string()];
                 let words: Vec<&str> = header
                     .iter()
                     .chain(&sent[from..])
@@ -144,9 +154,11 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
                     &ids.iter().map(String::as_str).collect::<Vec<_>>(),
                 )
             }
-            Step::Complete { id, attempt, verb } => command(now, verb, &[&text(id, attempt)]),
+            Step::Complete { id, attempt, verb } => {
+                command(now, verb, &[&attempt_word(id, attempt)])
+            }
             Step::ExpireClaims { id, attempt } => {
-                command(now, "expire-claim", &[&text(id, attempt)])
+                command(now, "expire-claim", &[&attempt_word(id, attempt)])
             }
             Step::Silence {
                 number,
@@ -226,6 +238,8 @@ proptest! {
         // Predict the outcome of one more alert in a random state, and then really admit the alert.
         let mut state = State::default();
         commands(&steps).0.into_iter().for_each(|command| drop(state.apply(command)));
+
+        // `end` varies the alert: `+` moves it to the new host web-9, and `^` makes it critical.
         let alert = alert(&format!("{}{}", name(rule), end.replace('+', "+web-9")), &receivers);
         let now = state.now().plus_ms(1_000);
         let predicted = state.explain(&alert, &POLICY, now);
@@ -237,8 +251,8 @@ proptest! {
         let (id, outcome) = (record.unwrap().id, &record.unwrap().outcome);
         prop_assert_eq!(&predicted.outcome, outcome);
 
-        // Each receiver must have nothing a millisecond before its predicted time, and a
-        // notification at that time.
+        // A millisecond before its predicted time, a receiver must have no notification with this
+        // alert in the outbox. At that time, it must have one that covers the alert.
         for (receiver, at) in predicted.notified_at {
             let is_pending = |state: &State| state.outbox.iter().any(|(_, row)| {
                 row.receiver == receiver && match &row.content {
@@ -253,11 +267,11 @@ proptest! {
             let mut later = state.clone();
             if at > now {
                 later.apply(Command::Tick { at: UnixMillis(at.0 - 1) });
-                let is_sent = later.outbox.iter().any(|(_, row)| {
+                let is_enqueued = later.outbox.iter().any(|(_, row)| {
                     row.receiver == receiver
                         && matches!(&row.content, PendingContent::Finding(finding) if finding.alert_id == id)
                 });
-                prop_assert!(!is_sent, "{receiver} before {at}:\n{}", later.render());
+                prop_assert!(!is_enqueued, "{receiver} before {at}:\n{}", later.render());
             }
             later.apply(Command::Tick { at });
             // A silence that starts in the meantime cancels the notification.

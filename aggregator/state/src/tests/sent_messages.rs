@@ -56,9 +56,9 @@ fn check(script: &str, expected: &str) {
 
 #[test]
 fn repeated_finding_updates_its_message() {
-    // Finding `a` was sent as message C1. Each expectation has the ID and event of the next
-    // notification, the message that it edits, its number of alerts, and the message to which it
-    // replies.
+    // `admit NODE GENERATION SEQUENCE RULE` is an alert, and `sent ID/ATTEMPT MESSAGE` a delivery.
+    // An expectation is the next notification: `ID EVENT EDITED_MESSAGE xALERTS [in THREAD]`.
+    // Every script begins with finding `a`, which is sent as message C1.
     let first = "0s admit web-1 1 1 a
         1s claim 1
         2s sent 1/1 C1";
@@ -89,7 +89,9 @@ fn repeated_finding_updates_its_message() {
         &format!("{first}\n301s admit web-1 1 2 a^\n302s claim 2\n303s sent 2/1 C1"),
         "3 Open Some(\"C1\") x2",
     );
-    // The second alert is only counted, and the message is updated when the count is complete.
+
+    // A duplicate is only counted at first. The message gets the count when the deduplication
+    // window is removed, which is after twice its length of 300 s.
     check(&format!("{first}\n3s admit web-1 1 2 a\n599s tick"), "");
     check(
         &format!("{first}\n3s admit web-1 1 2 a\n600s tick"),
@@ -99,8 +101,9 @@ fn repeated_finding_updates_its_message() {
 
 #[test]
 fn status_is_sent_to_receivers_that_can_update_their_message() {
-    // Each expectation has the ID and event of the next notification, the message that it edits,
-    // its number of alerts, and the message to which it replies. "" means that nothing is due.
+    // `admit NODE GENERATION SEQUENCE RULE` is an alert, and `sent ID/ATTEMPT MESSAGE` a delivery.
+    // `acknowledge RULE SECONDS` has an idle timeout. An expectation is the next notification,
+    // `ID EVENT EDITED_MESSAGE xALERTS [in THREAD]`, or "" if nothing is due.
     let acknowledged = "Acknowledged { by: \"ada\", note: \"mine\" }";
     let first = "0s admit web-1 1 1 a
         1s claim 1";
@@ -202,7 +205,9 @@ fn group_events(script: &str) -> String {
                 (event != NotificationEvent::Alert).then_some("G")
             );
 
-            keys.extend((!keys.contains(&group.key)).then_some(group.key));
+            if !keys.contains(&group.key) {
+                keys.push(group.key);
+            }
             let key = ["X", "Y", "Z"][keys.iter().position(|key| *key == group.key).unwrap()];
             events.push(format!(
                 "{at} {} {key}",
@@ -215,6 +220,8 @@ fn group_events(script: &str) -> String {
                 &format!("{at} sent {id}/1 G"),
                 &mut String::new(),
             );
+
+            // The state must remember all findings of the delivered message, to update it later.
             let findings = state.findings_in_message("chat", group.key);
             assert!(
                 findings.len() > 1 && findings == group.fingerprints,
@@ -231,6 +238,8 @@ fn group_events(script: &str) -> String {
 fn incident_of_a_group_ends_with_its_last_finding_and_hides_no_later_one() {
     // Every script begins with a notification about `a` and `b` at 10s, which opens incident X at
     // the receiver. The expectation lists the later notifications as `TIME EVENT INCIDENT`.
+    // `direct RULE@RECEIVER...` admits alerts, and `tick` only advances the time. The group of
+    // `chat` is sent at most once a minute, and its `repeat_interval` is ten minutes.
     let first = "0s direct a@chat b@chat; 10s tick";
     for (script, expected) in [
         // An incident has the least advanced status of its findings.

@@ -6,6 +6,8 @@ use super::*;
 
 #[test]
 fn silence_counts_its_alerts_and_expires() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on. `b-2` is
+    // another finding of the rule `b`. `show` prints the state, which ends with its counters.
     // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
     // Silence 1 counts two alerts of `a`, and no longer applies at 60s. Silence 2 starts only at
     // 30s: it lets the first alert of `b` pass, then cancels its pending notification and counts
@@ -56,6 +58,9 @@ fn silence_counts_its_alerts_and_expires() {
 
 #[test]
 fn silence_cancels_pending_notifications_but_no_running_attempts() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on. `a-2` is
+    // another finding of the rule `a`. `claim ID...` begins attempts to deliver notifications, and
+    // `1/2` is notification 1, attempt 2. `show` prints the state, which ends with its counters.
     // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
     // The silence cancels the pending notification 2 at once. Notification 1 is being sent, so it
     // is cancelled only when it is claimed again after its failure. Only notification 3, about
@@ -108,6 +113,8 @@ fn silence_cancels_pending_notifications_but_no_running_attempts() {
 
 #[test]
 fn future_silence_cancels_notifications_when_it_starts() {
+    // `admit` brings one alert of the rule `a`, and `tick` only advances the time. `show` prints
+    // the state, which ends with its counters.
     // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
     // The notification is still pending at 9s. At 10s the silence starts, and the notification is
     // gone (`cancelled 1`).
@@ -156,6 +163,9 @@ fn future_silence_cancels_notifications_when_it_starts() {
 
 #[test]
 fn silence_cancels_rate_limit_summaries_of_its_rule() {
+    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
+    // `claim ID...` begins attempts to deliver notifications. `show` prints the state, which ends
+    // with its counters.
     // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
     // Three findings of `burst` are notified, and two are rate-limited. Their summary becomes
     // notification 4 at 60s, but the silence cancels it: its claim gets `granted []`.
@@ -276,7 +286,8 @@ fn silences_are_limited_and_expired_ones_are_removed() {
     run(&mut state, "60s silence 999999 0 120 rule=a", &mut output);
     assert_eq!(state.silences().count(), bound + 1);
 
-    // Five days after their end, the silences are removed, but the alert stays counted.
+    // Five days after their end, the silences are removed, but the alert stays counted. Only the
+    // new silence is left, because it ended a minute later.
     run(
         &mut state,
         &format!("{}s tick", 5 * 24 * 3_600 + 60),
@@ -294,6 +305,8 @@ fn silences_are_limited_and_expired_ones_are_removed() {
 
 #[test]
 fn cancelled_findings_trigger_notifications_after_the_silence() {
+    // `admit NODE GENERATION FIRST RULE@RECEIVERS...` is a batch of alerts from sequence FIRST on.
+    // `chat` and `desk` get groups, so an alert for them can be notified but not yet enqueued.
     // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
     // The silence cancels all notifications except the claimed one to the pager. After the silence,
     // the same findings are notified again within their deduplication window, to all receivers but
@@ -329,10 +342,10 @@ fn cancelled_findings_trigger_notifications_after_the_silence() {
 
 #[test]
 fn silence_for_one_host_keeps_a_finding_that_others_have() {
-    // A finding has an alert from web-1 and a second alert, and then a silence is set. `left` is
-    // the number of notifications that stay pending if the second alert came from web-2. If both
-    // came from web-1, every silence cancels the notification.
-    for (matcher, left) in [
+    // A finding has an alert from web-1 and a second alert, and then a silence is set. If both
+    // alerts came from web-1, every silence cancels the notification. If the second came from
+    // web-2, a silence that tests the host name leaves it pending, even if both names match.
+    for (matcher, pending_with_two_hosts) in [
         ("hostname=web-1", 1),
         ("hostname=~web-.*", 1),
         ("rule=a", 0),
@@ -358,10 +371,14 @@ fn silence_for_one_host_keeps_a_finding_that_others_have() {
                 &format!("701s silence 1 0 800 {matcher}"),
                 &mut String::new(),
             );
-            let left = if second_host == "web-1" { 0 } else { left };
+            let expected_pending = if second_host == "web-1" {
+                0
+            } else {
+                pending_with_two_hosts
+            };
             assert_eq!(
                 state.outbox_len(),
-                left,
+                expected_pending,
                 "{matcher}, then {second_host} at {seconds}:\n{}",
                 state.render()
             );
@@ -371,10 +388,10 @@ fn silence_for_one_host_keeps_a_finding_that_others_have() {
 
 #[test]
 fn silence_of_shown_findings_keeps_other_counted_ones() {
-    // Twenty findings of the rule `loud` are all that a notification shows, so it only counts the
-    // finding `rest`. A silence for `loud` must leave the notification pending (`left`) unless it
-    // covers `rest` too.
-    for (rest, silenced, left) in [
+    // The notification about a group shows at most 20 findings, and only counts further ones. Here
+    // it shows `loud-1` to `loud-20`, all of the rule `loud`. A silence for that rule must leave
+    // the notification pending, unless it covers the counted finding too.
+    for (counted, matcher, expected_pending) in [
         ("loud-21@chat", "rule=loud", 0),
         ("quiet@chat", "rule=loud", 1),
     ] {
@@ -388,7 +405,7 @@ fn silence_of_shown_findings_keeps_other_counted_ones() {
                 .collect();
             run(
                 &mut state,
-                &format!("0s direct {} {rest}", loud.join(" ")),
+                &format!("0s direct {} {counted}", loud.join(" ")),
                 &mut output,
             );
             run(
@@ -402,14 +419,14 @@ fn silence_of_shown_findings_keeps_other_counted_ones() {
             );
             run(
                 &mut state,
-                &format!("{silenced_at} silence 1 0 100 {silenced}"),
+                &format!("{silenced_at} silence 1 0 100 {matcher}"),
                 &mut output,
             );
             run(&mut state, "12s tick", &mut output);
             assert_eq!(
                 state.outbox_len(),
-                left,
-                "{rest} at {silenced_at}:\n{}",
+                expected_pending,
+                "{counted} at {silenced_at}:\n{}",
                 state.render()
             );
             assert_eq!(state.imbalance(), 0);
@@ -445,6 +462,7 @@ fn findings_in_a_cancelled_summary_are_notified_after_the_silence() {
     ] {
         // The silence is set before or after the summary ends at 60s, and lasts until 70s.
         for cancelled_at in ["59s silence 1 0 70", "62s silence 1 0 70"] {
+            // Notifications 1 to 3 are about the first three findings, and 4 is the summary.
             let commands = [
                 "0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4 burst-5",
                 "1s claim 1 2 3",
@@ -488,7 +506,7 @@ fn author_is_the_one_who_sent_the_request() {
     let mut state = State::default();
     run(&mut state, "0s admit web-1 1 1 a", &mut String::new());
 
-    // The silence claims to be by "mallory", but ada sends both actions.
+    // `silence` fills in "mallory" as the author, but ada sends both actions.
     for action in [
         UserAction::SetSilence(silence(&["1", "0", "60", "rule = a"])),
         UserAction::SetStatus {
@@ -515,6 +533,8 @@ fn author_is_the_one_who_sent_the_request() {
             .owner,
         "ada"
     );
+
+    // The audit log lists the newest entry first.
     let entries: Vec<_> = state
         .audit_log()
         .map(|entry| (&*entry.change.action, entry.author.to_string()))

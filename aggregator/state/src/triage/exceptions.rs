@@ -97,11 +97,8 @@ impl Exceptions {
             ),
         };
 
-        Ok(Change::new(
-            action,
-            id,
-            "",
-            format_args!("{}: {}", exception.rule, exception.condition()),
-        ))
+        let before = "";
+        let after = format!("{}: {}", exception.rule, exception.condition());
+        Ok(Change::new(action, id, before, after))
     }
 }

@@ -356,6 +356,7 @@ impl TrackedFinding {
         is_partial: bool,
         now: UnixMillis,
     ) -> bool {
+        // As in Falco, a smaller priority is more severe. The finding keeps the most severe one.
         let is_worse = alert.priority < self.priority;
 
         // The trend counts alerts per hour, with the current hour first.
@@ -532,7 +533,8 @@ impl TrackedFindings {
         evicted
     }
 
-    /// Sets the status. Returns the finding before the change, or `None` if nothing changes.
+    /// Sets the status. Returns the finding before the change, or `None` if the finding is unknown,
+    /// or if it is to be reopened and has no decision.
     pub(crate) fn set(
         &mut self,
         fingerprint: Fingerprint,
@@ -555,6 +557,7 @@ impl TrackedFindings {
                 since,
                 idle_timeout_ms,
                 last_at: now,
+                // A renewed acknowledgement keeps its count of suppressed alerts.
                 alerts: before.acknowledgement(now).map_or(0, |known| known.alerts),
             })),
             NewStatus::Resolved {

@@ -176,29 +176,32 @@ impl Incidents {
 
     /// Adds an alert to the running record of its scope. A record is an incident or a candidate for
     /// one. `counts` says whether the alert matters enough to open a record or to prolong one.
-    /// `incidents_total` is increased if the record becomes an incident.
+    /// `incidents_total` is increased if the record becomes an incident. Returns `None` if no
+    /// record is running and the alert does not open one.
     pub(crate) fn add(
         &mut self,
-        (id, alert): (AlertId, &StoredAlert),
+        (alert_id, alert): (AlertId, &StoredAlert),
         labels: Arc<IncidentLabels>,
         counts: bool,
         now: UnixMillis,
         incidents_total: &mut u64,
     ) -> Option<Placement> {
         let scope = labels.scope.key;
-        let running = self.running.get(scope).copied();
-        let id = match running.filter(|id| {
+        let running = self.running.get(scope).copied().filter(|id| {
             self.by_id
                 .get(*id)
                 .is_some_and(|record| now < record.ends_at())
-        }) {
+        });
+        let id = match running {
             Some(running) => running,
             None if counts => {
+                // The scope may still list a record whose time is over. The new record takes the ID
+                // of its first alert.
                 self.end(scope);
-                self.running.insert(scope, id);
-                self.by_id
-                    .insert(id, Arc::new(Incident::new(id, alert, &labels, now)));
-                id
+                self.running.insert(scope, alert_id);
+                let record = Incident::new(alert_id, alert, &labels, now);
+                self.by_id.insert(alert_id, Arc::new(record));
+                alert_id
             }
             None => return None,
         };
@@ -206,6 +209,8 @@ impl Incidents {
         let record = Arc::make_mut(self.by_id.get_mut(id)?);
         let was_incident = record.is_incident();
         record.alerts += 1;
+
+        // `count` adds the finding and prolongs the record. A place is a pair of host and pod.
         let is_new_place = counts && record.count(alert, &labels, now);
         *incidents_total += u64::from(record.is_incident() && !was_incident);
         Some(Placement {
@@ -257,6 +262,7 @@ impl Incidents {
         let mut running: Vec<AlertId> = self.running.iter().map(|(_, id)| *id).collect();
         running.sort_unstable();
 
+        // A smaller priority is more severe, so this means an unresolved warning or worse.
         let needs_attention = |finding: &IncidentFinding| {
             let tracked = findings
                 .get(finding.fingerprint)
@@ -265,7 +271,7 @@ impl Incidents {
         };
 
         // Records that sort first are removed first: expired ones, then those that need no
-        // attention, then those with the lowest priority, then the oldest.
+        // attention, then the least severe ones, then the oldest.
         let order = |it: &Arc<Incident>| {
             let is_kept = now.since_ms(it.last_at) < KEPT_MS;
             (

@@ -20,6 +20,7 @@ const SHOW_LOADING_MS = 300;
  * path loads nothing.
  */
 export function useData<T>(path: string | null, interval?: number): Data<T> {
+  // The latest response, with the path for which it was requested.
   const [state, setState] = useState<{
     path: string | null;
     value: T | null;
@@ -72,6 +73,7 @@ export function useData<T>(path: string | null, interval?: number): Data<T> {
   return {
     value: state.value,
     error: state.error,
+    // Stale means that the value is that of an earlier path, and the new one is slow to load.
     isStale: isSlow && state.path !== path,
     loadedPath: state.path,
     reload: load,

@@ -68,6 +68,7 @@ export function usePages<T, P extends Page>(
   const known = new Set(list.rows.map(keyOf));
   const fresh = latest.filter((row) => !known.has(keyOf(row)));
   const showNew = () => {
+    // If all polled rows are new, further new rows may lie between them and the list.
     const mayHaveGap = fresh.length >= RECENT_ROWS;
     const isFull = list.rows.length >= ROWS_MAX;
     if (!mayHaveGap && !isFull)

@@ -5,7 +5,10 @@ import { clock } from "../format";
 import { href } from "../url";
 import { Notice } from "./states";
 
-/** Shows notices about an unavailable aggregator or leader, and about a change that failed. */
+/**
+ * Shows notices about an unavailable aggregator or leader, and about a change that failed.
+ * Incrementing `revision` makes all components load their data again.
+ */
 export function Banners() {
   const status = clusterStatus.value;
   return (

@@ -54,13 +54,13 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
   // A changed text is applied when the user pauses in typing.
   useEffect(() => {
     if (text === applied) return setErrors([]);
-    const timer = setTimeout(() => apply(false), TYPING_MS);
+    const timer = setTimeout(() => apply({ isFinal: false }), TYPING_MS);
     return () => clearTimeout(timer);
   }, [text, applied]);
   useKeys({ "/": () => input.current?.focus() });
 
   // Puts a valid condition into the URL. `isFinal` means that the user pressed Enter.
-  const apply = async (isFinal: boolean) => {
+  const apply = async ({ isFinal }: { isFinal: boolean }) => {
     const found = text.trim() ? await check(text) : [];
     if (input.current?.value !== text) return; // The user has typed on during the check.
     setErrors(found);
@@ -95,7 +95,7 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
       accept(chosen);
     } else if (event.key === "Enter") {
       setCaret(null);
-      apply(true);
+      apply({ isFinal: true });
     } else if (event.key === "Escape") {
       if (isOpen) setCaret(null);
       else input.current?.blur();
@@ -165,6 +165,10 @@ function pasteAsOneLine(event: ClipboardEvent): void {
   document.execCommand("insertText", false, pasted.replace(/\s*\n\s*/g, " ").trim());
 }
 
+/**
+ * The list of suggestions below the input. `mousedown` is prevented so that the input keeps the
+ * focus: losing it would close the list before the click arrives.
+ */
 function Suggestions({
   items,
   selected,
@@ -288,6 +292,8 @@ function words({ kind, field }: Completion, fields: Field[]): Suggestion[] {
 /** Suggests the most frequent values of a field in the selected time range. */
 function useValues(completion: Completion | null): Suggestion[] {
   const [values, setValues] = useState<Suggestion[]>([]);
+
+  // The part of the value that is already typed, without its opening quote.
   const prefix = completion?.prefix.replace(/^["']/, "") ?? "";
 
   useEffect(() => {

@@ -96,18 +96,20 @@ export function ExceptionOffer({ rule, findings, proposals }: Props) {
   );
 }
 
-/** Shows what an exception would remove, and why it is rejected if it is. */
+/**
+ * Shows what an exception would remove, and why it is rejected if it is. `conflicts` are findings
+ * that it must not hide. Such a finding has a classification only if it was resolved as an attack,
+ * and it lacks a status only if it is minor and matters because of its incident.
+ */
 function Result({ condition, alerts, findings, conflicts, rejection }: ExceptionPreview) {
+  const startOfHistory = new Date(0).toISOString();
+
   return (
     <>
       {condition && (
         <p>
           Removes{" "}
-          <a
-            href={alertsHref(condition, new Date(0).toISOString())}
-            target="_blank"
-            rel="noreferrer"
-          >
+          <a href={alertsHref(condition, startOfHistory)} target="_blank" rel="noreferrer">
             {plural(alerts, "alert")}
           </a>{" "}
           of {plural(findings, "finding")} in the history.{" "}

@@ -8,6 +8,8 @@ import "./fields.css";
 
 /** Longer values are cut. Copying takes the whole value. */
 const VALUE_MAX = 400;
+/** The tooltip of a value is cut after this many characters. */
+const TOOLTIP_MAX = 4000;
 /** Fields with these prefixes are listed first, in this order. */
 const FIRST = ["proc", "user", "fd", "container", "k8s"];
 
@@ -36,6 +38,10 @@ export function Fields({ alert }: { alert: Alert }) {
   );
 }
 
+/**
+ * One field of an alert. Its buttons change the list of alerts through the URL, in which `q` is the
+ * search condition.
+ */
 function FieldRow({ name, value }: { name: string; value: string }) {
   const columns = param("columns").split(",").filter(Boolean);
   const filter = (term: string) => setParams({ q: withTerm(param("q"), term) });
@@ -44,7 +50,7 @@ function FieldRow({ name, value }: { name: string; value: string }) {
   return (
     <div>
       <dt>{name}</dt>
-      <dd title={visible(value.slice(0, 4000))}>{visible(shown)}</dd>
+      <dd title={visible(value.slice(0, TOOLTIP_MAX))}>{visible(shown)}</dd>
       <dd class="value-actions">
         <button type="button" class="link" onClick={() => filter(equals(name, value))}>
           filter

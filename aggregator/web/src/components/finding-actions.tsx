@@ -49,6 +49,7 @@ async function fingerprintsOf({ findings, largeIncidents = [] }: Subject) {
   for (const { id, last_seen, status, condition = "" } of largeIncidents) {
     const search = {
       condition: withTerm(condition, `incident = ${id}`),
+      // This means notice and worse. Less severe alerts add no findings to an incident.
       priority: "notice",
       // One millisecond is added so that the last alert of the incident is included.
       until: new Date(Date.parse(last_seen) + 1).toISOString(),
@@ -71,7 +72,10 @@ async function fingerprintsOf({ findings, largeIncidents = [] }: Subject) {
   return { all: [...new Set(all.map(({ fingerprint }) => fingerprint))], isComplete };
 }
 
-/** Changes the status of all findings of a subject. Returns false if a request failed. */
+/**
+ * Changes the status of all findings of a subject. `more` has further fields for the request, such
+ * as a note. Returns false if a request failed.
+ */
 export async function setStatus(
   subject: Subject,
   status: string,
@@ -135,28 +139,32 @@ export function openDialog(kind: "resolve" | "note", subject: Subject) {
   dialog.value = { kind, subject };
 }
 
+/**
+ * The buttons that act on the findings of a subject. Without the permission, a button is disabled
+ * and its tooltip says why.
+ */
 export function FindingButtons({ subject, status }: { subject: Subject; status: string | null }) {
   const denied = missingPermission("acknowledge");
-  const permitted = { disabled: denied !== undefined, title: denied };
+  const permissionProps = { disabled: denied !== undefined, title: denied };
   const { latest } = subject;
 
   return (
     <>
       {status === "acknowledged" || status === "resolved" ? (
-        <button type="button" {...permitted} onClick={() => setStatus(subject, "open")}>
+        <button type="button" {...permissionProps} onClick={() => setStatus(subject, "open")}>
           Reopen
         </button>
       ) : (
         <button
           type="button"
           class="main"
-          {...permitted}
+          {...permissionProps}
           onClick={() => setStatus(subject, "acknowledged")}
         >
           Acknowledge <kbd>A</kbd>
         </button>
       )}
-      <button type="button" {...permitted} onClick={() => openDialog("resolve", subject)}>
+      <button type="button" {...permissionProps} onClick={() => openDialog("resolve", subject)}>
         Resolve… <kbd>R</kbd>
       </button>
       {latest && (
@@ -169,7 +177,7 @@ export function FindingButtons({ subject, status }: { subject: Subject; status: 
           Silence… <kbd>S</kbd>
         </button>
       )}
-      <button type="button" {...permitted} onClick={() => openDialog("note", subject)}>
+      <button type="button" {...permissionProps} onClick={() => openDialog("note", subject)}>
         Note <kbd>N</kbd>
       </button>
     </>
@@ -261,6 +269,8 @@ function ResolveDialog({ subject }: { subject: Subject }) {
   const [resolution, choose] = useState("");
   // The rules for which the user has ticked "Propose an exception".
   const [offered, setOffered] = useState<string[]>([]);
+
+  // Each `ExceptionOffer` below keeps its current proposal in this map, by the name of its rule.
   const proposals = useRef<Proposals>(new Map()).current;
   const isExpected = resolution === "benign";
   const byRule = Map.groupBy(subject.findings, ({ rule }) => rule);

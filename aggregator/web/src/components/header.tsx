@@ -35,9 +35,12 @@ function healthBadge(components: Status["components"]) {
 }
 
 export function Header() {
+  // Only the counts of the agents are needed, not their list.
   const agents = useData<Agents>("/v1/agents?limit=1", REFRESH_MS).value;
   const silences = useData<Silence[]>("/v2/silences", REFRESH_MS).value;
   const status = useData<Status>("/v1/status", REFRESH_MS).value;
+
+  // The header is on every page, so it loads the status for all other components too.
   useLayoutEffect(() => {
     clusterStatus.value = status;
   }, [status]);
@@ -122,6 +125,10 @@ export function applyTheme(theme = localStorage.getItem("theme") ?? ""): void {
   else delete document.documentElement.dataset.theme;
 }
 
+/**
+ * The menu with the user's name, settings and logout. Only a session of the kind "user" can be
+ * ended, not one from a certificate or token. A click on a `data-close` button closes the menu.
+ */
 function UserMenu() {
   const [theme, setTheme] = useState(localStorage.getItem("theme") ?? "");
   const { name, display_name, role, kind } = session.value ?? {

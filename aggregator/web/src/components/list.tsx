@@ -44,6 +44,9 @@ type Item<T> = { row: T; index: number } | { heading: string };
 /** Rows that are rendered above and below the visible ones. */
 const OVERSCAN = 12;
 
+/** More rows are requested when fewer than this many are left below the view. */
+const PRELOAD_ROWS = 40;
+
 /** A table for long lists, with keyboard navigation. Only the rows near the view are rendered. */
 export function List<T>(props: Props<T>) {
   const { rows, columns, keyOf, opened, onOpen, selected, onSelect } = props;
@@ -53,6 +56,7 @@ export function List<T>(props: Props<T>) {
   const [cursor, setCursor] = useState("");
 
   // Only the items from `first` to `last` are rendered. Spacers take the place of the others.
+  // An item is a row or a heading. All have the same height in pixels, which is larger on phones.
   const rowHeight = matchMedia("(max-width: 700px)").matches ? 40 : 28;
   const items = withHeadings(rows, props.groupOf, props.firstGroup);
   const first = Math.max(0, Math.floor(view.top / rowHeight) - OVERSCAN);
@@ -64,7 +68,7 @@ export function List<T>(props: Props<T>) {
     if (!element) return;
     setView({ top: element.scrollTop, height: element.clientHeight });
     const pixelsBelowView = element.scrollHeight - element.scrollTop - element.clientHeight;
-    if (pixelsBelowView < 40 * rowHeight) props.onEnd();
+    if (pixelsBelowView < PRELOAD_ROWS * rowHeight) props.onEnd();
   };
   useEffect(measure, [rows.length]);
 
@@ -99,7 +103,7 @@ export function List<T>(props: Props<T>) {
     if (opened) onOpen(row);
   };
 
-  const toggle = (index: number) => {
+  const toggleSelection = (index: number) => {
     const row = rows[index];
     if (!row) return;
     const next = new Set(selected);
@@ -113,7 +117,7 @@ export function List<T>(props: Props<T>) {
     rows.findIndex((row) => keyOf(row) === (opened || cursor)),
   );
   const step = (by: number) => (event: KeyboardEvent) => {
-    if (event.shiftKey) toggle(current);
+    if (event.shiftKey) toggleSelection(current);
     // If the focus is outside the list, the first key press only focuses the current row.
     const isEntering = !opened && !box.current?.contains(document.activeElement);
     moveTo(isEntering ? current : current + by);
@@ -123,7 +127,7 @@ export function List<T>(props: Props<T>) {
     k: step(-1),
     ArrowDown: step(1),
     ArrowUp: step(-1),
-    x: () => toggle(current),
+    x: () => toggleSelection(current),
     Home: () => moveTo(0),
     End: () => moveTo(rows.length - 1),
   });

@@ -26,9 +26,13 @@ const NOT_APPLIED: Record<string, string> = {
   rate_limit: "below the rate limit",
 };
 
+/**
+ * Shows why an alert was notified or not, and on request how it would be routed now. If the server
+ * has no history of its notifications, only the outcome of the alert is shown.
+ */
 export function NotificationHistory({ alert, finding }: { alert: Alert; finding: Finding | null }) {
   const history = useData<AlertNotifications>(`/v1/alerts/${alert.id}/notifications`);
-  const [isTesting, test] = useState(false);
+  const [isTesting, setTesting] = useState(false);
 
   return (
     <section>
@@ -40,7 +44,7 @@ export function NotificationHistory({ alert, finding }: { alert: Alert; finding:
           type="button"
           class="link"
           aria-pressed={isTesting}
-          onClick={() => test(!isTesting)}
+          onClick={() => setTesting(!isTesting)}
         >
           Test current routing
         </button>
@@ -69,6 +73,7 @@ function outcomeText({ outcome }: Alert): string {
 
 /**
  * Lists the checks that an alert passed, the checks that decided about it, and its notifications.
+ * Of the deciding checks, a route lets the alert through, and any other one suppresses it.
  */
 function Steps({
   history,

@@ -57,10 +57,15 @@ function railClass(continues: boolean, isInnermost: boolean): string {
   return continues ? "v" : "";
 }
 
-/** Draws processes as a tree with their alerts. Chains without alerts are collapsed at first. */
+/**
+ * Draws processes as a tree with their alerts. Chains without alerts are collapsed at first.
+ * `marked` is the index of the highlighted process.
+ */
 export function ProcessTree({ tree, marked, onOpen }: Props) {
   const [isFull, setFull] = useState(false);
+  // For each process and level of indentation, whether its vertical line continues downwards.
   const rails = railsOf(tree);
+  // For each process, whether it is visible.
   const kept = keptOf(tree, marked).map((isKept) => isKept || isFull);
   const hasSeveralHosts = new Set(tree.processes.map(({ agent }) => agent)).size > 1;
 

@@ -51,6 +51,10 @@ export function selectRange(from: number, to: number): void {
   setParams({ since: null, from: new Date(from).toISOString(), to: new Date(to).toISOString() });
 }
 
+/**
+ * The menu for the time range. In the URL, the range is either relative (`since`, by default 24 h)
+ * or absolute (`from` and `to`).
+ */
 export function TimeRange() {
   // Moves the range by a fraction of its length, but not into the future.
   const shift = (fraction: number) => {
@@ -68,6 +72,9 @@ export function TimeRange() {
   const since = param("since") || "24h";
   const to = param("to");
   const absolute = from && `${weekdayTime(from)} – ${to ? weekdayTime(to) : "now"}`;
+
+  // A new key resets the inputs of the form when the range or the time zone changes.
+  const formKey = `${from} ${to} ${since} ${zoneName()}`;
 
   return (
     <Menu label={absolute || (RANGES.find(([value]) => value === since)?.[1] ?? `Last ${since}`)}>
@@ -91,13 +98,14 @@ export function TimeRange() {
       <button type="button" onClick={zoomOut}>
         Zoom out <kbd>Z</kbd>
       </button>
-      <TypedRange key={`${from} ${to} ${since} ${zoneName()}`} />
+      <TypedRange key={formKey} />
     </Menu>
   );
 }
 
 /** A form for an exact start and end. Its default end is rounded up to a whole minute. */
 function TypedRange() {
+  // The selected range is read only once, because a relative range moves with the clock.
   const [[from, to]] = useState(bounds);
   const [start, setStart] = useState(toInputTime(from || Date.now()));
 
@@ -109,6 +117,8 @@ function TypedRange() {
           fromInputTime(start),
           fromInputTime(String(new FormData(event.currentTarget).get("to"))),
         );
+
+        // The surrounding menu is a `<details>` element, which this closes.
         event.currentTarget.closest("details")?.removeAttribute("open");
       }}
     >
@@ -138,6 +148,10 @@ function TypedRange() {
   );
 }
 
+/**
+ * A menu that lists the saved views, and saves the current URL, without its opened alert, as a new
+ * one. Nothing is shown if the server does not offer saved views.
+ */
 function SavedViews() {
   const views = useData<Views>("/v1/views");
   if (views.error?.status === 404) return null;

@@ -50,7 +50,10 @@ export function Placeholder({ rows = 6 }: { rows?: number }) {
   );
 }
 
-/** Shows the content of a section as soon as it is loaded, and an error beside the last valid content. */
+/**
+ * Shows the content of a section as soon as it is loaded, and an error beside the last valid
+ * content. Until then it shows a placeholder with this number of `rows`.
+ */
 export function Loaded<T>({
   data,
   rows,

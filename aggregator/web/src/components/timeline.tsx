@@ -63,6 +63,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
   const [range, setRange] = useState<[number, number] | null>(null);
   const [hovered, setHovered] = useState<number | null>(null);
 
+  // A layer has the counts for one class of priorities. `scale` is in pixels per bar and per alert.
   const layers = layersOf(histogram);
   const barCount = layers[0]?.values.length ?? 0;
   const sums = Array.from({ length: barCount }, (_, step) =>
@@ -103,6 +104,9 @@ export function Timeline({ histogram, height, onSelect }: Props) {
 
   const total = sums.reduce((sum, value) => sum + value, 0);
   const label = `${count(total)} alerts from ${weekdayTime(from)}. Arrows move by one bar, Shift extends, Enter applies.`;
+
+  // The details of a bar begin no further right than this, so that their text has room.
+  const detailsLeftMaxPercent = 82;
 
   return (
     <div class="timeline" ref={box}>
@@ -154,7 +158,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
       {hovered !== null && hovered < barCount && (
         <output
           class="bar-details"
-          style={{ left: `${Math.min(82, (hovered / barCount) * 100)}%` }}
+          style={{ left: `${Math.min(detailsLeftMaxPercent, (hovered / barCount) * 100)}%` }}
         >
           {describe(histogram, sums, hovered)}
         </output>

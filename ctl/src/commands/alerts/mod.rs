@@ -87,6 +87,8 @@ async fn list(
         if cursor.is_none() {
             warn(&page.warnings);
         }
+
+        // `missing` describes alerts that the node lacks. Each such gap is reported once.
         if let Some(gap) = page.missing
             && !gaps.contains(&gap)
         {
@@ -219,6 +221,7 @@ fn details(alert: &Alert) -> Vec<String> {
     table.row(&["outcome", &outcome(&alert.outcome)]);
     table.row(&["tags", &alert.tags.join(", ")]);
 
+    // The steps of a correlation are left out here, because they get a table of their own.
     table.row(&[""]);
     let fields: BTreeMap<&String, &Value> = alert
         .output_fields

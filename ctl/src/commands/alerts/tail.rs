@@ -38,10 +38,14 @@ pub(super) async fn tail(
         .fetch(client, arguments.lines, Position::default())
         .await?;
     warn(&first.warnings);
+
+    // The API returns the newest alert first, but it is printed last.
     let shown = first.alerts.iter().take(arguments.lines);
     print(shown.rev(), output)?;
-    let mut missing = None;
-    warn_of_gap(first.missing, &mut missing);
+
+    // A gap in the history of the node is reported only if it differs from the previous one.
+    let mut previous_gap = None;
+    warn_of_gap(first.missing, &mut previous_gap);
 
     // `head` marks how far the alerts have been read. Each poll asks for the alerts after it.
     let mut head = first.head;
@@ -55,7 +59,7 @@ pub(super) async fn tail(
                 }
                 is_reachable = true;
                 print(page.alerts.iter().rev(), output)?;
-                warn_of_gap(page.missing, &mut missing);
+                warn_of_gap(page.missing, &mut previous_gap);
                 head = page.head.or(head);
             }
             Err(error @ RequestError::Rejected(_)) => return Err(error.into()),

@@ -16,7 +16,7 @@ use crate::output::{Output, text};
 const MANIFEST_BYTES_MAX: usize = 64 << 10;
 
 /// Downloads a backup to a temporary file and renames it after verification, so that `file` is
-/// always complete.
+/// always complete. With `is_stale`, it needs no quorum, but recent changes may be missing.
 pub(super) async fn fetch(
     client: &Client,
     file: &Path,
@@ -46,6 +46,7 @@ pub(super) async fn fetch(
     }
     written.sync_all().with_context(writing)?;
 
+    // `verify` repeats the check under the final name, and prints the manifest.
     check(&partial)?;
     std::fs::rename(&partial, file)
         .with_context(|| format!("failed to create {}", file.display()))?;
@@ -73,6 +74,7 @@ fn check(path: &Path) -> anyhow::Result<Value> {
     let reading = || format!("failed to read {name}");
     let mut file = BufReader::new(File::open(path).with_context(reading)?);
 
+    // The first line of the file is the manifest as JSON. Its size and checksum cover the rest.
     let mut line = Vec::new();
     io::Read::take(&mut file, MANIFEST_BYTES_MAX as u64)
         .read_until(b'\n', &mut line)

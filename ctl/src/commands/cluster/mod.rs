@@ -148,7 +148,8 @@ pub(crate) async fn run(
     command: &ClusterCommand,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    // This command must work without credentials.
+    // This command must work without credentials, so it runs before the client is created. Its arm
+    // in the `match` below is never reached.
     if let ClusterCommand::VerifyBackup { file } = command {
         return backup::verify(file, output);
     }

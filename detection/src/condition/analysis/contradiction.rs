@@ -57,7 +57,9 @@ fn collect<'a>(
     }
 }
 
-/// Returns the first contradiction between a new requirement and any other one.
+/// Returns the first two requirements that cannot both hold, such as `proc.name = a` and
+/// `proc.name = b`. At least one of the two is from `new`: contradictions within `known` are
+/// ignored.
 pub(crate) fn contradiction(
     known: &[Requirement<'_>],
     new: &[Requirement<'_>],
@@ -118,6 +120,8 @@ impl<'a> Prepared<'a> {
             return None;
         }
 
+        // Only `=` and `in` list all values that the field can have. For other tests, and for
+        // negated ones, `constants` is empty.
         let lists_values =
             matches!(operator, Operator::Equal | Operator::In) && !requirement.negated;
         let literals = if lists_values { right.literals() } else { &[] };

@@ -36,7 +36,8 @@ fn kinds(expression: &Expression, negated: bool) -> Result<KindSet, CompileError
     }
 }
 
-/// Returns the kinds that can match one test, or its negation.
+/// Returns the kinds of events that can match one test, or its negation. Rules are indexed by these
+/// kinds, so it is an error to compare `evt.type` through a transformer or with another field.
 fn leaf(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
     // Only a plain field that is compared with constants can exclude kinds.
     let field = match &check.left {
@@ -63,7 +64,10 @@ fn leaf(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
         ("evt.type" | "syscall.type", Right::Literal(_) | Right::List(_)) if indexable => {
             Ok(event_types(check, operator, right, negated))
         }
-        ("evt.num", Right::Literal(_) | Right::List(_)) => Ok(constant(operator, right, negated)),
+        // Rules write `evt.num = 0` to match no event at all.
+        ("evt.num", Right::Literal(_) | Right::List(_)) => {
+            Ok(event_numbers(operator, right, negated))
+        }
         _ => Ok(KindSet::all()),
     }
 }
@@ -114,7 +118,7 @@ fn event_types(check: &Check, operator: Operator, right: &Right, negated: bool) 
 
 /// Returns the kinds that can match a comparison of `evt.num`. Event numbers start at 1, so a test
 /// such as `evt.num = 0` matches no kind.
-fn constant(operator: Operator, right: &Right, negated: bool) -> KindSet {
+fn event_numbers(operator: Operator, right: &Right, negated: bool) -> KindSet {
     let numbers: Option<Vec<u64>> = right
         .literals()
         .iter()

@@ -97,7 +97,8 @@ fn of_quantified(
 }
 
 /// Returns the kernel tests for the comparison of a field with constants. For a field with few
-/// possible values, the comparison is tried with each of them.
+/// possible values, the comparison is tried with each of them. `Terms::all()` lets every event
+/// pass, which is the result if the kernel cannot decide.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the BPF programs cannot test the other fields"
@@ -135,6 +136,7 @@ fn of_comparison(
             Quantity::Protocol,
             matching_indexes(&PROTOCOLS, |protocol| holds(&Value::text(protocol.name()))),
         ),
+        // A negated test also matches an event without ports, which the kernel test would reject.
         FieldId::FdPort
         | FieldId::FdSport
         | FieldId::FdCport
@@ -161,6 +163,7 @@ fn of_comparison(
             holds(&Value::Bool(true)),
             holds(&Value::Bool(false)),
         ),
+        // The kernel can require that a path matches a pattern, but not that it does not match.
         FieldId::FdName if !negated => of_path(PathSubject::Descriptor, comparison),
         FieldId::FsPathWritten
             if !negated && matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2) =>
@@ -210,6 +213,8 @@ fn of_numbers(quantity: Quantity, comparison: &Comparison, negated: bool) -> Ter
     let ranges = match comparison {
         Comparison::Signed(relation, constant) => Some(related(*relation, *constant, negated)),
         Comparison::SignedIn(set) => Some(listed(set.iter().copied(), negated)),
+        // The ranges are signed. A large unsigned value is negative there, so all negative numbers
+        // pass. A constant that does not fit into `i64` gives no test.
         Comparison::Unsigned(relation, constant) => i64::try_from(*constant)
             .ok()
             .map(|constant| with_negatives(&related(*relation, constant, negated))),
@@ -346,6 +351,8 @@ fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {
                 .literals()
                 .into_iter()
                 .max_by_key(|literal| literal.len().min(LITERAL_BYTES_MIN));
+
+            // A part of a single byte, such as `/`, would let almost every path pass.
             literal
                 .and_then(|literal| text(&literal))
                 .filter(|literal| literal.len() > 1)
@@ -472,6 +479,8 @@ fn of_argument(
     };
 
     match encoding(kind, name) {
+        // The kernel can require a set bit or a matching path, but not the opposite. For a negated
+        // test, `Terms::all()` therefore lets every event pass.
         Some(Encoding::Bits(table)) if !negated => of_bits(name, table, test),
         Some(Encoding::Bits(_)) => Terms::all(),
         Some(Encoding::Choice(table)) => number(
@@ -516,7 +525,9 @@ fn names_of(table: &FlagTable, value: i64) -> String {
     names.collect::<Vec<_>>().join("|")
 }
 
-/// Returns a term that requires one of the bits whose names can match.
+/// Returns the kernel test for a parameter whose text is the names of its set bits, such as
+/// `O_CREAT|O_WRONLY`. The text can only match if a bit is set whose name contains one of the
+/// constants. If that is not certain, `Terms::all()` lets every event pass.
 fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Terms {
     #[expect(
         clippy::wildcard_enum_match_arm,

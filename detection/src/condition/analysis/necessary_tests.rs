@@ -37,6 +37,7 @@ impl NecessaryTestsCache {
     /// Returns a set of tests such that the condition `link` can only match if one of them does.
     /// Returns `None` if there is no such set that the rule index supports.
     fn find(&mut self, compiler: &Compiler, link: Link) -> Option<Rc<NecessaryTests>> {
+        // Conditions share their parts, so the result for each part is cached.
         if let Some(known) = self.0.get(&link) {
             return known.clone();
         }
@@ -44,6 +45,7 @@ impl NecessaryTestsCache {
         let program = compiler.program();
         let found = match (program.operation(link), link.is_negated()) {
             (Operation::Test(test), false) => indexable(compiler, link, &[test]),
+            // `Any` is a disjunction of tests of one field, so one of these tests must match.
             (Operation::Any(first, end), false) => indexable(
                 compiler,
                 link,

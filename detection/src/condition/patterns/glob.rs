@@ -248,8 +248,8 @@ fn tokens(pattern: &[u8]) -> Vec<Token> {
     tokens
 }
 
-/// Parses a bracket expression and returns its length; `None` if the bracket is not closed and
-/// therefore a literal.
+/// Parses a bracket expression such as `[!a-z]` at the start of `units`, and returns it with its
+/// length. Returns `None` if the bracket is not closed and therefore a literal.
 fn class(units: &[Unit]) -> Option<(Token, usize)> {
     let is = |at: usize, wanted: char| units.get(at) == Some(&Unit::from(wanted));
     let negated = is(1, '!') || is(1, '^');

@@ -175,6 +175,10 @@ impl<'a> Parser<'a> {
 
     /// Parses a whole condition. The groups around the current one are kept in a vector and not on
     /// the call stack, so that the stack of the thread does not limit the nesting depth.
+    ///
+    /// A group is a list of alternatives joined by `or`, and each alternative is a list of parts
+    /// joined by `and`. `is_alternative` marks a group that follows `or` without a space, as in
+    /// `a or(b)`. Such a group is a whole alternative, so `and` may not follow it.
     fn expression(&mut self) -> Result<Expression, ParseError> {
         let mut outer: Vec<Group> = Vec::new();
         let mut group = Group::default();
@@ -200,6 +204,8 @@ impl<'a> Parser<'a> {
                     group.end_alternative();
                 }
                 if let Some(connective) = connective {
+                    // A parenthesis directly after the keyword opens a group here. After a space,
+                    // the outer loop reads it.
                     if self.parenthesis_follows()? {
                         let negated = false;
                         let follows_or = connective == Connective::Or;
@@ -320,6 +326,7 @@ impl<'a> Parser<'a> {
             return Ok(contains(offset, &text));
         }
 
+        // Try to read the left side of a test. A name that is not a known field may still be text.
         let left = match self.transformer()? {
             Some(transformer) => Some(Operand::Transformer(transformer)),
             None => self
@@ -371,11 +378,11 @@ impl<'a> Parser<'a> {
         }
         for (symbol, operator) in SYMBOLS {
             if self.scanner.token(symbol) {
-                let blank = self.scanner.blank();
+                let blank_follows = self.scanner.blank();
                 return if operator.orders() {
                     self.number_test(operator)
                 } else {
-                    self.text_test(operator, blank)
+                    self.text_test(operator, blank_follows)
                 };
             }
         }
@@ -386,11 +393,14 @@ impl<'a> Parser<'a> {
                 return self.list_test(operator);
             }
         }
+
+        // A word such as `contains` is an operator only if white space follows it.
         for (word, operator) in WORDS {
             let start = self.scanner.offset();
             if self.scanner.token(word) {
-                if self.scanner.blank() {
-                    return self.text_test(operator, true);
+                let blank_follows = self.scanner.blank();
+                if blank_follows {
+                    return self.text_test(operator, blank_follows);
                 }
                 self.scanner.rewind(start);
             }

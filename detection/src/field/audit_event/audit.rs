@@ -87,7 +87,9 @@ fn of_containers<'a>(
     )
 }
 
-/// Returns where in an audit event the value of a field is found.
+/// Returns where in an audit event the value of a field is found. `One` is the value at a path, and
+/// `Items` is the list at a path. `Each` takes the list at the first path, and collects the value
+/// at the second path from each of its items.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields of the class are calculated"
@@ -169,6 +171,7 @@ fn computed<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
             query_parameter(event.get("requestURI")?.as_str()?, key(argument)?).map(Value::owned)
         }
         FieldId::KaTargetPodName => pod_name(event).map(|name| Value::Text(text(name))),
+        // This field exists only for old rules, and is always true.
         FieldId::KaReqBindingSubjectHasName => Some(Value::text("true")),
         FieldId::KaReqBindingSubjectsUserNames => list(subjects(event, "User")?.filter_map(name)),
         FieldId::KaReqBindingSubjectsGroupNames => list(subjects(event, "Group")?.filter_map(name)),
@@ -184,6 +187,7 @@ fn computed<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
         }
         FieldId::KaReqContainerPrivileged => any_privileged(event).map(truth),
         FieldId::KaReqPodVolumesVolumeType => {
+            // A volume has the key `name`, and a key for its type such as `hostPath`.
             let keys = items(event, VOLUMES, argument)?
                 .filter_map(Json::as_object)
                 .flat_map(|volume| volume.keys());

@@ -62,6 +62,8 @@ fn check(value: Json, fields: &str, expected: Expect) {
 
 #[test]
 fn fields_of_a_request() {
+    // The snapshot has each listed field with its value for the request that `pod` returns. Lists
+    // are in parentheses, an index selects one item, and `<NA>` is a missing value.
     check(
         pod(),
         "ka.auditid ka.stage ka.verb ka.user.name ka.user.groups ka.impuser.name ka.uri.param[fieldManager]
@@ -99,6 +101,10 @@ fn fields_of_a_request() {
 
 #[test]
 fn fields_of_a_pod() {
+    // The snapshot has each listed field with its value; lists are in parentheses. The pod runs as
+    // user 1000, and has a privileged container `web` and a container `log` with the user 5. An
+    // effective ID is that of the container, or else that of the pod, or else 0. A port without a
+    // host port, here 443, counts with its container port.
     check(
         pod(),
         "ka.req.pod.containers.name ka.req.pod.containers.image ka.req.pod.containers.image[1]
@@ -142,6 +148,8 @@ fn fields_of_a_pod() {
 
 #[test]
 fn fields_of_roles_bindings_services_and_config_maps() {
+    // Each `check` has an audit event, the fields to read, and a snapshot with each field and its
+    // value. Lists are in parentheses. The object of each request is named `it`.
     let event = |object: Json| json!({"auditID": "1", "objectRef": {"name": "it"}, "requestObject": object});
     check(
         event(json!({"roleRef": {"name": "cluster-admin"}, "subjects": [

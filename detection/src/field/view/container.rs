@@ -61,7 +61,9 @@ fn host<'a>(id: FieldId) -> Option<Value<'a>> {
     }
 }
 
-/// Returns the value of a field for a process in a container.
+/// Returns the value of a field for a process in a container. A container is *described* once the
+/// runtime has returned its metadata. Until then the metadata is pending, and its fields are
+/// missing. Afterwards, some fields without a value are empty or false instead.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields of the class are never set"
@@ -73,7 +75,7 @@ fn inside<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
         FieldId::ContainerFullId => unless_pending(container, &container.full_id),
         FieldId::ContainerType => unless_pending(container, &container.engine),
         FieldId::ContainerName => text(&container.name),
-        FieldId::ContainerImage => text(&container.image).or_else(|| image(container)),
+        FieldId::ContainerImage => text(&container.image).or_else(|| repository_and_tag(container)),
         FieldId::ContainerImageId => text(&container.image_id),
         FieldId::ContainerImageRepository => text(&container.image_repository),
         FieldId::ContainerImageTag => text(&container.image_tag),
@@ -89,9 +91,9 @@ fn inside<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
             Some(id) => Some(Value::text(short_id(id))),
             None => empty_if_described(container),
         },
-        FieldId::ContainerHostPid => flag(container, container.host_pid),
-        FieldId::ContainerHostNetwork => flag(container, container.host_network),
-        FieldId::ContainerHostIpc => flag(container, container.host_ipc),
+        FieldId::ContainerHostPid => flag_or_false(container, container.host_pid),
+        FieldId::ContainerHostNetwork => flag_or_false(container, container.host_network),
+        FieldId::ContainerHostIpc => flag_or_false(container, container.host_ipc),
         FieldId::ContainerMounts => {
             let mounts: Vec<String> = container
                 .mounts
@@ -126,7 +128,7 @@ fn unless_pending<'a>(container: &Container, text: &'a Text) -> Option<Value<'a>
     (!text.is_empty() || is_described(container)).then(|| Value::text(text))
 }
 
-fn image(container: &Container) -> Option<Value<'_>> {
+fn repository_and_tag(container: &Container) -> Option<Value<'_>> {
     let repository = container.image_repository.as_deref()?;
     Some(
         match container.image_tag.as_deref().filter(|tag| !tag.is_empty()) {
@@ -215,7 +217,7 @@ fn empty_if_described<'a>(container: &Container) -> Option<Value<'a>> {
 }
 
 /// Returns a flag. If the metadata has arrived without the flag, it is false.
-fn flag<'a>(container: &Container, reported: Option<bool>) -> Option<Value<'a>> {
+fn flag_or_false<'a>(container: &Container, reported: Option<bool>) -> Option<Value<'a>> {
     reported
         .or_else(|| is_described(container).then_some(false))
         .map(Value::Bool)

@@ -65,12 +65,13 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::FdIno => Value::Signed(fd.inode.cast_signed()),
         FieldId::FdIsUpperLayer => Value::Bool(fd.upper_layer),
         FieldId::FdIsLowerLayer => Value::Bool(fd.lower_layer),
-        // As in Falco, outputs print a placeholder for networks. Conditions use `network`.
+        // As in Falco, outputs print a placeholder for a network, if the socket has that end.
+        // Conditions get the address from the function `network` instead.
         FieldId::FdCnet | FieldId::FdSnet | FieldId::FdLnet | FieldId::FdRnet => {
-            end(fd.socket.as_ref()?, id)?;
+            value_of_end(fd.socket.as_ref()?, id)?;
             Value::text("<IPNET>")
         }
-        _ => return end(fd.socket.as_ref()?, id),
+        _ => return value_of_end(fd.socket.as_ref()?, id),
     })
 }
 
@@ -86,7 +87,7 @@ pub(super) fn number(fd: &FileDescriptor) -> i64 {
 /// Returns the address for comparisons with networks.
 pub(super) fn network<'a>(view: EventView<'a>, id: FieldId) -> Option<Value<'a>> {
     let fd = view.event.fd.as_ref().filter(|fd| fd.kind.is_some())?;
-    end(fd.socket.as_ref()?, id)
+    value_of_end(fd.socket.as_ref()?, id)
 }
 
 /// Returns `0.0.0.0` or `::` for an IP socket that is neither bound nor connected.
@@ -107,10 +108,13 @@ pub(super) fn unspecified_address(view: EventView<'_>) -> Option<IpAddr> {
     clippy::wildcard_enum_match_arm,
     reason = "the caller handles the other fields"
 )]
-fn end<'a>(socket: &Socket, id: FieldId) -> Option<Value<'a>> {
+fn value_of_end<'a>(socket: &Socket, id: FieldId) -> Option<Value<'a>> {
     let address = |end: Option<Endpoint>| end.map(|end| Value::Address(end.address));
     let port = |end: Option<Endpoint>| end.map(|end| Value::Unsigned(end.port.into()));
     let service = |end: Option<Endpoint>| end.map(service_name);
+
+    // The letter after `Fd` names the end: client, server, local or remote. The fields for the
+    // local and the remote end are missing unless the socket has a peer and a known role.
     let known = |end| socket.if_ends_are_known(end);
 
     match id {

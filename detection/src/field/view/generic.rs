@@ -46,10 +46,10 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::EvtRawtimeS => Value::Unsigned(event.time.0 / time::NANOSECONDS),
         FieldId::EvtRawtimeNs => Value::Unsigned(event.time.0 % time::NANOSECONDS),
         FieldId::EvtSource => Value::text("syscall"),
-        FieldId::EvtIsAsync => Value::Bool(notice(view).is_some()),
-        FieldId::EvtAsynctype => Value::text(notice(view)?),
+        FieldId::EvtIsAsync => Value::Bool(async_event_name(view).is_some()),
+        FieldId::EvtAsynctype => Value::text(async_event_name(view)?),
         FieldId::EvtReltime | FieldId::EvtReltimeNs | FieldId::EvtReltimeS => {
-            Value::Unsigned(unit(since_first_ns(view), field.id))
+            Value::Unsigned(in_unit_of_field(since_first_ns(view), field.id))
         }
         FieldId::EvtDeltatime | FieldId::EvtDeltatimeNs | FieldId::EvtDeltatimeS => {
             // This arm serves only outputs; conditions call `since_previous`. For a capture file,
@@ -59,9 +59,9 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
             } else {
                 since_previous_ns(view)
             };
-            Value::Unsigned(unit(printed_ns, field.id))
+            Value::Unsigned(in_unit_of_field(printed_ns, field.id))
         }
-        // The host name of a captured node is unknown.
+        // Only the events of a Falco capture have `details`, and their host name is unknown.
         FieldId::EvtHostname if event.details.is_some() => Value::text(""),
         FieldId::EvtIsIncomplete => Value::Bool(view.event.context.is_incomplete),
         FieldId::Static => Value::text(view.context.static_field(field.argument.key()?)?),
@@ -133,7 +133,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
 }
 
 /// Returns the name of an event that is not a system call.
-fn notice(view: EventView<'_>) -> Option<&str> {
+fn async_event_name(view: EventView<'_>) -> Option<&str> {
     if let Some(details) = view.details() {
         return details.notice.as_deref();
     }
@@ -173,7 +173,7 @@ fn category(view: EventView<'_>) -> &'static str {
 
 /// Returns the time since the previous event, in the unit of the field.
 pub(super) fn since_previous(view: EventView<'_>, id: FieldId) -> u64 {
-    unit(since_previous_ns(view), id)
+    in_unit_of_field(since_previous_ns(view), id)
 }
 
 fn since_first_ns(view: EventView<'_>) -> u64 {
@@ -216,7 +216,7 @@ pub(super) fn distance_ms<'a>(view: EventView<'_>, argument: &Argument) -> Optio
     clippy::wildcard_enum_match_arm,
     reason = "the other fields are in nanoseconds"
 )]
-fn unit(ns: u64, id: FieldId) -> u64 {
+fn in_unit_of_field(ns: u64, id: FieldId) -> u64 {
     match id {
         FieldId::EvtReltimeS | FieldId::EvtDeltatimeS => ns / time::NANOSECONDS,
         FieldId::EvtReltimeNs | FieldId::EvtDeltatimeNs => ns % time::NANOSECONDS,
@@ -296,7 +296,8 @@ fn absolute_path<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'
         return None;
     }
 
-    // `evt.abspath.dst` is the second path of the call. The other forms are the first path.
+    // `evt.abspath.dst` is the second path of the call. `evt.abspath.src` is the first path, and so
+    // is `evt.abspath`, whose key is empty.
     let wants_first_path = matches!(argument, Argument::Key(key) if &**key != "dst");
     let mut paths = view.event.parameters.iter().filter_map(|parameter| {
         let ParameterValue::Path { given, resolved } = &parameter.value else {

@@ -106,6 +106,8 @@ impl<'a> EventView<'a> {
                 FieldId::FdCipName | FieldId::FdSipName | FieldId::FdLipName | FieldId::FdRipName,
                 _,
             ) => on_demand::any_host_name(*self, field.id, test),
+            // These fields have one value for each end of a socket. A socket that is neither bound
+            // nor connected has the address `0.0.0.0` or `::`.
             (FieldId::FdIp | FieldId::FdNet, _) => {
                 let mut addresses = self
                     .socket_ends()
@@ -116,6 +118,7 @@ impl<'a> EventView<'a> {
             (FieldId::FdPort | FieldId::FdProto, _) => self
                 .socket_ends()
                 .any(|end| test(&Value::Unsigned(end.port.into()))),
+            // Without an index, each ancestor is tested. `family` begins with the process itself.
             (
                 FieldId::ProcAname
                 | FieldId::ProcAexe
@@ -126,6 +129,7 @@ impl<'a> EventView<'a> {
             ) => self.family().skip(1).any(|ancestor| {
                 process::of_ancestor(ancestor, field.id).is_some_and(|value| test(&value))
             }),
+            // `proc.akey` has the keys of the process and of all its ancestors, also exited ones.
             (FieldId::ProcAkey, _) if !self.lacks_process(Class::Process) => {
                 std::iter::once(self.event.process.key)
                     .chain(process::forebears(*self))

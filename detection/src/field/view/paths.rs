@@ -12,7 +12,7 @@ use crate::event::{Event, EventKind, ParameterValue, kinds};
 )]
 pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     if id.is_changed_path() {
-        return changed(view, id);
+        return changed_path(view, id);
     }
     if id == FieldId::FsKey {
         return key(view);
@@ -30,14 +30,15 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         return descriptor::name(view).map(Value::text);
     }
 
-    // Find the parameter with the path. `pair` returns the source and the target parameter.
+    // Find the parameter with the path. A raw path is the one that the program has passed; the
+    // other fields have the resolved path.
     let (parameter, is_raw) = match id {
-        FieldId::FsPathName => (single(kind)?, false),
-        FieldId::FsPathNameraw => (single(kind)?, true),
-        FieldId::FsPathSource => (pair(kind)?.0, false),
-        FieldId::FsPathSourceraw => (pair(kind)?.0, true),
-        FieldId::FsPathTarget => (pair(kind)?.1, false),
-        FieldId::FsPathTargetraw => (pair(kind)?.1, true),
+        FieldId::FsPathName => (path_parameter(kind)?, false),
+        FieldId::FsPathNameraw => (path_parameter(kind)?, true),
+        FieldId::FsPathSource => (source_and_target(kind)?.0, false),
+        FieldId::FsPathSourceraw => (source_and_target(kind)?.0, true),
+        FieldId::FsPathTarget => (source_and_target(kind)?.1, false),
+        FieldId::FsPathTargetraw => (source_and_target(kind)?.1, true),
         _ => return None,
     };
     path(view, parameter, is_raw)
@@ -68,7 +69,7 @@ fn key(view: EventView<'_>) -> Option<Value<'_>> {
 }
 
 /// Returns the path that a call has written, removed or linked to, whichever call it is.
-fn changed(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
+fn changed_path(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     view.event.result.filter(|result| *result >= 0)?;
     let kind = view.event.kind;
     let is_written = id == FieldId::FsPathWritten;
@@ -119,7 +120,7 @@ fn succeeded(view: EventView<'_>) -> bool {
 }
 
 /// Returns the name of the parameter with the path, for a call that has one path.
-fn single(kind: EventKind) -> Option<&'static str> {
+fn path_parameter(kind: EventKind) -> Option<&'static str> {
     Some(match kind {
         kinds::MKDIR
         | kinds::MKDIRAT
@@ -141,7 +142,7 @@ fn single(kind: EventKind) -> Option<&'static str> {
 }
 
 /// Returns the parameters with the source path and the target path.
-fn pair(kind: EventKind) -> Option<(&'static str, &'static str)> {
+fn source_and_target(kind: EventKind) -> Option<(&'static str, &'static str)> {
     Some(match kind {
         kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2 => ("oldpath", "newpath"),
         kinds::LINK | kinds::LINKAT => ("newpath", "oldpath"),

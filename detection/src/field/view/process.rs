@@ -33,7 +33,9 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcCmdline => Value::text(&process.command_line),
         FieldId::ProcPcmdline => Value::text(&parent()?.command_line),
         // As in Falco, `proc.apid` without an index prints the PID of the process itself.
-        FieldId::ProcApid if field.argument == Argument::None => Value::Signed(known(process.pid)?),
+        FieldId::ProcApid if field.argument == Argument::None => {
+            Value::Signed(known_id(process.pid)?)
+        }
         FieldId::ProcAname
         | FieldId::ProcAexe
         | FieldId::ProcAexepath
@@ -67,6 +69,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcScript => Value::text(process.script.as_deref()?),
         FieldId::ProcExecCount => Value::Unsigned(process.exec_count.into()),
         FieldId::ProcCwd => Value::text(&process.cwd),
+        // The login shell is the oldest of the process and its ancestors whose name ends in `sh`.
         FieldId::ProcLoginshellid => Value::Signed(
             view.family()
                 .filter(|member| member.name.ends_with("sh"))
@@ -76,8 +79,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcTty => Value::Unsigned(process.tty.into()),
         FieldId::ProcPid => Value::Signed(process.pid),
         FieldId::ProcPpid => Value::Signed(parent()?.pid),
-        FieldId::ProcVpid => Value::Signed(known(process.virtual_pid)?),
-        FieldId::ProcPvpid => Value::Signed(known(parent()?.virtual_pid)?),
+        FieldId::ProcVpid => Value::Signed(known_id(process.virtual_pid)?),
+        FieldId::ProcPvpid => Value::Signed(known_id(parent()?.virtual_pid)?),
         FieldId::ProcSid => Value::Signed(process.session_id),
         FieldId::ProcVpgid => Value::Signed(process.virtual_group_id),
         FieldId::ProcPgid => Value::Signed(process.group_id),
@@ -93,17 +96,19 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcIsSidLeader => Value::Bool(process.session_id == process.virtual_pid),
         FieldId::ProcIsVpgidLeader => Value::Bool(process.virtual_group_id == process.virtual_pid),
         FieldId::ProcIsPgidLeader => Value::Bool(process.group_id == process.pid),
-        FieldId::ProcDuration => since(view, process)?,
+        FieldId::ProcDuration => age(view, process)?,
         // If the parent's start time is unknown, Falco returns the number of open descriptors
         // instead. This quirk is reproduced only for Falco captures.
-        FieldId::ProcPpidDuration => match (since(view, parent()?), view.details()) {
-            (Some(since), _) => since,
+        FieldId::ProcPpidDuration => match (age(view, parent()?), view.details()) {
+            (Some(parent_age), _) => parent_age,
             (None, Some(details)) => Value::Unsigned(details.fd_count),
             (None, None) => return None,
         },
-        FieldId::ProcPidTs => Value::Unsigned(set(process.started_at)?),
+        FieldId::ProcPidTs => Value::Unsigned(known_time(process.started_at)?),
         FieldId::ProcPpidTs => Value::Unsigned(parent()?.started_at.0),
-        FieldId::ProcPidnsInitStartTs => Value::Unsigned(set(process.pid_namespace_started_at)?),
+        FieldId::ProcPidnsInitStartTs => {
+            Value::Unsigned(known_time(process.pid_namespace_started_at)?)
+        }
         FieldId::ProcIsExeWritable => Value::Bool(process.exe_writable),
         FieldId::ProcIsExeUpperLayer => Value::Bool(process.exe_upper_layer),
         FieldId::ProcIsExeLowerLayer => Value::Bool(process.exe_lower_layer),
@@ -131,9 +136,11 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
             Value::owned(capability::names(process.capabilities.effective))
         }
         FieldId::ThreadTid => Value::Signed(view.event.thread_id),
-        FieldId::ThreadVtid => Value::Signed(known(view.event.virtual_thread_id)?),
+        FieldId::ThreadVtid => Value::Signed(known_id(view.event.virtual_thread_id)?),
         FieldId::ThreadIsmain => Value::Bool(view.event.thread_id == process.pid),
         FieldId::ThreadNametid => Value::owned(format!("{}{}", process.name, view.event.thread_id)),
+        // The CPU time is not tracked. It is 0 for a Falco capture, which is the only source of
+        // `details`, and missing for other events.
         FieldId::ThreadExectime | FieldId::ThreadTotexectime => {
             view.details()?;
             Value::Unsigned(0)
@@ -169,6 +176,8 @@ fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let [size, resident, swapped] = details.memory_kib;
     let is_main_thread = view.event.thread_id == view.event.process.pid;
     let if_main_thread = |kib: u64| if is_main_thread { kib } else { 0 };
+
+    // A standard stream is the pair of its type and its name.
     let stream = |fd: usize| details.standard[fd].as_ref();
 
     Some(match id {
@@ -363,16 +372,16 @@ pub(super) fn forebears(view: EventView<'_>) -> impl Iterator<Item = ProcessKey>
         .chain(current.map(|process| process.key))
 }
 
-fn known(id: i64) -> Option<i64> {
+fn known_id(id: i64) -> Option<i64> {
     (id != -1).then_some(id)
 }
 
-fn set(time: Timestamp) -> Option<u64> {
+fn known_time(time: Timestamp) -> Option<u64> {
     (time.0 != 0).then_some(time.0)
 }
 
-fn since<'a>(view: EventView<'_>, process: &Process) -> Option<Value<'a>> {
-    let started = set(process.started_at)?;
+fn age<'a>(view: EventView<'_>, process: &Process) -> Option<Value<'a>> {
+    let started = known_time(process.started_at)?;
     Some(Value::Unsigned(view.event.time.0.saturating_sub(started)))
 }
 
@@ -403,7 +412,7 @@ fn executable<'a>(process: &Process, id: FieldId) -> Option<Value<'a>> {
         FieldId::ProcExeInoCtimeDurationProcStart => {
             Value::Unsigned(process.started_at.0.wrapping_sub(changed))
         }
-        _ => Value::Unsigned(changed.checked_sub(set(process.pid_namespace_started_at)?)?),
+        _ => Value::Unsigned(changed.checked_sub(known_time(process.pid_namespace_started_at)?)?),
     })
 }
 

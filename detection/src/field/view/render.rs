@@ -64,6 +64,7 @@ pub(super) fn compared_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratc
         reason = "the other values are already text, or rare in conditions"
     )]
     let written = match value {
+        // `scratch.names` writes the names, or its first argument if there are none.
         ParameterValue::Flags(bits, table) => scratch.names(*bits, flag_names_of(*bits, table)),
         ParameterValue::Enum(number, table) => {
             scratch.names(*number, enum_names_of(*number, table))
@@ -94,7 +95,8 @@ pub(super) fn compared_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratc
         ParameterValue::Pid { id, name } if name.as_deref().is_none_or(str::is_empty) => {
             write!(scratch, "{id}")
         }
-        // Modes without permissions are printed as a number.
+        // A mode with permission bits is printed as their names, so the number 0 is never used. A
+        // mode without them is left to `compared`.
         ParameterValue::Mode(mode) if mode & 0o7777 != 0 => {
             scratch.names(0, mode_names_of((*mode).into()))
         }

@@ -165,6 +165,8 @@ impl CorrelationItem {
             ));
         }
 
+        // `proc.akey` has one value for each ancestor, and is used to find the ancestor for which
+        // an earlier step has started a match.
         let ancestor_fields = by
             .iter()
             .chain(&step.distinct)
@@ -297,6 +299,8 @@ fn key_field(node: &Node, source: EventSource) -> Result<FieldRef, ItemError> {
             "all steps have one source",
         ));
     }
+
+    // `proc.akey` has one value for each ancestor, but the correlator tries them one by one.
     if !field.has_one_value() && field.id != FieldId::ProcAkey {
         let message = format!("{name} does not have exactly one value");
         return Err(ItemError::invalid(

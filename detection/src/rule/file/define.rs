@@ -73,11 +73,15 @@ impl MergedItems {
         let mut valid_keys = RULE_KEYS.to_vec();
         let mut replaceable = RULE_REPLACEABLE.to_vec();
         if key == "correlation" {
-            valid_keys.retain(|key| !ONLY_OF_RULES.contains(key));
-            valid_keys.extend([key].into_iter().chain(correlation::KEYS));
+            valid_keys.retain(|valid| !ONLY_OF_RULES.contains(valid));
+            valid_keys.push(key);
+            valid_keys.extend(correlation::KEYS);
             replaceable.extend(correlation::KEYS);
             reject_unknown_keys(item, &valid_keys)?;
         }
+
+        // An unknown key is an error in a correlation, but only a warning in a rule. `append` is
+        // true if the item has `append: true`.
         let append = self.check_keys_and_append(subject, &valid_keys)?;
         let name = text_of(required(item, key)?)?.to_owned();
         let existing_index = self.names.rules.get(&name).copied();
@@ -96,7 +100,7 @@ impl MergedItems {
             return self.override_rule(subject, index, order, &overrides);
         }
         if append {
-            let index = existing_index.ok_or_else(|| no_rule_to_change(item, true))?;
+            let index = existing_index.ok_or_else(|| no_rule_to_change(item, append))?;
             return self.append_rule(subject, index, order);
         }
         let has_defining_key = ["condition", "output", "desc", "priority"]
@@ -187,6 +191,7 @@ impl MergedItems {
                 .unwrap_or_default(),
             enabled: truth("enabled", true)?,
             warn_event_types: truth("warn_evttypes", true)?,
+            // An unknown field may belong to a plugin that is missing, so the rule is skipped.
             skip_if_unknown_filter: truth("skip-if-unknown-filter", false)?
                 || self.file_lacks_plugins,
             exceptions,
@@ -236,6 +241,7 @@ impl MergedItems {
         }
         self.append_exceptions(subject, &mut rule)?;
 
+        // The rule keeps its place, but `visibility` moves to the position of this change.
         rule.order.visibility = order.visibility;
         self.rules[index] = rule;
         Ok(())
@@ -310,12 +316,16 @@ impl MergedItems {
         }
 
         replace_plain_keys(&mut rule, item, overrides)?;
+
+        // An item with the key `rule` can also change a correlation, but only an item with the key
+        // `correlation` can replace its steps or its time.
         if let Some(correlation) = &mut rule.correlation
             && item.get("correlation").is_some()
         {
             correlation.replace(subject, &rule.source)?;
         }
 
+        // The rule keeps its place, but `visibility` moves to the position of this change.
         rule.order.visibility = order.visibility;
         self.rules[index] = rule;
         Ok(())
@@ -325,8 +335,8 @@ impl MergedItems {
         let mut exceptions: Vec<Exception> = Vec::new();
         for node in exception_nodes(subject.node)? {
             self.warn_exception_keys(subject, node);
-            let exception =
-                exception::decode(subject.file, node).map_err(|error| within(error, node))?;
+            let exception = exception::decode(subject.file, node)
+                .map_err(|error| name_exception(error, node))?;
 
             if exceptions.iter().any(|known| known.name == exception.name) {
                 let message = format!(
@@ -350,12 +360,13 @@ impl MergedItems {
         subject: &Subject<'_>,
         rule: &mut RuleItem,
     ) -> Result<(), ItemError> {
+        // The fields of exceptions cannot be checked for an unknown source.
         if !is_known_source(&rule.source) {
             return Ok(());
         }
         for node in exception_nodes(subject.node)? {
             self.warn_exception_keys(subject, node);
-            let in_exception = |error| within(error, node);
+            let in_exception = |error| name_exception(error, node);
             let name = required(node, "name")
                 .and_then(text_of)
                 .map_err(in_exception)?;
@@ -371,6 +382,7 @@ impl MergedItems {
                     }
                 }
                 None => {
+                    // A new exception needs both `fields` and `values`.
                     if node.get("fields").is_none() {
                         let message =
                             "Rule exception must have fields property with a list of fields";
@@ -505,6 +517,7 @@ fn replace_plain_keys(
     item: &Node,
     overrides: &Overrides,
 ) -> Result<(), ItemError> {
+    // Returns the new value of a key if `override` lists that key.
     let replaced = |key| overrides.of(key).map(|_| required(item, key)).transpose();
     if let Some(node) = replaced("priority")? {
         rule.priority = priority(node)?;
@@ -528,7 +541,7 @@ fn replace_plain_keys(
 }
 
 /// Adds the name of the exception that contains the error.
-fn within(error: ItemError, exception: &Node) -> ItemError {
+fn name_exception(error: ItemError, exception: &Node) -> ItemError {
     let name = exception
         .get("name")
         .and_then(Node::scalar)
@@ -598,7 +611,8 @@ fn example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, Ite
         after,
     };
 
-    // Repetitions differ only in `$n`, so only the first and the last one are checked.
+    // Repetitions differ only in their number, which replaces `$n` in the values. So only the first
+    // and the last one are checked.
     let invalid = [event.events().next(), event.events().next_back()]
         .into_iter()
         .flatten()

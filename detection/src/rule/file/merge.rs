@@ -64,6 +64,7 @@ impl MergedItems {
 
     /// Adds the items and the Sigma documents of one file. Problems go to the report of the file.
     pub(crate) fn add_file(&mut self, name: &str, text: &str) {
+        // A missing plugin that the previous file required does not affect this file.
         self.file_lacks_plugins = self.lacks_plugins;
         let file = Arc::new(File::new(name, text, self.reports.len()));
         self.reports.push(FileReport {
@@ -234,6 +235,7 @@ impl MergedItems {
         };
 
         if let Err(error) = result {
+            // After a missing plugin, later rules of this file may use fields that are unknown.
             self.file_lacks_plugins |= error.code == Code::UnknownPlugin;
             self.report_error(&subject, error);
         }
@@ -277,9 +279,10 @@ impl MergedItems {
     fn add_list(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
         let item = subject.node;
         let order = self.next_order();
-        let append = self.check_keys_and_append(subject, &LIST_KEYS)?;
+        let has_append_key = self.check_keys_and_append(subject, &LIST_KEYS)?;
         let name = text_of(required(item, "list")?)?.to_owned();
 
+        // An invalid name is only a warning, so the list is still defined.
         if name.contains(['(', ')', '"', '\'', '=', ',']) || name.contains(char::is_whitespace) {
             let message = "List has an invalid name. List names should not contain blanks, quotes, parentheses, '=' or ','";
             self.report_error(
@@ -288,10 +291,12 @@ impl MergedItems {
             );
         }
 
-        let append = override_appends(item, "list", "items")? || append;
+        let append = override_appends(item, "list", "items")? || has_append_key;
         let items = Arc::new(items_of(required(item, "items")?)?);
         let scalar = Scalar::new(subject.file, item.get("list").unwrap_or(item));
 
+        // A changed list keeps the position of its first definition (`index`). It can refer to the
+        // items that are defined before this change (`visibility`).
         match (self.names.lists.get(&name), append) {
             (Some(index), true) => {
                 let list = &mut self.lists[*index];
@@ -335,9 +340,10 @@ impl MergedItems {
     fn add_macro(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
         let item = subject.node;
         let order = self.next_order();
-        let append = self.check_keys_and_append(subject, &MACRO_KEYS)?;
+        let has_append_key = self.check_keys_and_append(subject, &MACRO_KEYS)?;
         let name = text_of(required(item, "macro")?)?.to_owned();
 
+        // An invalid name is only a warning, so the macro is still defined.
         if !is_identifier(&name) {
             let message = "Macro has an invalid name. Macro names should match the pattern '[a-zA-Z]+[a-zA-Z0-9_]*'";
             self.report_error(
@@ -346,10 +352,12 @@ impl MergedItems {
             );
         }
 
-        let append = override_appends(item, "macro", "condition")? || append;
+        let append = override_appends(item, "macro", "condition")? || has_append_key;
         let condition = self.text(subject, "condition")?;
         let scalar = Scalar::new(subject.file, item.get("macro").unwrap_or(item));
 
+        // A changed macro keeps the position of its first definition (`index`). It can refer to the
+        // items that are defined before this change (`visibility`).
         match (self.names.macros.get(&name), append) {
             (Some(index), true) => {
                 let known = &mut self.macros[*index];

@@ -120,9 +120,9 @@ impl MergedItems {
 
         let category = match Category::of(required(document, "logsource")?) {
             Ok(category) => category,
-            Err(source) => {
-                self.skip_sigma(&source);
-                return Ok(Referred::Skipped(source));
+            Err(unsupported_source) => {
+                self.skip_sigma(&unsupported_source);
+                return Ok(Referred::Skipped(unsupported_source));
             }
         };
         let condition = sigma::translate(
@@ -284,6 +284,7 @@ impl MergedItems {
                     return Ok(None);
                 }
                 Some(Referred::Rejected) => {
+                    // `Code::UnknownFilter` makes this a warning, which does not prevent a reload.
                     let error = wrong("this rule is not loaded", "its own message says why");
                     return Err(ItemError {
                         code: Code::UnknownFilter,
@@ -367,6 +368,8 @@ impl MergedItems {
             ));
         }
 
+        // `event_count` and `value_count` combine all their rules into one step that counts events.
+        // `temporal` and `temporal_ordered` have one step for each rule.
         let is_count = kind.ends_with("count");
         let allowed_rules = if is_count {
             1..=usize::MAX

@@ -4,6 +4,9 @@ use super::{change, check, excepting, rule_with};
 
 #[test]
 fn compat_exceptions_are_added_to_the_condition() {
+    // `open` returns a rule for `evt.type = open` with an exception that has these keys. `values`
+    // does the same for an exception that compares `proc.name` with this value. `change` returns an
+    // override of that rule.
     let open = |exception: &str| excepting("evt.type = open", exception);
     let values = |values: &str| {
         open(&format!(
@@ -12,7 +15,8 @@ fn compat_exceptions_are_added_to_the_condition() {
     };
 
     // Each case has a name, a rule file, and texts that the result of loading must contain. A text
-    // after `!` must be absent. In the result, `cond =>` precedes the final condition of a rule.
+    // after `!` must be absent: `!LOAD_ERR` forbids errors, and `!LOAD_` also warnings. In the
+    // result, `cond =>` precedes the final condition of a rule.
     check(&[
         (
             "a value with a blank",

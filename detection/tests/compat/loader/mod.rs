@@ -96,6 +96,8 @@ const APPEND_MISSING: &str = "but no macro by that name already exists";
 fn compat_overrides_of_lists_and_macros() {
     let shells = "- list: shells\n  items: [ash, bash]\n";
     let known = "- list: L\n  items: [blkid]\n";
+
+    // `uses` returns a rule that uses the list `L`, and `mac` a definition of the macro `m`.
     let uses = || rule("evt.type = execve and proc.name in (L)");
     let mac = |text: &str, keys: &str| format!("- macro: m\n  condition: {text}\n{keys}");
     let append = "  override: {condition: append}\n";
@@ -250,6 +252,7 @@ fn compat_overrides_of_lists_and_macros() {
                 "- list: a\n  items: [x]\n- list: b\n  items: [a]\n- list: c\n  items: [b]\n{}",
                 rule("evt.type = open and proc.name in (c)")
             ),
+            // As in Falco, only one level is resolved: `c` gets the items of `b` as written.
             &["proc.name in (a))"],
         ),
         (

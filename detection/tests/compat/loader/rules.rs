@@ -4,6 +4,9 @@ use super::{change, check, rule, rule_with};
 
 #[test]
 fn compat_overrides_of_rules() {
+    // `rule` returns the rule `test_rule` with this condition, and `rule_with` adds keys to it.
+    // `change` returns a second entry of that name with only the given keys. The codes of errors
+    // begin with `LOAD_ERR`, and those of warnings with `LOAD_`.
     let open = || rule("evt.type=open");
     let no_rule = "but no rule by that name already exists";
     let k8s = || {

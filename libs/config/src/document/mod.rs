@@ -307,7 +307,7 @@ impl Document {
         message: impl Into<String>,
         help: Option<String>,
     ) {
-        let mut place = self.place(&text.key, false);
+        let mut place = self.place_of_value(&text.key);
 
         // Narrow the place to the one character at the offset. That is not possible for an
         // environment variable, or for the range `0..0`, which stands for the whole file.
@@ -333,7 +333,7 @@ impl Document {
     /// Reports a value that is valid, but probably a mistake.
     pub fn warn<T>(&mut self, at: &Located<T>, message: String, help: String) {
         self.warnings.push(ConfigError {
-            place: self.place(&at.key, false),
+            place: self.place_of_value(&at.key),
             message,
             help: Some(help),
         });
@@ -342,7 +342,7 @@ impl Document {
     /// Warns if YAML has joined lines within a regular expression. `pattern` is the range of the
     /// expression in the value of `text`.
     pub fn warn_of_folding(&mut self, text: &Located<String>, pattern: Range<usize>) {
-        let Place::File { start, .. } = self.place(&text.key, false) else {
+        let Place::File { start, .. } = self.place_of_value(&text.key) else {
             return;
         };
 
@@ -555,9 +555,16 @@ impl Document {
         });
     }
 
+    fn place_of_value(&self, key: &str) -> Place {
+        let is_key_wrong = false;
+        self.place(key, is_key_wrong)
+    }
+
     /// Returns the place of a key's value, or of the key itself if `is_key_wrong`. A missing key is
     /// shown at the name of the section that should contain it.
     fn place(&self, key: &str, is_key_wrong: bool) -> Place {
+        // The last environment variable that has replaced the key, or a section around it, is the
+        // source of the value.
         if let Some((_, variable)) = self
             .variables
             .iter()
@@ -566,6 +573,8 @@ impl Document {
             return Place::Variable(variable.clone());
         }
 
+        // For a missing key, `find` returns the nearest section that exists. If there is none, the
+        // range `0..0` stands for the whole file.
         let found = self.find(key);
         if found.key.is_empty() {
             return Place::File { start: 0, end: 0 };

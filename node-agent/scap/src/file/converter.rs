@@ -44,7 +44,8 @@ impl Converter {
             // Enter events have even codes. A type that needs no conversion is returned unchanged,
             // unless it is an obsolete enter event.
             let is_enter = event.code.is_multiple_of(2);
-            if !row.is_managed() {
+            let may_need_conversion = row.is_managed();
+            if !may_need_conversion {
                 return !(is_enter && row.is_old());
             }
 
@@ -60,6 +61,8 @@ impl Converter {
             };
 
             match conversion.rule {
+                // The parameters of this enter event are kept for its exit event. `event` gets
+                // spare memory in exchange, which saves an allocation.
                 ConversionRule::Store => {
                     let values =
                         std::mem::replace(&mut event.values, std::mem::take(&mut self.spare));
@@ -72,6 +75,8 @@ impl Converter {
                     return true;
                 }
                 ConversionRule::Extend => self.append(event, row, count, conversion.steps),
+                // The event gets another type. The new parameters are appended first, because they
+                // are built from the old ones.
                 ConversionRule::Become(code) => {
                     let Some(row) = tables::event(code) else {
                         return false;
@@ -99,7 +104,8 @@ impl Converter {
     }
 
     /// Appends one parameter for each step. `first` is the position in `row` of the first parameter
-    /// that is appended.
+    /// that is appended. A step copies a parameter of the event itself (`Own`) or of its stored
+    /// enter event (`Entry`), or supplies a value.
     fn append(&mut self, event: &mut CapturedEvent, row: &EventRow, first: usize, steps: &[Step]) {
         let uses_entry = steps
             .iter()

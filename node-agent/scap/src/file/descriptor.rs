@@ -108,6 +108,7 @@ fn descriptor(entry: &mut Cursor<'_>, sized: bool) -> Result<DescriptorEntry, Sc
             destination: entry.u64()?,
             path: entry.counted()?.to_vec(),
         },
+        // A file with its open flags. Only newer entries also have its device.
         16 => DescriptorTarget::File {
             flags: entry.u32()?,
             name: entry.counted()?.to_vec(),

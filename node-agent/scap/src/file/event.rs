@@ -104,6 +104,8 @@ pub(super) fn read(
         None => Lengths::guess(content, row.parameters.len(), width).ok_or_else(mismatch)?,
     };
 
+    // The values must end where the event ends. For the types with a wrong length, they only have
+    // to be within the block, so they are taken from `rest`.
     let end = lengths.end();
     if end != content.len() && !has_wrong_length {
         return Err(mismatch());

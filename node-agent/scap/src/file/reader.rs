@@ -117,6 +117,7 @@ impl Reader {
         while let Some(block) = self.blocks.next()? {
             let layout = match content(block.kind) {
                 Content::Events(layout) => layout,
+                // A section header among the events begins another capture in the same file.
                 Content::Section => {
                     section(&block)?;
                     self.start_next_capture()?;
@@ -136,6 +137,8 @@ impl Reader {
                 }
             };
 
+            // Events of an unknown type are skipped, and so are those that the converter only keeps
+            // as a part of a later event.
             if event::read(&block, layout, event)? && self.converter.convert(event) {
                 event.new_capture = self.new_capture.take();
                 return Ok(true);

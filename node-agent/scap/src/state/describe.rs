@@ -81,6 +81,7 @@ fn details(
     previous_ns: u64,
 ) -> Box<CaptureDetails> {
     let thread = state.threads.get(call.event.tid);
+    // A PID of -1 means that the process of the thread is unknown.
     let table = thread
         .filter(|thread| thread.pid != -1)
         .and_then(|thread| state.threads.descriptors(thread.tid));
@@ -88,6 +89,7 @@ fn details(
     // As in Falco, an unset time is the largest possible value, so the differences can wrap around.
     Box::new(CaptureDetails {
         without_process: thread.is_none(),
+        // Falco uses the type `syscall` for calls of which it records only the number.
         generic: call.row.name == "syscall",
         leaders,
         notice: call.event_type.is_meta_event.then(|| call.row.name.into()),
@@ -239,6 +241,9 @@ fn socket(state: &CaptureState, tid: i64, descriptor: &Descriptor) -> Option<Soc
                 Role::Server
             };
             (socket.local, socket.remote) = ends_of(local_role, client, server);
+
+            // A known role is replaced, so that it agrees with the choice of the local endpoint. An
+            // unknown role stays unknown.
             if descriptor.role != Role::Unknown {
                 socket.role = local_role;
             }

@@ -140,6 +140,8 @@ impl Descriptor {
             }
             DescriptorTarget::Unix { path, .. } => {
                 descriptor.name = text(path).into();
+
+                // A socket with a path is taken for a server, because clients rarely bind one.
                 descriptor.role = if descriptor.name.is_empty() {
                     Role::Client
                 } else {

@@ -34,8 +34,12 @@ impl EventType {
         TYPES.get(usize::from(code))
     }
 
+    /// Derives the properties of an event type from its row in Falco's table of events.
     fn new(row: &EventRow) -> Self {
         let name = row.name;
+
+        // Inventory events describe a container, a user or a group. Notices are about the capture
+        // or the host. Neither is about a process.
         let is_inventory = matches!(
             name,
             "container" | "useradded" | "userdeleted" | "groupadded" | "groupdeleted"
@@ -47,6 +51,8 @@ impl EventType {
         // These events must not add an unknown thread in advance. The handlers of clone and fork
         // add threads themselves, and a context switch needs no thread.
         let is_clone_or_switch = matches!(name, "clone" | "clone3" | "fork" | "vfork" | "switch");
+
+        // The parameters that can hold the file descriptor of an event, in order of precedence.
         let fd_names = ["fd", "out_fd", "fd_in", "fdout", "fd1"];
 
         Self {

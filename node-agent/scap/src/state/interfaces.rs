@@ -130,6 +130,10 @@ mod tests {
             interfaces,
             ..Metadata::default()
         });
+
+        // An unspecified address becomes that of the interface in the same network as the other
+        // end, or else of the first one that is not loopback. It stays unspecified if the socket
+        // would then be connected to itself.
         for (source, destination, expected) in [
             ("0.0.0.0:5", "127.0.0.1:53", "127.0.0.1:5->127.0.0.1:53"),
             ("0.0.0.0:5", "127.0.0.53:53", "127.0.0.1:5->127.0.0.53:53"),

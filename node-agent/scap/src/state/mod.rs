@@ -126,7 +126,8 @@ impl CaptureState {
             self.first_ns.get_or_insert(event.time_ns);
         }
 
-        // Enter events only update state; the exit events contain the same data.
+        // Enter events, which have even codes, only update state; the exit events contain the same
+        // data.
         if call.row.syscall && event.code.is_multiple_of(2) {
             self.store_entry(call);
             return None;
@@ -141,6 +142,8 @@ impl CaptureState {
             self.has_started && !event.state_only && self.needed.events.contains(*kind)
         });
 
+        // `entry` is the stored enter event of this call. The name of the file descriptor is read
+        // before the update, so that rules can tell whether the call has changed it.
         let entry = self.prepare(call);
         let old_name = kind.and_then(|_| self.descriptor_name(call));
         state_update::update(self, call, entry.as_ref());

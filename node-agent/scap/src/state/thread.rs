@@ -18,8 +18,8 @@ pub(super) mod clone {
     pub(in super::super) const PARENT: u32 = 1 << 8;
     pub(in super::super) const THREAD: u32 = 1 << 13;
     /// Marks a thread that was added by its own clone event, before the event of its parent. This
-    /// is not a flag of the system call.
-    pub(in super::super) const INVERTED: u32 = 1 << 16;
+    /// is not a flag of the system call. Falco calls it `CLONE_INVERTED`.
+    pub(in super::super) const ADDED_BY_OWN_EVENT: u32 = 1 << 16;
     pub(in super::super) const NEWUSER: u32 = 1 << 20;
     pub(in super::super) const VFORK: u32 = 1 << 27;
     /// The child is in another PID namespace than the host.

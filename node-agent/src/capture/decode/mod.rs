@@ -94,6 +94,7 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
         exe_path: exe.path,
         arguments: tail.strings(record.arguments),
         environment: tail.strings(record.environment),
+        // The record of a failed exec has no working directory.
         cwd: if record.header.result < 0 {
             empty()
         } else {

@@ -75,6 +75,8 @@ impl<'a> Tail<'a> {
             return None;
         }
 
+        // Files without a path are named as in `/proc/PID/fd`. A pipe or a socket gets a name such
+        // as `pipe:[4711]`. A rootless file, such as a memfd, is in no directory tree.
         let rootless = file.flags & abi::FILE_ROOTLESS != 0;
         let path = match pseudo_prefix(file.filesystem_magic) {
             Some(prefix) => format!("{prefix}:[{}]", file.inode).into(),

@@ -101,6 +101,7 @@ impl BpfMaps {
 
     /// Reads the counters of all CPUs, and of the cgroups that caused drops.
     pub(super) fn drops(&mut self) -> Result<DropReport, BpfMapError> {
+        // The map has one entry, with a value for each CPU. The second 0 means no flags.
         let cpus = self.counters.get(&0, 0).map_err(failed("counters"))?;
         let classes: Vec<_> = (0..)
             .zip(cpus.iter())

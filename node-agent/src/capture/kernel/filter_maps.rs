@@ -74,6 +74,9 @@ impl FilterMaps {
     /// their number.
     pub(super) fn restore(&mut self, filters: &SyscallFilters) -> Result<usize, BpfMapError> {
         let mut restored = 0;
+
+        // Only one half of the first two maps is in use, and it starts at these indices. The last
+        // argument of each access to a map, 0, means no flags.
         let [first_filter, first_trigrams] = self.first_indices();
 
         for (index, trigrams) in (first_trigrams..).zip(filters.trigrams()) {
@@ -102,6 +105,7 @@ impl FilterMaps {
             }
         }
 
+        // `named_files` is the set of the files that rules name, so its value 1 has no meaning.
         for identity in &self.files {
             if self.named_files.get(&file(*identity), 0).is_err() {
                 self.named_files

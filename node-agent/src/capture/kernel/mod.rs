@@ -174,7 +174,8 @@ impl KernelSource {
         Self::open_with(options, &constants, Reads::Portable)
     }
 
-    /// Loads and attaches one variant of the programs.
+    /// Loads and attaches one variant of the programs. `reads` selects it: the programs read kernel
+    /// memory either directly, which needs a recent kernel, or in the portable way.
     fn open_with(
         options: &KernelOptions,
         constants: &Constants,
@@ -186,6 +187,8 @@ impl KernelSource {
         let mut object = load_sensor(&mut loader, options)?;
 
         let mut maps = BpfMaps::take(&mut object)?;
+
+        // The maps of the ring buffers are only taken here. They are mapped into memory last.
         let ring_maps = ["critical", "normal", "bulk"]
             .map(|name| (name, map_access::take(&mut object, name, Ok)));
         let syscalls = with_filtering(&options.syscalls, options.kernel_filtering);
@@ -397,6 +400,7 @@ impl Constants {
         Self {
             values_32_bit: [
                 ("config_own_pid", crate::host_files::own_host_pid()),
+                // The reader is woken at the latest when an eighth of the bulk ring is full.
                 ("config_wake_bytes", options.wake_bytes.min(bulk_bytes / 8)),
                 ("config_host_mounts", kernel_support::mount_namespace()),
                 // Process events may fill half of a ring. The rate limit per cgroup applies once

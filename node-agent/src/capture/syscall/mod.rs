@@ -81,7 +81,8 @@ impl RequiredSyscalls {
         }
         let calls = Self::for_kinds(&required);
 
-        // System calls for path comparison or the process table must not be filtered.
+        // Two kinds of calls must not be filtered: those that update the process table (`state`),
+        // and those whose path is compared between their start and their end.
         let filterable = calls.calls().filter(|call| {
             let compares_paths = calls.compared && call.is_compared();
             !call.state && !compares_paths

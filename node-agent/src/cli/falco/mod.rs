@@ -42,6 +42,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
 }
 
 /// Does what the flags ask for: prints information, validates or describes rules, or detects.
+/// Returns false if the command has failed without an error, as with invalid rules.
 fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
     // Not locked, because the output thread writes to stdout as well.
     let out = &mut io::stdout();
@@ -112,7 +113,7 @@ fn log_configuration(files: &[PathBuf], settings: &Settings) {
 }
 
 /// Executes a flag that only prints information and needs no rules. Returns `None` if no such flag
-/// is given.
+/// is given, and otherwise the result of the whole command, where true means success.
 fn print_information(
     out: &mut impl Write,
     arguments: &Arguments,

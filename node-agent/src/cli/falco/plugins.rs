@@ -110,6 +110,8 @@ impl Plugins {
     /// plugin.
     fn read_container(&mut self, entry: Keys<'_>) -> anyhow::Result<()> {
         const LIMIT: &str = "init_config.label_max_len";
+
+        // Without the key, the limit is `None`. So the default of 0 is never used.
         self.label_max_len = entry
             .get(LIMIT)
             .map(|_| entry.number(LIMIT, 0))

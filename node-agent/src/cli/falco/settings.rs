@@ -181,7 +181,7 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         })?,
     };
 
-    let (suggested, mut additions) = additions(keys)?;
+    let (has_suggested_output, mut additions) = additions(keys)?;
     let static_fields = keys
         .get("static_fields")
         .into_iter()
@@ -191,7 +191,7 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         .collect();
 
     // With `suggested_output`, the static fields are printed before the other additions.
-    if suggested {
+    if has_suggested_output {
         let printed = static_fields
             .iter()
             .map(|(name, _)| print_static_field(name));
@@ -212,7 +212,7 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         minimum_sigma_level: tiercel_detection::sigma::DEFAULT_LEVEL,
         minimum_priority,
         matching,
-        append_output: suggested,
+        append_output: has_suggested_output,
         additions,
         switches,
         sources,
@@ -569,6 +569,7 @@ mod tests {
     /// Falco, to be used instead of our list of its keys.
     #[test]
     fn each_changed_key_has_an_effect_or_is_named() {
+        // This list and `DEFAULTS` have `KEY=VALUE` pairs, separated by spaces.
         const ALWAYS_READ: &str = "append_output[0].suggested_output=true engine.kind=modern_ebpf file_output.enabled=false \
             http_output.enabled=false json_include_message_property=false json_include_output_fields_property=true \
             json_include_output_property=true json_include_tags_property=true json_output=false log_level=info log_stderr=true \

@@ -94,7 +94,8 @@ impl FalcoConfig {
             pull: None,
             options: self.settings.load.clone(),
             watch: self.settings.watch_files,
-            // Missing rule files are watched too, so that they are loaded when they appear.
+            // The files of the configuration (`self.files`) are watched. Missing rule files are
+            // watched too, so that they are loaded when they appear.
             settings_files: [&self.files[..], &missing].concat(),
             with_audit: self.settings.plugins.audit.is_some(),
         })
@@ -255,12 +256,13 @@ fn configure_containers(options: &mut ContainerOptions, plugins: &Plugins) {
         let configured: Vec<_> = plugins
             .sockets
             .iter()
-            .filter(|(protocol, _)| *protocol == engine)
+            .filter(|(other, _)| *other == engine)
             .map(|(_, paths)| &paths[..])
             .collect();
         if !configured.is_empty() {
             *sockets = configured.concat();
-            // Disabling Podman also disables the sockets of rootless Podman.
+            // An empty list of sockets disables an engine. Disabling Podman also disables the
+            // sockets of rootless Podman.
             if engine == Engine::Podman && sockets.is_empty() {
                 *podman_rootless = false;
             }
@@ -288,6 +290,8 @@ fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
         None => {}
     }
 
+    // Of the agent's environment variables, only those in `OWN_VARIABLES` apply, because
+    // `falco.yaml` has no keys for their settings.
     for (name, value) in tiercel_config::environment() {
         match name.strip_prefix("TIERCEL_AGENT__") {
             Some(key) if OWN_VARIABLES.iter().any(|own| key.starts_with(own)) => {
@@ -302,6 +306,8 @@ fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
         .ok()
         .filter(|name| !name.is_empty())
         .unwrap_or_else(host_name);
+
+    // There is no file, so its name and its text are empty.
     Ok(Config::parse("", "", variables, &node_name)?)
 }
 

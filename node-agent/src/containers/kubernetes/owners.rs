@@ -180,8 +180,9 @@ impl Owners {
     /// marked as the workload, unless the chain of owners could not be followed to its end.
     async fn objects_of(&mut self, pod: &Metadata) -> Vec<KubernetesObject> {
         let mut objects = Vec::new();
+        let unknown_uid = "";
         let namespace = self
-            .get(&["api", "v1", "namespaces", &pod.namespace], "")
+            .get(&["api", "v1", "namespaces", &pod.namespace], unknown_uid)
             .await;
         if let Some(namespace) = &namespace.metadata {
             objects.push(object("Namespace", namespace));
@@ -197,7 +198,8 @@ impl Owners {
             let (owner, is_missing) = self.resolve(&reference, &pod.namespace).await;
             objects.push(object(&reference.kind, &owner));
             if is_missing && depth < OWNERS_MAX {
-                // The missing owner may have an owner itself, so the workload is unknown.
+                // The missing owner may have an owner itself, so the workload is unknown. At the
+                // last level that does not matter: higher owners never count as the workload.
                 return objects;
             }
             next_owner = controller(&owner);
@@ -246,7 +248,8 @@ impl Owners {
     async fn get(&mut self, path: &[&str], uid: &str) -> &Cached {
         let segments = path.iter().map(|segment| (*segment).to_owned()).collect();
         let key: Key = (segments, uid.to_owned());
-        // An entry of the previous round is reused if there is one. A new entry starts as expired.
+        // Each update of all pods starts with the earlier entries in `unused`, from where an entry
+        // returns to the cache when it is needed. A new entry starts as expired.
         let cached = self.cache.entry(key).or_insert_with_key(|key| {
             self.unused.remove(key).unwrap_or_else(|| Cached {
                 metadata: None,

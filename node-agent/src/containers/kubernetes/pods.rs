@@ -142,6 +142,8 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         .flatten()
         .find(|container| container.name == container_status.name)?;
 
+    // The specification has the requested image, and the status the image that runs, whose digest
+    // is preferred.
     let reference = image::parse(&container_spec.image);
     let digest = image::parse(&container_status.image_id).digest;
     let privileged = container_spec

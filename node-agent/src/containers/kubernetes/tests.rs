@@ -116,7 +116,9 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
     let tls = tls(directory.path());
 
     // The fake server answers three requests: for the node, for the list of pods, and for a watch.
-    // The pod has the label `tier: front` in the list, and the watch changes it to `back`.
+    // The pod has the label `tier: front` in the list, and the watch changes it to `back`. The
+    // first argument of `pod` is its resource version. The watch must start at version 5, which is
+    // that of the list.
     let list = format!(
         r#"{{"metadata": {{"resourceVersion": "5"}}, "items": [{}]}}"#,
         pod(4, "front")

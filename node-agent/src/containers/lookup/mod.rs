@@ -82,7 +82,7 @@ struct Counters {
     retries: AtomicU64,
 }
 
-fn add(counter: &AtomicU64) {
+fn increment(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
@@ -157,7 +157,7 @@ impl Lookups {
     /// Requests the metadata of a container by its full ID. Returns whether there will be an
     /// update.
     pub fn request(&self, id: &Text, engine: &Text) -> bool {
-        add(&self.counters.requests);
+        increment(&self.counters.requests);
         let request = LookupRequest {
             id: id.clone(),
             engine: engine.clone(),
@@ -165,7 +165,7 @@ impl Lookups {
         };
         let is_accepted = self.requests.try_send(request).is_ok();
         if !is_accepted {
-            add(&self.counters.rejected);
+            increment(&self.counters.rejected);
         }
         is_accepted
     }
@@ -281,27 +281,29 @@ impl LookupContext {
             let retry_delay = RETRY_DELAYS.get(attempt);
             match (outcome, retry_delay) {
                 (Outcome::Known(details), _) => {
-                    add(&self.counters.found);
+                    increment(&self.counters.found);
                     return Some(details);
                 }
                 // The container has exited and was removed in the meantime.
                 (Outcome::Unknown, _) if partial_details.is_some() => {
-                    add(&self.counters.found);
+                    increment(&self.counters.found);
                     return partial_details;
                 }
                 // Without a socket, another attempt is useless, unless the container may be in a
                 // pod that the API server lists later.
                 (Outcome::Unknown, _) if sockets.is_empty() && !self.may_be_in_pod(request) => {
-                    add(&self.counters.unknown);
+                    increment(&self.counters.unknown);
                     return None;
                 }
                 (Outcome::Unknown | Outcome::Failed(_), Some(delay)) => {
-                    add(&self.counters.retries);
+                    increment(&self.counters.retries);
                     tokio::time::sleep(*delay).await;
                 }
-                (Outcome::Unknown, None) => add(&self.counters.unknown),
+                (Outcome::Unknown, None) => increment(&self.counters.unknown),
+                // This lookup ends here. The log says "retrying" because the request is repeated
+                // later for as long as the container runs.
                 (Outcome::Failed(error), None) => {
-                    add(&self.counters.failed);
+                    increment(&self.counters.failed);
                     warn!(
                         container = &*request.id,
                         error, "failed to query container runtimes, retrying"
@@ -324,7 +326,7 @@ impl LookupContext {
         is_known: bool,
     ) -> Option<Box<ContainerDetails>> {
         if !is_known {
-            add(&self.counters.retries);
+            increment(&self.counters.retries);
         }
 
         let sockets = self.options.sockets.for_engine(&request.engine);

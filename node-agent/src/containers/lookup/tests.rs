@@ -144,7 +144,8 @@ fn docker_describes_a_container() {
     let failed_requests = 0;
     docker(path.clone(), failed_requests);
 
-    // `check` looks up the container at the fake Docker daemon, and compares its metadata.
+    // `check` looks up the container at the fake Docker daemon, and compares its metadata. The
+    // daemon also reports the label `long`, which is omitted because it exceeds `label_max_len`.
     let counts = check(
         "docker",
         only(Engine::Docker, &path),

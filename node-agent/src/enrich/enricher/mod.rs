@@ -146,7 +146,9 @@ impl Enricher {
             })
             .collect();
             for member in family.into_iter().rev() {
-                enricher.add_scanned(member, 0);
+                // No event has been handled yet, so the time of events is still 0.
+                let now_ns = 0;
+                enricher.add_scanned(member, now_ns);
             }
         }
 

@@ -64,6 +64,9 @@ impl Enricher {
         names.apply(Arc::make_mut(&mut event.process));
 
         let scope = self.scope_of(&event.process);
+
+        // An ID whose name is lacking has a placeholder as its name, so each name is looked up
+        // again. `None` is left as it is: it belongs to the ID -1, which refers to no account.
         for parameter in &mut event.parameters {
             if let ParameterValue::Uid { id, name } = &mut parameter.value
                 && let Some(name) = name

@@ -44,10 +44,11 @@ impl Enricher {
         // A placeholder prevents another lookup at the next event of an exited process.
         if self.look_up(id, kernel_event.boot_ns) == Lookup::Exited {
             let process = process_attributes::unknown(kernel_event, self.boot_offset_ns);
+            let unknown_parent = ProcessInstance::default();
             self.processes.insert(
                 process,
                 id,
-                ProcessInstance::default(),
+                unknown_parent,
                 self.starts_in_scope(id),
                 kernel_event.boot_ns,
             );

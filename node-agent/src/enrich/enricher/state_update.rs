@@ -67,6 +67,8 @@ impl Enricher {
         let scope =
             self.containers
                 .account_scope(container.as_ref(), mount_namespace, Some(id.pid));
+
+        // No name is known to be lacking here, so the account files are read only if they are old.
         let lacks_name = false;
         self.reload_accounts(&scope, lacks_name, now_ns);
         let names = self.names_of(task, &scope);
@@ -158,11 +160,14 @@ impl Enricher {
         if is_thread {
             return;
         }
+
+        // The child can be in the table already, for example because it was found in `/proc`.
         if self.processes.is_running(child) {
             self.processes.set_parent(child, parent);
             return;
         }
 
+        // No event shows that a process has set its login user, but its child reveals the change.
         let task = &fork.child;
         self.update_login(creator, task.login_uid);
         let Some(original) = self.processes.get(creator).cloned() else {
@@ -306,6 +311,9 @@ impl Enricher {
             .set_privileges(id, privileges.after_change(task));
         self.processes.update(id, |process| {
             process.unexplained_privileges |= !privileges.allows(task);
+
+            // `apply_task` also sets the cgroup. The previous one is kept, like the container that
+            // was determined from it.
             let cgroup = process.cgroup.clone();
             process_attributes::apply_task(process, task, boot_offset_ns);
             process.cgroup = cgroup;

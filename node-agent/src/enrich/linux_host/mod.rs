@@ -158,6 +158,8 @@ impl Host for LinuxHost {
         was_used != is_used
     }
 
+    /// Lists the running processes with the BPF iterator, or else from `/proc`. The result includes
+    /// the period in which the list was read.
     fn running(&mut self) -> Option<RunningProcesses> {
         let from_ns = boot_ns();
         let listed = self.process_iter.as_mut().and_then(|processes| {

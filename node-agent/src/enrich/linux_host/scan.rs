@@ -53,7 +53,7 @@ const CONTROLLERS: [&str; 14] = [
 /// The environment needs more memory than all other attributes, so it is read only if required.
 pub(in crate::enrich) const PROCESS: Lookup<(u32, bool), Option<ScannedProcess>> = Lookup {
     name: "process",
-    run: |(pid, environment)| one(pid, environment),
+    run: |(pid, with_environment)| read_process(pid, with_environment),
 };
 
 /// Given a process ID, returns its entry in the list of running processes; `None` for kernel
@@ -87,9 +87,10 @@ fn brief(pid: u32) -> Option<RunningProcess> {
 }
 
 /// Reads one process; `None` if it has exited, or is a kernel thread or a zombie.
-fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
+fn read_process(pid: u32, with_environment: bool) -> Option<ScannedProcess> {
     let stat = ProcDirectory::of(pid).stat()?;
-    // If the main thread has exited, only the other threads have memory, files and namespaces.
+    // If the main thread has exited, it is a zombie (`Z`), and only the other threads have memory,
+    // files and namespaces.
     let thread = if stat.state == 'Z' {
         other_thread(pid)?
     } else {
@@ -109,7 +110,7 @@ fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
     }
 
     let namespaces = namespaces(thread);
-    let environment = if environment {
+    let environment = if with_environment {
         proc.bytes("environ").unwrap_or_default()
     } else {
         Vec::new()
@@ -306,7 +307,11 @@ mod tests {
     #[test]
     fn own_process_is_found() {
         let pid = std::process::id();
-        let processes: Vec<_> = pids().unwrap().filter_map(|pid| one(pid, true)).collect();
+        let with_environment = true;
+        let processes: Vec<_> = pids()
+            .unwrap()
+            .filter_map(|pid| read_process(pid, with_environment))
+            .collect();
         let own = processes
             .iter()
             .find(|process| process.pid == pid)
@@ -352,7 +357,7 @@ mod tests {
 
     #[test]
     fn kernel_threads_are_omitted() {
-        assert!(!fs::exists("/proc/2/exe").unwrap_or(false) && one(2, true).is_none());
+        assert!(!fs::exists("/proc/2/exe").unwrap_or(false) && read_process(2, true).is_none());
     }
 
     #[test]

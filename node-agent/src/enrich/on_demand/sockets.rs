@@ -92,7 +92,8 @@ fn ip_name(table: &Path, inode: &str) -> Option<String> {
         return Some(local);
     }
 
-    // The name of a connection begins with the client.
+    // The name of a connection begins with the client. The remote end is the client if a socket
+    // listens on the local port.
     let remote = address_text(entry.remote_address);
     if listening_ports.contains(&entry.local_address.port()) {
         Some(format!("{remote}->{local}"))

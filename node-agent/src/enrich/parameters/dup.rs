@@ -9,8 +9,8 @@ use tiercel_detection::event::{
 };
 
 use super::{
-    Built, ParameterContext, choice, files, flags, hex, int, new_fd, plain_fd, unknown_descriptor,
-    used_fd, word,
+    Built, ParameterContext, choice, files, flags, hex, int, new_fd, plain_fd, uint,
+    unknown_descriptor, used_fd,
 };
 use crate::capture::kernel_event::{
     Dup, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject,
@@ -112,7 +112,7 @@ fn parameters(kind: EventKind, dup: &Dup, old: i64, fd: &FileDescriptor) -> Para
     match kind {
         kinds::DUP2 => vec![res, source, target()],
         kinds::DUP3 => {
-            let bits = ppm_descriptor_flags(word(dup.arguments[2]));
+            let bits = ppm_descriptor_flags(uint(dup.arguments[2]));
             vec![res, source, target(), flags("flags", bits, FILE_FLAGS)]
         }
         kinds::FCNTL => {

@@ -86,6 +86,8 @@ pub(super) fn process_parameters(
         context.pid("ptid", process.parent_pid),
         text("cwd", process.cwd.clone()),
     ]);
+
+    // Falco has these parameters, but Tiercel does not capture their values.
     list.extend(
         [
             "fdlimit", "pgft_maj", "pgft_min", "vm_size", "vm_rss", "vm_swap",

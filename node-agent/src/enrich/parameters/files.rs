@@ -34,6 +34,8 @@ pub(super) fn descriptor(
     context: &mut ParameterContext<'_>,
 ) -> FileDescriptor {
     let kind = kind(file);
+
+    // A pipe has no name. The path of a memfd is `/memfd:NAME`, of which only NAME is used.
     let name = if kind == FdKind::Pipe {
         EMPTY.clone()
     } else if kind == FdKind::Memfd {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tiercel_alert::Text;
 use tiercel_detection::event::{EventKind, PathAlias, Process, kinds, path};
 
-use super::{ParameterContext, word};
+use super::{ParameterContext, uint};
 use crate::capture::kernel_event::{FileObject, PathCall, UserPath};
 use crate::enrich::host::Host;
 use crate::host_files::NamedFile;
@@ -25,7 +25,7 @@ pub(in crate::enrich) fn path_aliases(
 
     // With RENAME_EXCHANGE, each of the two files is both the source and the target.
     let exchanges =
-        kind == kinds::RENAMEAT2 && word(call.arguments[4]) & libc::RENAME_EXCHANGE != 0;
+        kind == kinds::RENAMEAT2 && uint(call.arguments[4]) & libc::RENAME_EXCHANGE != 0;
     let reverse = exchanges.then(|| PathAlias {
         old: alias.new.clone(),
         new: alias.old.clone(),

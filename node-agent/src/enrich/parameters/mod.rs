@@ -270,6 +270,6 @@ fn int(argument: u64) -> i32 {
     clippy::cast_possible_truncation,
     reason = "the kernel reads the low 32 bits of the register too"
 )]
-fn word(argument: u64) -> u32 {
+fn uint(argument: u64) -> u32 {
     argument as u32
 }

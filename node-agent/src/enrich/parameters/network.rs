@@ -10,7 +10,7 @@ use tiercel_detection::event::{
 
 use super::{
     Built, ParameterContext, bytes, choice, empty, errno, flags, hex, int, new_fd, no_descriptor,
-    signed, text_or_null, unknown_descriptor, unsigned, used_fd, word,
+    signed, text_or_null, uint, unknown_descriptor, unsigned, used_fd,
 };
 use crate::capture::kernel_event::{Address, CONNECT_CONTINUES, Network, SocketObject};
 use crate::enrich::sockets::{self, AF_UNIX, SocketState};
@@ -91,7 +91,7 @@ fn socket(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
         _ => no_descriptor(),
     };
 
-    let [domain, kind, protocol, ..] = call.arguments.map(word);
+    let [domain, kind, protocol, ..] = call.arguments.map(uint);
     let parameters = vec![
         new_fd("fd", call.result, &fd),
         choice("domain", u64::from(domain), SOCKET_FAMILIES),
@@ -130,6 +130,9 @@ fn connect_socket(
     context: &mut ParameterContext<'_>,
 ) -> (FileDescriptor, Option<String>) {
     let connected = call.result >= 0 || call.result == IN_PROGRESS;
+
+    // `given` is the address that the program has passed, and `remote` the peer that the kernel has
+    // stored in the socket.
     let requested = sockets::endpoint(call.given.as_ref());
     let actual = sockets::endpoint(socket.remote.as_ref()).filter(|end| end.port != 0);
     let peer = if connected {
@@ -208,7 +211,7 @@ fn accept(
     // Falco has parameters for the queue of the listening socket, which Tiercel does not capture.
     parameters.extend(["queuepct", "queuelen", "queuemax"].map(empty));
     if kind == kinds::ACCEPT4 {
-        parameters.push(hex("flags", u64::from(word(call.arguments[3]))));
+        parameters.push(hex("flags", u64::from(uint(call.arguments[3]))));
     }
     (parameters, fd)
 }
@@ -248,6 +251,8 @@ fn bind_socket(
     context: &mut ParameterContext<'_>,
 ) -> FileDescriptor {
     let local = sockets::endpoint(socket.local.as_ref());
+
+    // `given` is the address that the program has passed. With port 0, the kernel chooses a port.
     let endpoint = sockets::endpoint(given).or(local);
     let is_server = endpoint.is_some_and(|end| end.port != 0);
     let state = SocketState {
@@ -306,9 +311,11 @@ fn send(
     } else {
         call.arguments[3]
     };
+
+    // With TCP Fast Open, the call also connects the socket.
     let fd = match &call.socket {
         Some(socket)
-            if word(flags) & FAST_OPEN != 0 && sockets::protocol(socket) == L4Protocol::Tcp =>
+            if uint(flags) & FAST_OPEN != 0 && sockets::protocol(socket) == L4Protocol::Tcp =>
         {
             connect_and_send(call, socket, peer, context)
         }

@@ -108,19 +108,21 @@ fn describe(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterContext
 
 /// Builds the parameters of an open, in the order that Falco has for each system call.
 fn parameters(kind: EventKind, open: &Open, fd: &FileDescriptor) -> Parameters {
-    let bits = || open_flags(open, fd);
+    let call_flags = || open_flags(open, fd);
     let directory = |name| files::directory_parameter(name, open.directory_fd, &open.directory);
     let name = || path("name", &open.given, || fd.name.clone());
 
     let mut list = Parameters::with_capacity(PARAMETERS_MAX);
     list.push(new_fd("fd", open.result, fd));
     match kind {
-        kinds::OPEN_BY_HANDLE_AT => {
-            list.extend([directory("mountfd"), bits(), plain_path("path", &fd.name)])
-        }
+        kinds::OPEN_BY_HANDLE_AT => list.extend([
+            directory("mountfd"),
+            call_flags(),
+            plain_path("path", &fd.name),
+        ]),
         kinds::CREAT => list.extend([name(), mode(open)]),
-        kinds::OPEN => list.extend([name(), bits(), mode(open)]),
-        _ => list.extend([directory("dirfd"), name(), bits(), mode(open)]),
+        kinds::OPEN => list.extend([name(), call_flags(), mode(open)]),
+        _ => list.extend([directory("dirfd"), name(), call_flags(), mode(open)]),
     }
     if kind == kinds::OPENAT2 {
         let resolve = ppm_openat2_resolve(u64::from(open.resolve));

@@ -9,8 +9,8 @@ use tiercel_detection::event::{
 };
 
 use super::{
-    Built, ParameterContext, errno, files, flags, hex, int, parameter, path, text,
-    unknown_descriptor, unsigned, used_fd, word,
+    Built, ParameterContext, errno, files, flags, hex, int, parameter, path, text, uint,
+    unknown_descriptor, unsigned, used_fd,
 };
 use crate::capture::kernel_event::{PathCall, UserPath};
 
@@ -62,6 +62,7 @@ fn descriptor(
     }
 }
 
+/// Builds the parameters of a system call that takes a path or changes a file by its descriptor.
 fn parameters(
     kind: EventKind,
     call: &PathCall,
@@ -158,6 +159,7 @@ fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> 
             new,
             same_flags("flags", call, flags_position, LINKAT_FLAGS),
         ],
+        // The remaining calls are renameat and renameat2.
         _ => {
             let mut list: Parameters = vec![
                 res,
@@ -285,7 +287,7 @@ fn path_parameter(
 }
 
 fn argument(call: &PathCall, index: usize) -> u32 {
-    word(call.arguments[index])
+    uint(call.arguments[index])
 }
 
 /// Creates a parameter for flags with the same values in Linux and in Falco.

@@ -10,7 +10,7 @@ use tiercel_detection::event::{EventKind, FdKind, FileDescriptor, Parameters, Tr
 
 use super::{
     Built, EMPTY, ParameterContext, choice, empty, errno, files, flags, hex, int, new_fd,
-    optional_fd, plain_fd, signed, text, typed_descriptor, unknown_descriptor, unsigned, word,
+    optional_fd, plain_fd, signed, text, typed_descriptor, uint, unknown_descriptor, unsigned,
 };
 use crate::capture::kernel_event::Scalar;
 
@@ -59,7 +59,7 @@ fn descriptor(
     call: &Scalar,
     context: &mut ParameterContext<'_>,
 ) -> Option<FileDescriptor> {
-    let created_fd = |kind| Some(typed_descriptor(call.result, kind, EMPTY.clone()));
+    let created_fd = |fd_kind| Some(typed_descriptor(call.result, fd_kind, EMPTY.clone()));
     match kind {
         kinds::MEMFD_CREATE => Some(typed_descriptor(
             call.result,
@@ -93,7 +93,7 @@ fn identity(
     context: &mut ParameterContext<'_>,
 ) -> Parameters {
     let res = errno("res", call.result);
-    let [first, second, third, ..] = call.arguments.map(word);
+    let [first, second, third, ..] = call.arguments.map(uint);
     match kind {
         kinds::SETUID => vec![res, context.user("uid", first)],
         kinds::SETGID => vec![res, context.group("gid", first)],
@@ -181,12 +181,12 @@ fn new_descriptor(
         ],
         kinds::BPF => vec![
             result_fd("fd"),
-            choice("cmd", u64::from(word(first)), BPF_COMMANDS),
+            choice("cmd", u64::from(uint(first)), BPF_COMMANDS),
         ],
         kinds::USERFAULTFD => {
             vec![
                 errno("res", call.result),
-                flags("flags", ppm_descriptor_flags(word(first)), FILE_FLAGS),
+                flags("flags", ppm_descriptor_flags(uint(first)), FILE_FLAGS),
             ]
         }
         kinds::PIDFD_OPEN => {
@@ -203,13 +203,13 @@ fn new_descriptor(
             result_fd("fd"),
             plain_fd("pid_fd", i64::from(int(first))),
             plain_fd("target_fd", i64::from(int(second))),
-            hex("flags", u64::from(word(third))),
+            hex("flags", u64::from(uint(third))),
         ],
         // The remaining call is io_uring_setup.
         _ => {
             let mut list: Parameters = vec![
                 errno("res", call.result),
-                unsigned("entries", u64::from(word(first))),
+                unsigned("entries", u64::from(uint(first))),
             ];
             list.extend(["sq_entries", "cq_entries"].map(empty));
             list.push(flags("flags", 0, IO_URING_SETUP_FLAGS));
@@ -229,7 +229,7 @@ fn other(
 ) -> Parameters {
     let res = errno("res", call.result);
     let [first, second, third, ..] = call.arguments;
-    let signal = |argument| choice("sig", u64::from(word(argument)), SIGNALS);
+    let signal = |argument| choice("sig", u64::from(uint(argument)), SIGNALS);
     let pid = |name, argument| context.pid(name, i64::from(int(argument)));
 
     match kind {
@@ -302,7 +302,7 @@ fn other(
         kinds::FSCONFIG => vec![
             res,
             plain_fd("fd", i64::from(int(first))),
-            choice("cmd", u64::from(word(second)), FSCONFIG_CMDS),
+            choice("cmd", u64::from(uint(second)), FSCONFIG_CMDS),
             text("key", call.text.clone()),
             empty("value_bytebuf"),
             empty("value_charbuf"),

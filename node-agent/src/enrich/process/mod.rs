@@ -541,6 +541,9 @@ mod tests {
         exited: &[u32],
     ) {
         let mut table = ProcessTable::with_capacity(processes_max, bytes_max);
+        let in_scope = true;
+        let reaper_pid = 1;
+        let now_ns = 0;
         for step in steps {
             let pid = u32::try_from(step.unsigned_abs()).unwrap();
             let id = ProcessInstance {
@@ -559,23 +562,26 @@ mod tests {
                     },
                     id,
                     ProcessInstance::default(),
-                    true,
-                    0,
+                    in_scope,
+                    now_ns,
                 );
             } else {
-                table.exit(id, 1, 0);
+                table.exit(id, reaper_pid, now_ns);
             }
         }
-        let known = |pids: &[u32], running: bool| {
+        let are_known = |pids: &[u32], is_running: bool| {
             pids.iter().all(|pid| {
                 let id = ProcessInstance {
                     pid: *pid,
                     start_ticks: (*pid).into(),
                 };
-                table.get(id).is_some() && table.is_running(id) == running
+                table.get(id).is_some() && table.is_running(id) == is_running
             })
         };
-        assert!(known(running, true) && known(exited, false), "{table:?}");
+        assert!(
+            are_known(running, true) && are_known(exited, false),
+            "{table:?}"
+        );
         assert_eq!(
             (table.running.len(), table.exited.len()),
             (running.len(), exited.len()),

@@ -106,7 +106,10 @@ pub(crate) fn scanned(
     names.apply(&mut process);
     apply_arguments(&mut process, &found.arguments);
     set_name(&mut process, &found.name);
-    process.script = process.find_script("");
+
+    // `/proc` does not show which path was passed to the exec.
+    let executed_path = "";
+    process.script = process.find_script(executed_path);
     process
 }
 

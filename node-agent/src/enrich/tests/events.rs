@@ -157,7 +157,9 @@ fn udp(local: Option<Address>) -> SocketObject {
 #[test]
 fn open_parameters_match_falco() {
     // Builds a successful open of `/etc/shadow`. `path` is the name that the program has passed,
-    // relative to `directory`. Each expected text is what Falco prints for the same call.
+    // relative to `directory`. Each expected text is what Falco prints for the same call. The flags
+    // 0o1101 are `O_TRUNC | O_CREAT | O_WRONLY`, and 0o200000 is `O_DIRECTORY`; Falco prints its
+    // own numbers for them. `<f>` marks a file, and `<d>` a directory.
     let opened = |syscall, flags, directory_fd, directory: &str, path: &str| {
         KernelEventData::Open(Open {
             syscall,
@@ -614,6 +616,8 @@ fn events_with_user_supplied_data_have_user_trust() {
 #[test]
 fn server_sockets_are_tracked_from_bind_to_accept() {
     let (_, mut enricher) = bash();
+
+    // Returns the event of a network call. `given` is the address that the program has passed.
     let mut call = |syscall, result, fd, arguments, socket, given| {
         let network = Network {
             syscall,
@@ -760,6 +764,8 @@ fn role_of_untracked_connections_is_derived_from_the_ports() {
 fn path_syscall_parameters_match_falco() {
     // `path_call` takes the system call, its six raw arguments and its one or two paths. Each
     // expected text is what Falco prints for the same call. The working directory is `/tmp`.
+    // `given` takes the descriptor of a directory, the path of that directory, and the path that
+    // the program has passed.
     let here = |path: &str| given(AT_FDCWD, "/tmp", path);
     check(
         path_call(SYS_RMDIR, [0; 6], here("/usr/bin/fb"), None),

@@ -471,7 +471,8 @@ fn container_users_are_read_after_the_first_exec() {
         "before the first exec, the root directory may be that of the host"
     );
 
-    // The exec makes the names of the container known, even without metadata from a runtime.
+    // The exec makes the names of the container known, even without metadata from a runtime. The
+    // process still has group 0, which is `root` even without an entry.
     let mut entry = in_container(exec(200, 100, "sh"), &cgroup);
     task_of(&mut entry).uid = 1000;
     let event = enricher.handle(&entry).unwrap();
@@ -567,7 +568,8 @@ fn metadata_is_added_to_pending_and_later_events() {
     assert!(enricher.awaits_metadata(&pending));
 
     // The runtime answers with complete metadata, in which the container is named `web`.
-    publish(&host, "web", false);
+    let is_partial = false;
+    publish(&host, "web", is_partial);
     enricher.update_containers();
     assert!(!enricher.awaits_metadata(&pending));
     enricher.complete(&mut pending);
@@ -621,17 +623,19 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
     // Creating the container's cgroups produces no event for the rules, and only one metadata
     // request for all of them.
     let path = format!("/docker/{CONTAINER_ID}");
-    assert!(enricher.handle(&cgroup(&path, true)).is_none());
+    let created = true;
+    assert!(enricher.handle(&cgroup(&path, created)).is_none());
     // cgroup v1 has one hierarchy for each controller.
-    enricher.handle(&cgroup(&path, true));
-    enricher.handle(&cgroup(&format!("{path}/init.scope"), true));
+    enricher.handle(&cgroup(&path, created));
+    enricher.handle(&cgroup(&format!("{path}/init.scope"), created));
     assert_eq!(
         (requests(), enricher.container_counts().0.prefetched),
         (1, 1)
     );
 
     // Partial metadata arrives before the first process of the container starts.
-    publish(&host, "web", true);
+    let is_partial = true;
+    publish(&host, "web", is_partial);
     enricher.update_containers();
     let entry = in_container(exec(200, 100, "sh"), &path);
     let first = enricher.handle(&entry).unwrap();
@@ -645,7 +649,8 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
     );
 
     // The complete metadata, here with another name, replaces the partial metadata.
-    publish(&host, "web-with-address", false);
+    let is_partial = false;
+    publish(&host, "web-with-address", is_partial);
     enricher.update_containers();
     let next = enricher.handle(&open(200, "/x")).unwrap();
     assert_eq!(

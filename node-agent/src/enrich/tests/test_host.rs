@@ -289,14 +289,15 @@ pub(super) fn arguments(event: &Event) -> String {
                 transport(*protocol)
             )
         }
-        ParameterValue::Pid { id, name } => with(id, name.as_deref()),
+        ParameterValue::Pid { id, name } => annotated(id, name.as_deref()),
         ParameterValue::Uid { id: u32::MAX, .. } | ParameterValue::Gid { id: u32::MAX, .. } => {
             "-1(<NONE>)".to_owned()
         }
         ParameterValue::Uid { id, name } | ParameterValue::Gid { id, name } => {
-            with(id, name.as_deref())
+            annotated(id, name.as_deref())
         }
         ParameterValue::Flags(bits, table) => {
+            // A row with the value 0, such as `O_NONE`, applies only if no flag is set.
             let is_set = |bit: u64| {
                 if *bits == 0 {
                     bit == 0
@@ -310,9 +311,9 @@ pub(super) fn arguments(event: &Event) -> String {
                 .filter(|(bit, _)| is_set(*bit))
                 .map(|(_, name)| *name)
                 .collect();
-            with(bits, Some(&names.join("|")))
+            annotated(bits, Some(&names.join("|")))
         }
-        ParameterValue::Enum(number, table) => with(
+        ParameterValue::Enum(number, table) => annotated(
             number,
             table
                 .rows
@@ -321,8 +322,8 @@ pub(super) fn arguments(event: &Event) -> String {
                 .map(|(_, name)| *name),
         ),
         ParameterValue::Mode(bits) => format!("0{bits:o}"),
-        ParameterValue::Path { given, resolved } => with(given, resolved.as_deref()),
-        ParameterValue::Shown { raw, resolved } => with(raw, Some(resolved.as_ref())),
+        ParameterValue::Path { given, resolved } => annotated(given, resolved.as_deref()),
+        ParameterValue::Shown { raw, resolved } => annotated(raw, Some(resolved.as_ref())),
         ParameterValue::Text(text) => text.to_string(),
         ParameterValue::Bytes(bytes) => String::from_utf8_lossy(bytes).replace('\0', "."),
     };
@@ -334,7 +335,8 @@ pub(super) fn arguments(event: &Event) -> String {
     rendered.join(" ")
 }
 
-fn with(raw: impl std::fmt::Display, resolved: Option<&str>) -> String {
+/// Returns `RAW(RESOLVED)`, or only `RAW` if there is nothing to add.
+fn annotated(raw: impl std::fmt::Display, resolved: Option<&str>) -> String {
     match resolved {
         Some(resolved) if !resolved.is_empty() => format!("{raw}({resolved})"),
         _ => raw.to_string(),

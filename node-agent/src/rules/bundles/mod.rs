@@ -150,6 +150,9 @@ impl Bundles {
         else {
             return Step::default();
         };
+
+        // A bundle is identified by its signature. If `bundle` is `None`, the cluster wants the
+        // configured rules, and the signature is empty.
         let signature = bundle
             .as_ref()
             .map(|signed| signed.signature.clone())
@@ -242,7 +245,8 @@ impl Bundles {
             return Ok(rules);
         }
 
-        // The trial file keeps a bundle that crashes the agent from being tried again.
+        // The signature is stored in a file during the trial. `interrupted` is what that file
+        // contained when the agent started, so a bundle that crashes the agent is not tried again.
         let signature = Some(&*candidate.signed.signature);
         ensure!(
             self.interrupted.as_deref() != signature,

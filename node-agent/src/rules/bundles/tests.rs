@@ -90,6 +90,7 @@ impl Node {
         };
 
         // A node starts no trial before it has measured its usage for five seconds.
+        // `second(0, 0, 0)` is a second without alerts, CPU time or dropped events.
         node.run(5, &second(0, 0, 0));
         node
     }
@@ -129,7 +130,8 @@ impl Node {
 fn trial_fails_if_the_usage_jumps() {
     // Each case has the usage per second before and during the trial, as `second(alerts, CPU
     // milliseconds, dropped events)`, and the reason of the failure, which is empty if the trial
-    // passes. A limit is that of the bundle plus twice the usage before the trial.
+    // passes. A limit is that of the bundle plus twice the usage before the trial. The limits of
+    // the bundle are 100 alerts, 15 CPU seconds and 1,000 dropped events per minute.
     for (before, during, expected) in [
         (second(0, 0, 0), second(1, 240, 16), ""),
         (second(50, 400, 900), second(90, 900, 1_500), ""),
@@ -224,7 +226,8 @@ fn invalid_bundle_never_becomes_active() {
     ];
     for (signed, expected) in cases {
         // The invalid bundle arrives while the valid version 1 is on trial.
-        node.send(bundle(1, ""), true);
+        let with_trial = true;
+        node.send(bundle(1, ""), with_trial);
         let reason = node.step(
             Usage::default(),
             Some(UseBundle {

@@ -77,12 +77,15 @@ impl Reader {
                     });
                 }
                 Step::Earlier { length } => position.offset += length as u64,
+                // The record continues beyond the buffered bytes, so the buffer is read again.
                 Step::ReadOn => self.window = None,
                 Step::Gap { until } => {
                     self.set_position(segment, position.offset, until);
                     return Ok(Found::GapUntil(until));
                 }
                 Step::Search => {
+                    // The bytes at this offset are damaged. The search for the next valid record
+                    // starts one byte later, and accepts only sequences that can be in the rest.
                     let rest = segment.read_rest(position.offset)?;
                     let limit = sequence_limit(sequence, rest.len()).min(segment.end);
                     match record::find(&rest, 1, sequence..limit) {

@@ -76,6 +76,8 @@ impl Recovery {
     /// Rebuilds one stream from its entry in the checkpoint and its segment files.
     fn add(&mut self, id: StreamId, entry: Option<Entry>, files: Files) {
         let oldest = files.keys().next().copied();
+
+        // The ranges of sequences, as `(first, end)`, that the checkpoint lists as only in memory.
         let mut in_memory = Vec::new();
         let mut stream = match entry {
             Some(entry) => {
@@ -101,6 +103,9 @@ impl Recovery {
                 continue;
             };
             stream.next = stream.next.max(segment.end);
+
+            // A settled segment has no alert left to send, and is deleted after the next
+            // checkpoint.
             if is_settled(&stream, &segment) {
                 self.settled.push(segment)
             } else {

@@ -140,7 +140,9 @@ impl Stream {
     }
 
     /// Returns the next items, which may be none if the disk fails, and the number of alerts that
-    /// turned out to be damaged.
+    /// turned out to be damaged. `self.unsent` is the next sequence to send. It goes back after a
+    /// rejection or a lost connection, whereas `self.sent` only grows, so an alert before
+    /// `self.sent` is a retransmission.
     pub(super) fn next_batch(&mut self, limits: BatchLimits, now: Instant) -> (Batch, u64) {
         let mut batch = Batch {
             stream: self.id,

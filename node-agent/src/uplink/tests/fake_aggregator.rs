@@ -170,7 +170,10 @@ impl Counts {
                 }
                 item::Kind::Alert(_) => self.retransmitted += 1,
                 item::Kind::SkippedRange(skip) => {
+                    // Only the part of the range from `next` on is new.
                     self.skipped += (sequence + skip.count).saturating_sub(sequence.max(*next));
+
+                    // The missing 1 is added after the `match`, as for every item.
                     sequence += skip.count - 1;
                 }
             }
@@ -201,6 +204,8 @@ pub(super) struct FakeAggregator {
 }
 
 impl FakeAggregator {
+    /// Starts an aggregator on a free port, with a runtime of its own. It records the requests in
+    /// `cluster`, and answers batches as `mode` says.
     pub(super) fn start(pki: &Pki, name: &str, cluster: &Cluster, mode: ResponseMode) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)

@@ -166,9 +166,11 @@ fn urgent_lane_is_sent_first_and_the_window_is_limited() {
 
 #[test]
 fn members_of_the_cluster_are_tried_after_configured_addresses() {
-    // The script has the inputs, and the snapshot the resulting commands. `a:1` and `b:1` are
-    // configured. The second list of members replaces the first, so the `connect` lines go through
-    // a, b and d and back to a, and never to c. Each tick comes after the delay of the reconnect.
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `a:1` and `b:1` are configured. The second list of members replaces the
+    // first, so the `connect` lines go through a, b and d and back to a, and never to c.
+    // `disconnected 0` loses the connection and selects the shortest delay, which has passed at the
+    // next tick. Each loss rewinds the three lanes to their first unacked alert.
     check(
         "0ms tick
          1ms connected
@@ -245,8 +247,10 @@ fn ack_opens_the_window_by_whole_batches() {
 
 #[test]
 fn lost_connection_causes_another_address_and_retransmission() {
-    // The script has the inputs, and the snapshot the resulting commands. The connection is lost at
-    // 7 ms with four unacked batches. `disconnected 0` selects the shortest delay, 250 ms, so the
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
+    // four batches of ten alerts without an ack. The connection is lost at 7 ms, which rewinds each
+    // lane to its first unacked alert. `disconnected 0` selects the shortest delay, 250 ms, so the
     // agent connects to the next address at 257 ms, and sends the same batches again.
     check(
         "0ms tick
@@ -308,7 +312,8 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
         now = uplink.next_tick(now);
     };
 
-    // The delay triples from 250 ms up to the limit of 30 s. After an ack, it starts again.
+    // The delay starts at 250 ms and triples with each failure, including the first, up to the
+    // limit of 30 s. After an ack, it starts again.
     for _ in 0..7 {
         fail(&mut uplink, false);
     }
@@ -318,9 +323,11 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
 
 #[test]
 fn rejected_lane_is_paused_and_the_others_continue() {
-    // The script has the inputs, and the snapshot the resulting commands. At 3 ms, the lane `rest`
-    // is rejected with a pause of 300 ms, which the second rejection does not extend. The lane
-    // `critical` sends at 5 ms, but `rest` sends again only at 303 ms.
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
+    // four batches of ten alerts without an ack. At 3 ms, the lane `rest` is rejected with a pause
+    // of 300 ms, which the second rejection does not extend. At 5 ms, an ack up to sequence 10 lets
+    // the lane `critical` send another batch, but `rest` sends again only at 303 ms.
     check(
         "0ms tick
          0ms connected
@@ -376,10 +383,15 @@ fn expected_sequence_is_applied_before_the_lane_continues() {
 
 #[test]
 fn expected_sequence_counts_only_for_a_batch_that_was_sent_after_the_last_ack() {
-    // The script has the inputs, and the snapshot the resulting commands. `rejected important 0 1`
-    // asks for no pause and expects sequence 1; `unsent` names the lanes that have alerts to send.
-    // The ack at 1 ms leaves three older batches unanswered, so the first three rejections cause no
-    // `expect`. Only the fourth, at 121 ms, does.
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `unsent important` makes that lane send four batches, and `unsent` alone
+    // stops further ones. `rejected important 0 1` is a rejection that asks for a pause of 0 ms and
+    // expects sequence 1. The command `expect` passes that sequence to the spool.
+    //
+    // The ack at 1 ms answers the first batch, so three batches from before the ack are still
+    // unanswered. The next three rejections, two at 2 ms and one at 61 ms, count as their answers.
+    // The sequence in them may be out of date, so they cause no `expect`. Only the fourth
+    // rejection, at 121 ms, is for a batch from after the ack, and causes one.
     check(
         "0ms tick
          0ms connected
@@ -420,8 +432,11 @@ fn expected_sequence_counts_only_for_a_batch_that_was_sent_after_the_last_ack() 
 
 #[test]
 fn aggregator_without_acks_is_disconnected() {
-    // The script has the inputs, and the snapshot the resulting commands. No batch is acked, so the
-    // agent disconnects once, after exactly 20 s, and connects to the next address 250 ms later.
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
+    // four batches of ten alerts without an ack. No batch is acked, so the agent disconnects once,
+    // after exactly 20 s. `disconnected 0` confirms that and selects the shortest delay, so the
+    // agent connects to the next address 250 ms later.
     check(
         "0ms tick
          0ms connected
@@ -450,9 +465,11 @@ fn aggregator_without_acks_is_disconnected() {
 
 #[test]
 fn aggregator_that_only_rejects_is_disconnected() {
-    // The script has the inputs, and the snapshot the resulting commands. Each rejection asks for a
-    // pause of 60 s, which the agent limits to 10 s. A rejection is no progress, so the agent
-    // disconnects after 20 s without an ack.
+    // Each line of the script is an input with its time, and each line of the snapshot is a
+    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
+    // four batches of ten alerts without an ack. Each rejection asks for a pause of 60,000 ms,
+    // which the agent limits to 10 s. A rejection is no progress, so the agent disconnects after
+    // 20 s without an ack.
     check(
         "0ms tick
          0ms connected

@@ -59,8 +59,9 @@ fn opens_report_the_given_and_the_resolved_path() {
         return;
     };
 
-    // Each line has the system call and the given path, followed by `-> RESOLVED_PATH` or by `=
-    // -ERRNO`. `$D` is the directory of the workload, and `<cut>` marks a truncated path.
+    // Each line reads `CALL GIVEN_PATH -> RESOLVED_PATH`, or `CALL GIVEN_PATH = -ERRNO`. `$D` is
+    // the directory of the workload, `<cut>` marks a truncated path, and `created` is followed by
+    // the mode. `openat2` fails with ELOOP (40) because of its flag RESOLVE_NO_SYMLINKS (4).
     check(
         &captured,
         expect![[r#"

@@ -29,6 +29,7 @@ fn identity_changes_report_the_new_credentials() {
         } else {
             ""
         };
+        // A positive result, such as the ID of a new session, varies and is shown as 1.
         text += &format!(
             "{} = {}: {} {} {}{leader}\n",
             call_name(call.syscall),
@@ -41,6 +42,8 @@ fn identity_changes_report_the_new_credentials() {
 
     // Each line reads `CALL = RESULT: UID GID THREAD_NAME`, with the values after the call. The
     // workload changes its effective user to 7 and back, and its effective group to 8 and back.
+    // `setsid` fails with EPERM (1), because `setpgid` has made the workload a group leader, and
+    // `capset` fails with EFAULT (14), because it gets null pointers.
     expect![[r#"
         setresuid = 0: 7 0 workload::run
         setresuid = 0: 0 0 workload::run
@@ -99,7 +102,9 @@ fn privileged_syscalls_are_reported_even_if_they_fail() {
         text += &format!("{} {outcome} {}\n", call_name(call.syscall), call.text);
     }
 
-    // Each line has the system call, its outcome, and its text argument if there is one.
+    // Each line has the system call, its outcome, and its text argument if there is one. The
+    // workload gives invalid arguments to the calls that fail. It passes the arbitrary text `quiet`
+    // as the name of the memfd and as the parameters of the modules.
     expect![[r#"
         ptrace failed 
         memfd_create ok quiet

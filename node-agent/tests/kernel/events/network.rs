@@ -32,8 +32,9 @@ fn address(captured: &Captured, ports: &[&str], address: Option<&Address>) -> St
     }
 }
 
-/// Formats a system call with symbolic ports: L is the listener, C the client, U and V are datagram
-/// sockets.
+/// Formats a system call as `CALL RESULT [FAMILY TYPE PROTOCOL] LOCAL -> REMOTE`, followed by the
+/// address that was given to the call, and by the length and the first 8 bytes of its data. The
+/// four `ports` are shown as letters: L (listener), C (client), U and V (datagram sockets).
 fn line(captured: &Captured, ports: &[&str], call: &Network) -> String {
     let outcome = if call.result < 0 {
         call.result.to_string()
@@ -82,10 +83,14 @@ fn addresses_are_read_from_the_socket() {
     }
 
     // Each line reads `CALL RESULT [FAMILY TYPE PROTOCOL] LOCAL -> REMOTE`, followed by the address
-    // that was given to the call and by the length and start of its data. `[2 1 6]` is TCP, `[2 2
-    // 17]` is UDP and `[1 1 0]` is a Unix socket. The port L is the listener, C the client, and U
-    // and V are datagram sockets. The first `bind` was given port 0 and reports L, which only the
-    // socket knows.
+    // that was given to the call and by the length and start of its data.
+    //
+    // `[2 1 6]` is TCP, `[2 2 17]` is UDP and `[1 1 0]` is a Unix socket. The port L is the
+    // listener, C the client, U and V are datagram sockets, and `?` is any other port. `-` means
+    // that there is no address.
+    //
+    // The first `bind` was given port 0 and reports L, which only the socket knows. The last
+    // `connect` fails with ECONNREFUSED (111).
     expect![[r#"
         socket ok [2 1 6] - -> -
         bind ok [2 1 6] 127.0.0.1:L -> - given 127.0.0.1:0
@@ -167,7 +172,8 @@ fn disturbed_connects_are_reported() {
     // Each line has the call, its result, the remote port and `fd.name_changed`. The first two
     // connects are undisturbed. During the third, another thread replaces the descriptor with a
     // connection to OTHER, but the event must still name SERVER. A signal interrupts the fourth.
-    // The `sendto` opens its connection with TCP fast open.
+    // That connect continues in the background, so its event reports EINPROGRESS. The `sendto`
+    // opens its connection with TCP fast open.
     expect![[r#"
         connect SUCCESS SERVER true
         connect SUCCESS OTHER true

@@ -63,7 +63,8 @@ fn relative_paths_are_reported_with_their_directory() {
 
     // Each line reads `CALL = RESULT: PATHS`. `$D+a` is the relative path `a` together with its
     // directory `$D`, in which the workload runs. `file` precedes the file that the call refers to.
-    // The last `unlink` gets an invalid pointer.
+    // The second `rmdir` fails with ENOENT (2), truncating a FIFO or a directory with EINVAL (22),
+    // and the last `unlink` with EFAULT (14), because it gets an invalid pointer.
     check(
         &captured,
         expect![[r#"

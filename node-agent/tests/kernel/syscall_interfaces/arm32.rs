@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::workload::{at, call, text};
+use crate::workload::{call, ptr, text};
 
 /// Address of the data to which arguments point. The headers and the code are in the 64 KiB before
 /// it.
@@ -71,6 +71,8 @@ impl Program {
         let header_end = [32 << 16 | 52, 1, 0];
         // One loadable segment (1) contains the whole file, and has all permissions (7).
         let segment = [1, 0, FILE_ADDRESS, FILE_ADDRESS, size, size, 7, 0x1_0000];
+
+        // `CODE` is a loop that makes the calls, whose registers follow it in `self.0`.
         let words = [&header[..], &header_end, &segment, &CODE, &self.0].concat();
 
         let mut file: Vec<u8> = words.into_iter().flat_map(u32::to_le_bytes).collect();
@@ -84,7 +86,7 @@ impl Program {
         let path = text(path);
         call(
             libc::SYS_execve,
-            &[at(&path), [at(&path), 0].as_ptr() as usize, 0],
+            &[ptr(&path), [ptr(&path), 0].as_ptr() as usize, 0],
         );
         panic!(
             "failed to start a 32-bit program: {}",

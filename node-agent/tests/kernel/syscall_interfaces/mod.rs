@@ -171,13 +171,14 @@ fn events_are_equal_through_every_interface() {
 
 /// Returns whether `event` is an old system call with the same effect as `native_event`, which is
 /// its successor. For example, arm64 offers `open` only to 32-bit programs, and `openat` to native
-/// ones.
+/// ones. `name` is the name of the old call.
 fn is_older_form(name: &str, event: &str, native_event: &str) -> bool {
     // The descriptor is compared only if the call returns one. In the other native calls, it is the
     // directory argument, which the old calls do not have.
     let returns_descriptor = ["open", "creat", "dup2"].contains(&name);
 
-    // The effect consists of the result, the paths below `$D` and the returned descriptor.
+    // An event reads `NAME res=RESULT args=(ARGUMENTS) fd=DESCRIPTOR`. Its effect consists of the
+    // result, the paths below the workload's directory `$D`, and the returned descriptor.
     let effect = |text: &str, name: &str| {
         let (result, rest) = text
             .strip_prefix(name)?
@@ -281,7 +282,8 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
         "each completion of a request is an event:\n{text}"
     );
 
-    // An open into a slot of the ring has no descriptor. `dev=0` would mean an unknown file.
+    // The workload opens `link`, which points to `secret`, into a slot of the ring. The file has no
+    // descriptor, but must be known: `dev=0` would mean an unknown file.
     let slot = lines
         .iter()
         .find(|line| line.starts_with("openat ") && line.contains("link"))
@@ -300,7 +302,7 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
 
     // If the kernel lets the workload forge a completion with ENOENT, the real success of the open
     // must be reported as well.
-    if ring::Ring::new(false).is_some_and(|ring| ring.supports(&ring.post_completion(0, 0))) {
+    if ring::Ring::plain().is_some_and(|ring| ring.supports(&ring.post_completion(0, 0))) {
         assert_eq!(
             count("openat res=ENOENT"),
             1,
@@ -316,8 +318,7 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
 
     // Giving the file in the slot a descriptor is reported as `dup`. This operation,
     // FIXED_FD_INSTALL, exists since kernel 6.8.
-    let installs =
-        ring::Ring::new(false).is_some_and(|ring| ring.supports(&ring::Ring::install(1)));
+    let installs = ring::Ring::plain().is_some_and(|ring| ring.supports(&ring::Ring::install(1)));
     let installed = lines
         .iter()
         .filter(|line| line.starts_with("dup ") && line.contains("fd=$D/secret"))

@@ -21,8 +21,18 @@ pub(super) struct Ring {
 }
 
 impl Ring {
-    /// Creates a ring; `None` if io_uring is disabled.
-    pub(super) fn new(polled: bool) -> Option<Self> {
+    /// Creates a ring whose requests are submitted by a system call; `None` if io_uring is
+    /// disabled.
+    pub(super) fn plain() -> Option<Self> {
+        Self::new(false)
+    }
+
+    /// Creates a ring that a kernel thread polls; `None` if io_uring is disabled.
+    pub(super) fn polled() -> Option<Self> {
+        Self::new(true)
+    }
+
+    fn new(polled: bool) -> Option<Self> {
         let mut builder = IoUring::builder();
         if polled {
             builder.setup_sqpoll(POLL_MS);
@@ -114,7 +124,8 @@ fn text(argument: usize) -> *const libc::c_char {
     argument as *const libc::c_char
 }
 
-/// Returns the request that corresponds to a system call.
+/// Returns the `io_uring` request that corresponds to a system call, or `None` if there is none.
+/// `a` to `f` are the arguments of the call, in the order of its manual page.
 pub(super) fn request(number: i64, [a, b, c, d, e, f]: [usize; 6]) -> Option<squeue::Entry> {
     let fd = Fd(int(a));
     Some(match number {

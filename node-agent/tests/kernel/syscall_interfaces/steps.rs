@@ -94,7 +94,7 @@ fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
     } = resources.clone();
 
     // A step has the name, the native number, the numbers on 32-bit x86 and on 32-bit Arm, and then
-    // the arguments.
+    // the arguments. The number 0 means that the 32-bit architecture lacks the call.
     vec![
         step!("openat" SYS_openat 295 322, AT_FDCWD, link.clone(), O_RDONLY | O_CLOEXEC, 0),
         step!("openat" SYS_openat 295 322, AT_FDCWD, Argument::Text(at("created")), O_RDWR | O_CREAT | O_TRUNC, 0o640),
@@ -236,7 +236,7 @@ fn handle_buffer() -> Vec<u8> {
 
 /// Returns the number, the name and the supporting interfaces of each step.
 pub(super) fn list() -> Vec<(usize, &'static str, Vec<&'static str>)> {
-    let ring = Ring::new(false);
+    let ring = Ring::plain();
     let steps = steps(Path::new("/"), &Resources::default());
     let interfaces = |step: &Step| {
         let mut interfaces = vec!["syscall"];
@@ -306,8 +306,8 @@ fn handle_of(path: &Path) -> Vec<u8> {
 /// Runs all steps through an interface. An open of `step-N` precedes each step.
 pub(crate) fn perform(interface: &str, directory: &Path) {
     let mut resources = prepare(directory);
-    let rings = [Ring::new(false), Ring::new(true)];
-    let [plain, polled] = rings;
+    let plain = Ring::plain();
+    let polled = Ring::polled();
     let mut interface: Box<dyn Interface> = match interface {
         "syscall" => Box::new(Native::default()),
         "compat" => Box::new(Compat::new()),
@@ -347,7 +347,7 @@ pub(crate) fn evade(directory: &Path) {
         fs::write(directory.join(name), name).unwrap();
     }
     std::os::unix::fs::symlink(directory.join("secret"), directory.join("link")).unwrap();
-    let Some(mut ring) = Ring::new(false) else {
+    let Some(mut ring) = Ring::plain() else {
         return;
     };
     ring.register_slots();
@@ -358,6 +358,7 @@ pub(crate) fn evade(directory: &Path) {
     };
     let here = Fd(AT_FDCWD);
 
+    // `ring.run(N)` submits the queue, waits for N completions, and returns the last result.
     // This request posts no completion if it succeeds, so a `nop` provides one to wait for.
     let silent = path_of(&mut ring, "silent");
     ring.push(
@@ -391,7 +392,7 @@ pub(crate) fn evade(directory: &Path) {
     ring.run(2);
 
     // A forged completion says that the request failed while a kernel thread still creates the
-    // file.
+    // file. There are three completions: the forged one, and one for each of the two requests.
     let forged = path_of(&mut ring, "forged");
     let request_id = 7;
     let completion = ring.post_completion(-libc::ENOENT, request_id);

@@ -44,6 +44,7 @@ impl Postgresql {
     /// # Errors
     /// Fails if the server does not start.
     pub fn start() -> anyhow::Result<Option<Self>> {
+        // `PROGRAMS` has a directory for each installed version. Take the last one by name.
         let versions = fs::read_dir(PROGRAMS).into_iter().flatten().flatten();
         let Some(programs) = versions.map(|version| version.path().join("bin")).max() else {
             return Ok(None);
@@ -60,6 +61,7 @@ impl Postgresql {
             daemon: None,
         };
 
+        // PostgreSQL refuses to run as root, so it then runs as the user `postgres`.
         if nix::unistd::geteuid().is_root() {
             server.run(
                 Command::new("chown")

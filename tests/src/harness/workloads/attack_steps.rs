@@ -98,7 +98,7 @@ pub struct AttackTest {
 
 impl AttackTest {
     /// Starts an agent with rule files and additional rules. `matching` is the value of
-    /// `rules.matching`.
+    /// `rules.matching`: whether the `first` matching rule or `all` of them report an event.
     ///
     /// # Errors
     /// Fails if the agent is not ready in time.

@@ -41,8 +41,8 @@ pub fn exec_loop(count: u64, path: &Path) -> anyhow::Result<StaticProgram> {
     Ok(program)
 }
 
-/// Connects to its own listener over loopback, accepts, and closes both ends. The client resets
-/// each connection, which frees its port immediately.
+/// Returns a program that `count` times connects to its own listener over loopback, accepts, and
+/// closes both ends. The client resets each connection, which frees its port immediately.
 ///
 /// # Errors
 /// Fails if no port is free.
@@ -58,6 +58,9 @@ pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
     const SO_REUSEADDR: u64 = 2;
     const SO_LINGER: u64 = 13;
 
+    const ADDRESS_BYTES: u64 = 16;
+    const BACKLOG: u64 = 16;
+
     let mut program = StaticProgram::default();
     let port = free_address()?.port().to_be_bytes();
     // A `sockaddr_in` for 127.0.0.1, and a `struct linger` with a time of zero.
@@ -72,8 +75,8 @@ pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
         libc::SYS_setsockopt,
         &[LISTENER, SOL_SOCKET, SO_REUSEADDR, yes, 4],
     );
-    program.call(libc::SYS_bind, &[LISTENER, address, 16]);
-    program.call(libc::SYS_listen, &[LISTENER, 16]);
+    program.call(libc::SYS_bind, &[LISTENER, address, ADDRESS_BYTES]);
+    program.call(libc::SYS_listen, &[LISTENER, BACKLOG]);
 
     program.repeat(count, |program| {
         program.call(libc::SYS_socket, &[AF_INET, SOCK_STREAM, 0]);
@@ -81,7 +84,7 @@ pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
             libc::SYS_setsockopt,
             &[CLIENT, SOL_SOCKET, SO_LINGER, reset, 8],
         );
-        program.call(libc::SYS_connect, &[CLIENT, address, 16]);
+        program.call(libc::SYS_connect, &[CLIENT, address, ADDRESS_BYTES]);
         program.call(libc::SYS_accept4, &[LISTENER, 0, 0, 0]);
         program.call(libc::SYS_close, &[CLIENT]);
         program.call(libc::SYS_close, &[SERVER]);

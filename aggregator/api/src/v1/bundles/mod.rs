@@ -56,8 +56,8 @@ pub(crate) async fn diff(
     Path(version): Path<u64>,
 ) -> Result<Json<rest::RuleBundleDiff>, ApiError> {
     let compare = move || {
-        let bundle = open(&api, |bundles| bundles.get(version)).ok_or_else(not_found)?;
-        let before = open(&api, |bundles| bundles.get(bundles.get(version)?.previous?));
+        let bundle = stored_content(&api, |bundles| bundles.get(version)).ok_or_else(not_found)?;
+        let before = stored_content(&api, |bundles| bundles.get(bundles.get(version)?.previous?));
         let previous = before.as_ref().map(|before| before.version);
         Ok(rest::RuleBundleDiff {
             version,
@@ -155,7 +155,10 @@ fn not_found() -> ApiError {
 }
 
 /// Returns the content of a stored bundle.
-fn open(api: &Api, find: impl Fn(&RuleBundles) -> Option<&Rollout>) -> Option<v1::Bundle> {
+fn stored_content(
+    api: &Api,
+    find: impl Fn(&RuleBundles) -> Option<&Rollout>,
+) -> Option<v1::Bundle> {
     let mut signed = None;
     api.view.read(&mut |state| {
         signed = find(state.rule_bundles()).map(|rollout| rollout.bundle.signed())
@@ -179,7 +182,7 @@ fn validate(
     })?;
 
     // If only the version differs from the latest bundle of the pool, nothing is rolled out.
-    let latest = open(api, |bundles| bundles.of_pool(&bundle.selector).next());
+    let latest = stored_content(api, |bundles| bundles.of_pool(&bundle.selector).next());
     let same_as_latest = latest.filter(|latest| {
         let renumbered = v1::Bundle {
             version: content.version,
@@ -189,7 +192,8 @@ fn validate(
     });
 
     // The diff is against the pool's current bundle, or against an empty one if there is none.
-    let current = open(api, |bundles| bundles.current(&bundle.selector)).unwrap_or_default();
+    let current =
+        stored_content(api, |bundles| bundles.current(&bundle.selector)).unwrap_or_default();
     let added = rest::RuleBundleAdded {
         version: same_as_latest.as_ref().unwrap_or(&content).version,
         unchanged: same_as_latest.is_some(),
@@ -210,7 +214,9 @@ fn parse(new: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError> {
         content: decode("content", &new.content)?.into(),
         signature: decode("signature", &new.signature)?.into(),
     };
-    let (content, _) = signed
+
+    // `open` verifies the signature. The agents decide whether they trust the key.
+    let (content, _signer) = signed
         .open()
         .map_err(|error| ApiError::parameter("content", error, "use `tiercelctl rules push`"))?;
 

@@ -39,25 +39,25 @@ impl Markdown {
 fn summary(details: &rest::IncidentDetails) -> Vec<String> {
     let incident = &details.incident;
     let owner = match &incident.owner {
-        Some(owner) => format!(" (last decision: {})", text(owner)),
+        Some(owner) => format!(" (last decision: {})", escape(owner)),
         None => String::new(),
     };
     let tactics = incident.tactics.join(", ").replace('_', " ");
 
     let mut lines = vec![
-        format!("# {}: {}\n", incident.priority, text(&incident.name)),
-        format!("{}\n", text(&details.origin)),
+        format!("# {}: {}\n", incident.priority, escape(&incident.name)),
+        format!("{}\n", escape(&details.origin)),
         format!("- Incident: {}", incident.id),
         format!("- Status: {}{owner}", incident.status),
         format!(
             "- Received: {} to {}",
             incident.first_seen, incident.last_seen
         ),
-        format!("- Hosts: {}", text(&incident.hostnames.join(", "))),
+        format!("- Hosts: {}", escape(&incident.hostnames.join(", "))),
         format!("- Tactics: {tactics}"),
     ];
     for notified in &details.notified {
-        let receiver = text(&notified.receiver);
+        let receiver = escape(&notified.receiver);
         lines.push(format!("- Notified: {receiver} at {}", notified.at));
     }
     if let Some(reason) = &details.missing {
@@ -79,17 +79,19 @@ fn timeline_row(entry: &rest::TimelineEntry) -> String {
         "| {} | {} | {} | {} | {} | {} |",
         entry.alert.time,
         entry.alert.priority,
-        text(&entry.alert.rule),
-        text(entry.user.as_deref().unwrap_or_default()),
-        text(&entry.activity),
+        escape(&entry.alert.rule),
+        escape(entry.user.as_deref().unwrap_or_default()),
+        escape(&entry.activity),
         entry.alerts
     )
 }
 
 fn note_line(note: &rest::Note) -> String {
-    format!("- {} {}: {}", note.at, text(&note.author), text(&note.text))
+    let author = escape(&note.author);
+    format!("- {} {author}: {}", note.at, escape(&note.text))
 }
 
+/// Returns the list item for a program, file or address: since when it occurs, and where else.
 fn artifact_line(artifact: &rest::Artifact) -> String {
     let written = if artifact.written { "written " } else { "" };
     let since = if artifact.new {
@@ -100,11 +102,11 @@ fn artifact_line(artifact: &rest::Artifact) -> String {
 
     let mut places = Vec::new();
     if artifact.other_hosts > 0 {
-        let names = text(&artifact.other_hostnames.join(", "));
+        let names = escape(&artifact.other_hostnames.join(", "));
         places.push(format!("other hosts: {} ({names})", artifact.other_hosts));
     }
     if artifact.other_workloads > 0 {
-        let names = text(&artifact.other_workload_names.join(", "));
+        let names = escape(&artifact.other_workload_names.join(", "));
         places.push(format!(
             "other workloads: {} ({names})",
             artifact.other_workloads
@@ -117,7 +119,7 @@ fn artifact_line(artifact: &rest::Artifact) -> String {
     format!(
         "- {written}{} {}: {since}, {}",
         artifact.kind,
-        text(&artifact.value),
+        escape(&artifact.value),
         places.join(", ")
     )
 }
@@ -133,15 +135,15 @@ fn process_lines(processes: &[rest::Process]) -> Vec<String> {
         let rules: String = process
             .alerts
             .iter()
-            .map(|alert| format!(" **{}**", text(&alert.rule)))
+            .map(|alert| format!(" **{}**", escape(&alert.rule)))
             .collect();
         let gap = if process.indirect { "… " } else { "" };
         lines.push(format!(
             "{}- {gap}{} (pid {}, {}){rules}",
             "  ".repeat(depth),
-            text(&process.command),
+            escape(&process.command),
             process.pid,
-            text(&process.user)
+            escape(&process.user)
         ));
     }
     lines
@@ -149,7 +151,7 @@ fn process_lines(processes: &[rest::Process]) -> Vec<String> {
 
 /// Escapes text from an alert. Attackers choose that text, so it must not become markup, a new
 /// line, or a command for a terminal.
-fn text(text: &str) -> String {
+fn escape(text: &str) -> String {
     escape_markdown(&text.replace(char::is_control, "\u{fffd}"))
 }
 

@@ -162,6 +162,8 @@ pub(crate) async fn set_status(
             hint: "reopen it first: `tiercelctl incidents reopen`".to_owned(),
         });
     }
+
+    // A user with a scope must not stop notifications about alerts outside of that scope.
     check_reach(&api, principal.filter()?, &fingerprints, &new_status).await?;
 
     let mut rules = Vec::new();

@@ -62,6 +62,9 @@ impl Report {
         } else {
             Incident::clone(&incident)
         };
+
+        // The report shows the number of alerts that the history has. `missing` says why the
+        // timeline is incomplete, for example because the incident has counted more alerts.
         let missing = stored.gap(incident.alerts);
         incident.alerts = stored.count_alerts();
 
@@ -220,6 +223,7 @@ impl StoredFindings {
     ) -> Result<Self, HistoryError> {
         let (counts, is_complete) = history.findings(query, now)?;
 
+        // The most severe priority is the smallest. `oldest` and `newest` are positions of alerts.
         let mut by_severity: Vec<&FindingCounts> = counts.values().collect();
         by_severity
             .sort_unstable_by_key(|finding| (finding.priority, finding.oldest, finding.newest));
@@ -230,6 +234,7 @@ impl StoredFindings {
             .collect();
         let alerts = history.alerts_at(&Vec::from_iter(positions))?;
 
+        // The query selects the alerts of one incident, so the result has at most one entry.
         let visible = if has_scope {
             let (incidents, _) = history.incidents(query)?;
             incidents.into_values().next()
@@ -332,6 +337,7 @@ fn describe_origin(alert: &Alert) -> String {
         return format!("Began with a request of {actor} to Kubernetes.");
     }
 
+    // The processes begin with the alert's own, so the second is its parent.
     let mut text = "Began".to_owned();
     if let Some(parent) = alert.processes.get(1) {
         let program = parent.command_line.split(' ').next().unwrap_or_default();
@@ -348,6 +354,8 @@ fn describe_origin(alert: &Alert) -> String {
         Some(Origin::Service { .. }) => ", without a login".to_owned(),
         None => String::new(),
     };
+
+    // `actor` can name the login too, as in `root (login carol)`. It must not be named twice.
     let user = match alert.text("user.name") {
         Some(user) if !login.is_empty() => user,
         _ => actor.as_str(),

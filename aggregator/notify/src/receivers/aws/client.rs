@@ -146,6 +146,8 @@ impl AwsOptions {
                 reason: "expected the name of a bucket".to_owned(),
             })?;
         }
+
+        // The final URL replaces the configured one, even if that came from a file.
         http.url = Some(url.to_string());
         http.url_file = None;
         let client = http.client(&OWN_HEADERS)?;

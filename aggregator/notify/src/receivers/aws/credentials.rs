@@ -175,6 +175,8 @@ impl CredentialSource {
             .await
             .with_context(|| files.clone())?;
 
+        // A credentials file or a named profile is always the source. Otherwise the profile must
+        // name an identity, such as a key or a role: `~/.aws/config` might have just a region.
         let is_source =
             has_file_or_profile_name || IDENTITY_KEYS.iter().any(|key| profile.get(key).is_some());
         Ok(is_source.then(|| format!("key or role of profile `{}` in {files}", profile.name())))

@@ -92,6 +92,8 @@ impl Service for Function {
                 ("x-amz-invocation-type", "RequestResponse"),
             ];
             let alerts: Vec<_> = items.iter().map(Item::json_with_uuid).collect();
+
+            // The event is an array of alerts, or the only alert if `batch_size` is 1.
             let event = documents(&alerts, self.batch_size);
             let response = self
                 .client
@@ -101,8 +103,9 @@ impl Service for Function {
             // Lambda responds with status 200 even if the function has failed.
             if response.headers().contains_key("x-amz-function-error") {
                 let reason = read_text(response).await.unwrap_or_default();
+                let may_have_arrived = true;
                 return Err(DeliveryError::retryable(
-                    true,
+                    may_have_arrived,
                     anyhow::anyhow!("function {} failed: {reason}", self.name),
                 ));
             }

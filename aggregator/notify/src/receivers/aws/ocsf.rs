@@ -52,7 +52,8 @@ pub(super) fn time(item: &Item) -> i64 {
     i64::try_from(time.unwrap_or(item.at.0)).unwrap_or_default()
 }
 
-/// Returns a Parquet file with a row for each item. It is written column by column.
+/// Returns a Parquet file with a row for each item, in the event format OCSF. It is written column
+/// by column: each call of `write` fills the next column of [`SCHEMA`].
 pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
     let properties = WriterProperties::builder()
         .set_compression(Compression::SNAPPY)
@@ -78,6 +79,8 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
     ] {
         write::<Int32Type>(&mut rows, &numbers, None)?;
     }
+
+    // OCSF defines `type_uid` as this combination of the class and the activity.
     let type_uids = vec![i64::from(CLASS * 100 + ACTIVITY); items.len()];
     write::<Int64Type>(&mut rows, &type_uids, None)?;
     let times: Vec<_> = items.iter().map(|item| time(item)).collect();

@@ -105,6 +105,7 @@ impl Bucket {
         format!("{}{}", self.client.target(), self.path)
     }
 
+    /// Stores an object under `key`, or replaces the object that has this key.
     pub(super) async fn put(
         &self,
         key: &str,

@@ -106,14 +106,16 @@ impl Service for Source {
             }
 
             for (day, mut items) in days {
+                // The object is named after its first item, so a repeated batch replaces it.
                 let key = format!(
                     "{}/eventDay={day}/{}.parquet",
                     self.partition,
                     items[0].object_name()
                 );
                 items.sort_by_key(|item| ocsf::time(item));
+                let may_have_arrived = false;
                 let content = ocsf::parquet(&items)
-                    .map_err(|error| DeliveryError::retryable(false, error))?;
+                    .map_err(|error| DeliveryError::retryable(may_have_arrived, error))?;
                 self.bucket
                     .put(&key, "application/vnd.apache.parquet", content)
                     .await?;

@@ -77,10 +77,13 @@ impl Topic {
             ("TopicArn", &self.arn),
         ]);
 
+        // A form has no lists, so each key contains the number of its entry, counted from 1.
         for (index, item) in items.iter().enumerate() {
             let key =
                 |name: &str| format!("PublishBatchRequestEntries.member.{}.{name}", index + 1);
             let is_text = self.format == Format::Text;
+
+            // Both `printable` and `message` replace the characters that SNS rejects.
             let text = if is_text {
                 printable(&item.alert.output)
             } else {
@@ -90,9 +93,9 @@ impl Topic {
                 .append_pair(&key("Message"), &text);
 
             if is_text {
-                for (index, (name, attribute)) in attributes(&item.alert).iter().enumerate() {
+                for (number, (name, attribute)) in (1_usize..).zip(&attributes(&item.alert)) {
                     let attribute_key =
-                        |name| key(&format!("MessageAttributes.entry.{}.{name}", index + 1));
+                        |part| key(&format!("MessageAttributes.entry.{number}.{part}"));
                     form.append_pair(&attribute_key("Name"), name);
                     form.append_pair(&attribute_key("Value.DataType"), attribute.data_type);
                     form.append_pair(&attribute_key("Value.StringValue"), &attribute.value);
@@ -124,6 +127,8 @@ fn attributes(alert: &Alert) -> BTreeMap<String, Attribute> {
             data_type: if is_number { "Number" } else { "String" },
             value: printable(&value.texts().join(",")),
         };
+
+        // SNS allows no brackets in names, so `proc.aname[2]` becomes `proc.aname.2`.
         (name.replace('[', ".").replace(']', ""), attribute)
     });
 

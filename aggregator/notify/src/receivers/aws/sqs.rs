@@ -53,6 +53,7 @@ impl ReceiverConfig for SqsConfig {
                 reason: "expected https://sqs.REGION.amazonaws.com/ACCOUNT/QUEUE".to_owned(),
             })?;
 
+        // The URL of the queue also names the region, and the server unless one is configured.
         let region = url
             .host_str()
             .and_then(|host| host.strip_prefix("sqs.")?.split('.').next());
@@ -60,7 +61,8 @@ impl ReceiverConfig for SqsConfig {
             http.url = Some(url.origin().ascii_serialization());
         }
 
-        let client = self.aws.client("sqs", region, None, http)?;
+        let bucket = None;
+        let client = self.aws.client("sqs", region, bucket, http)?;
         Ok(BatchReceiver::build(
             Queue {
                 client,

@@ -188,6 +188,7 @@ impl Aws {
             .skip(1)
             .map(|object| element(object, "Key").unwrap())
         {
+            // A key is the prefix, the date (whose year begins with 20), and the ID of an alert.
             assert!(
                 key.starts_with("a b/20") && key.ends_with("/5Dw8mHX2wYZfADG6WaEB0l-3-1-1.json.gz"),
                 "{key}"
@@ -538,7 +539,7 @@ fn source(
 
 /// Returns the credentials of `source`. Asserts that they are temporary and that `source` caches
 /// them.
-async fn temporary(source: CredentialSource) -> Credential {
+async fn check_temporary(source: CredentialSource) -> Credential {
     let credential = source.get().await.unwrap();
     assert!(
         credential.session_token.is_some() && credential.expires_in.is_some(),
@@ -558,7 +559,7 @@ async fn roles_are_assumed_with_a_key_or_a_web_identity_with_server() {
     };
     let (url, path) = (aws.url(), aws.directory.path().join("credentials"));
     let sts = ("AWS_ENDPOINT_URL_STS", &*url);
-    temporary(source(environment(&[sts]), Some(&path), Some(ROLE))).await;
+    check_temporary(source(environment(&[sts]), Some(&path), Some(ROLE))).await;
     // Requests with a web identity have no signature.
     aws.check_signatures(false).await;
     let pod = [
@@ -566,8 +567,8 @@ async fn roles_are_assumed_with_a_key_or_a_web_identity_with_server() {
         ("AWS_WEB_IDENTITY_TOKEN_FILE", "/proc/self/comm"),
         ("AWS_ROLE_ARN", ROLE),
     ];
-    temporary(source(environment(&pod), None, None)).await;
-    temporary(source(environment(&pod), None, Some(ROLE))).await;
+    check_temporary(source(environment(&pod), None, None)).await;
+    check_temporary(source(environment(&pod), None, Some(ROLE))).await;
 }
 
 #[tokio::test]
@@ -603,19 +604,18 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
 
     // Only the proxy leads from the real host name of STS to the emulator.
     let http = testing::proxy_with_tls(home, "sts.eu-central-1.amazonaws.com", aws.port).await;
-    let source = |profile| {
+    let with_profile = |profile| {
         let variables = environment(&[("HOME", home.to_str().unwrap()), ("AWS_PROFILE", profile)]);
-        source(
-            Environment {
-                http: http.clone(),
-                ..variables
-            },
-            None,
-            None,
-        )
+        let environment = Environment {
+            http: http.clone(),
+            ..variables
+        };
+        let credentials_file = None;
+        let role = None;
+        source(environment, credentials_file, role)
     };
-    temporary(source("agreed")).await;
-    let error = format!("{:#}", source("guessed").get().await.unwrap_err());
+    check_temporary(with_profile("agreed")).await;
+    let error = format!("{:#}", with_profile("guessed").get().await.unwrap_err());
     assert!(
         error.contains("profile `guessed`") && error.contains("returned 403 Forbidden"),
         "{error}"
@@ -634,7 +634,7 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
             .credentials(environment, Some("eu-central-1"), is_aws)
             .unwrap()
     };
-    temporary(with_option("agreed")).await;
+    check_temporary(with_option("agreed")).await;
     let error = format!("{:#}", with_option("guessed").get().await.unwrap_err());
     assert!(error.contains("returned 403 Forbidden"), "{error}");
 }
@@ -658,6 +658,8 @@ fn serve_metadata() -> String {
         match request.uri.path() {
             "/container" if has("authorization", "of-pod") => credentials("container", 60),
             "/soon" => credentials("container", 1),
+            // On an instance, a client gets a session token, asks with it for the name of its role
+            // (`node`), and then for the credentials of that role.
             "/latest/api/token" if request.method == "PUT" => "session".into_response(),
             _ if !has("x-aws-ec2-metadata-token", "session") => {
                 StatusCode::UNAUTHORIZED.into_response()
@@ -672,7 +674,7 @@ fn serve_metadata() -> String {
 #[tokio::test]
 async fn temporary_credentials_are_kept_until_shortly_before_they_expire() {
     let url = serve_metadata();
-    temporary(source(
+    check_temporary(source(
         environment(&[("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url)]),
         None,
         None,
@@ -770,6 +772,8 @@ async fn first_configured_source_is_used_and_no_other() {
             given.variable("credentials_file").map(Path::new),
             given.variable("role_arn"),
         );
+
+        // The metadata service appends `-` and a random text to each ID, which is cut off.
         let result = match source.get().await {
             Ok(credential) => credential
                 .access_key_id
@@ -988,6 +992,8 @@ async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
         aws.read_queue(&format!("{}/123456789012/{name}", aws.url()))
             .await
     };
+
+    // Only the queue for warnings gets the message.
     assert_eq!(read("Critical").await, [""; 0]);
     let message: Value = serde_json::from_str(&read("Warning").await[0]).unwrap();
     assert_eq!(message["Message"], *alert.alert.output);
@@ -1051,7 +1057,8 @@ async fn token_for_msk_has_the_signature_of_botocore() {
         .unwrap();
 
     // The script signs the same request at the same time. It prints the host, our parameters that
-    // differ from those of botocore, and the parameters that we lack.
+    // differ from those of botocore, and the parameters that we lack. Only `User-Agent` may differ,
+    // because it is added after signing.
     let script = "
 import base64, sys
 from urllib.parse import parse_qs, urlsplit

@@ -58,10 +58,13 @@ impl ReceiverConfig for ElasticsearchConfig {
                     "`basic_auth` or `bearer_token_file` is set too".to_owned(),
                 ));
             }
+
+            // This only checks the file. The key is read again for each request.
             read_secret(path).map_err(invalid)?;
         }
 
-        let client = http.client(&["content-type"])?;
+        let own_headers = ["content-type"];
+        let client = http.client(&own_headers)?;
         let mut bulk_url = client.url_below("_bulk");
         if let Some(pipeline) = &self.pipeline {
             bulk_url.query_pairs_mut().append_pair("pipeline", pipeline);

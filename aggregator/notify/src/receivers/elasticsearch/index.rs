@@ -97,6 +97,9 @@ impl Index {
     /// names would create nested objects, and the type of a field can differ between rules.
     pub(super) fn template(&self, object_type: &str) -> Value {
         let mut output_fields = json!({"type": object_type});
+
+        // `flattened` is the type of Elasticsearch. `ignore_above` keeps longer values out of the
+        // index.
         if object_type == "flattened" {
             output_fields["ignore_above"] = json!(INDEXED_CHARS_MAX);
         }

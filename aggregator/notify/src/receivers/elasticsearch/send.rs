@@ -124,6 +124,8 @@ impl ElasticsearchArchive {
             }
         }
 
+        // The pattern can also match indices of others, such as `falco-audit-*` for `falco-*`.
+        // `has` accepts only the indices that this archive writes to.
         let path = format!("{}/_settings", self.index.pattern());
         let filter = "ignore_unavailable=true&filter_path=*.settings.index.uuid";
         let indices = self.get_json(&path, filter).await?;
@@ -162,7 +164,7 @@ impl ElasticsearchArchive {
     }
 
     /// Sends alerts and returns the result of each.
-    async fn create(&self, alerts: &[&ArchiveAlert]) -> Result<Vec<ItemResult>, DeliveryError> {
+    async fn send_bulk(&self, alerts: &[&ArchiveAlert]) -> Result<Vec<ItemResult>, DeliveryError> {
         let body: String = alerts.iter().map(|alert| self.lines(alert)).collect();
         let request = self
             .client
@@ -227,13 +229,17 @@ impl ElasticsearchArchive {
         &self,
         alerts: &[ArchiveAlert],
     ) -> Result<Vec<RejectedAlert>, DeliveryError> {
+        // Both errors below concern only alerts that are certainly not stored.
+        let may_have_arrived = false;
+
+        // The index template is created once, before the first alerts are sent.
         let template = self
             .template
             .get_or_try_init(|| self.create_template())
             .await;
         template.map_err(|error| {
             DeliveryError::retryable(
-                false,
+                may_have_arrived,
                 anyhow::Error::new(error).context("failed to create the index template"),
             )
         })?;
@@ -242,7 +248,7 @@ impl ElasticsearchArchive {
         let mut pending: Vec<&ArchiveAlert> = alerts.iter().collect();
         let mut pause = BUSY_PAUSE;
         for request in 1.. {
-            let results = self.create(&pending).await?;
+            let results = self.send_bulk(&pending).await?;
 
             let mut failure = None;
             let mut retried = Vec::new();
@@ -273,7 +279,7 @@ impl ElasticsearchArchive {
                     retried.len(),
                     alerts.len()
                 );
-                return Err(DeliveryError::retryable(false, error));
+                return Err(DeliveryError::retryable(may_have_arrived, error));
             }
 
             pending = retried;

@@ -362,6 +362,8 @@ async fn opensearch_stores_each_alert_once_with_server() {
         .await
         .unwrap();
         assert!(found.starts_with(r#"{"count":3,"#), "{name}: {found}");
+
+        // The long value is stored in a shortened form, which ends with `…`.
         let stored = testing::get(format!("{url}/{name}/_search")).await.unwrap();
         assert!(
             stored.contains("x…"),
@@ -393,8 +395,9 @@ async fn opensearch_stores_each_alert_once_with_server() {
             .unwrap();
     }
 
-    // The templates of the operator must stay in effect for `a` and `b`. Our template, which has
-    // `flat_object`, is created only from `e` on, where it overlaps only with our own templates.
+    // The templates of the operator must stay in effect for `a` and `b`. For `c` an index exists,
+    // and our `d-*` would compete with `d-audit-*`. So our template, which has `flat_object`, is
+    // created only from `e` on, where it overlaps only with our own templates.
     for prefix in ["a", "b", "c", "d", "e", "e-audit", "f-audit", "f"] {
         let archive = archive(
             "elasticsearch",

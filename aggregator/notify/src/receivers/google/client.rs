@@ -170,6 +170,8 @@ impl TokenSource {
                 }
             },
         };
+
+        // The whole error reads "failed to get an access token: the response contains none".
         credential?.token.context("the response contains none")
     }
 }

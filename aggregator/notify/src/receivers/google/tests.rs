@@ -71,6 +71,8 @@ fn serve_tokens(key_file: &Path) {
             .unwrap();
         let claims: Value = serde_json::from_slice(&claims).unwrap();
         assert_eq!(claims["iss"], "alerts@project.iam.gserviceaccount.com");
+
+        // A request with an audience asks for an ID token, which is `for-AUDIENCE` here.
         let id_token = claims["target_audience"]
             .as_str()
             .map(|audience| format!("for-{audience}"));
@@ -445,6 +447,8 @@ async fn id_token_is_from_a_key_a_workload_or_the_machine() {
     let directory = tempfile::tempdir().unwrap();
     let [key, workload] = ["account.json", "workload.json"].map(|name| directory.path().join(name));
     serve_tokens(&key);
+
+    // The server accepts any workload token, so any file that is not empty serves as its source.
     let account = json!({
         "type": "external_account", "token_url": format!("{url}/v1/token"), "credential_source": {"file": "/proc/self/comm"},
         "audience": "//iam.googleapis.com/projects/1/locations/global/workloadIdentityPools/pool/providers/cluster",

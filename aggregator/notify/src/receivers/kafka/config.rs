@@ -113,13 +113,14 @@ impl KafkaConfig {
             })
         };
 
+        // The Kafka client sends these keys and values together with the token.
         let bearer_kvs: Vec<_> = std::mem::take(&mut self.sasl_extensions)
             .into_iter()
             .collect();
         if !bearer_kvs.is_empty() && self.oauth2.is_none() {
             return requires("sasl_extensions", "`oauth2`");
         }
-        let token = |callback| {
+        let token_login = |callback| {
             Login::Token(OauthBearerCredentials {
                 callback,
                 authz_id: None,
@@ -128,6 +129,8 @@ impl KafkaConfig {
         };
 
         // The valid combinations come first. The remaining arms say which option is wrong.
+        // `has_login` means that `username` and `password_file` are set. Without them,
+        // `Login::Password` does not log in at all.
         match (
             self.sasl_mechanism,
             brokers.has_login(),
@@ -140,13 +143,14 @@ impl KafkaConfig {
             (Some(ScramSha256), true, None, None) => Ok(Login::Password(SaslConfig::ScramSha256)),
             (Some(ScramSha512), true, None, None) => Ok(Login::Password(SaslConfig::ScramSha512)),
             (Some(OAuthBearer), false, Some(oauth), None) => {
-                Ok(token(callback(oauth.source()?, |source| {
+                Ok(token_login(callback(oauth.source()?, |source| {
                     Box::pin(source.get())
                 })))
             }
             (Some(AwsMskIam), false, None, aws) => {
                 let source = aws.unwrap_or_default().source(&brokers.addresses[0].host)?;
-                Ok(token(callback(source, |source| Box::pin(source.get()))))
+                let get_token = callback(source, |source| Box::pin(source.get()));
+                Ok(token_login(get_token))
             }
             (None, _, Some(_), _) => requires("oauth2", "`sasl_mechanism: OAUTHBEARER`"),
             (None, _, None, Some(_)) => requires("aws", "`sasl_mechanism: AWS_MSK_IAM`"),

@@ -41,7 +41,7 @@ pub(super) enum Login {
 pub(super) struct Producer {
     partitions: Vec<PartitionClient>,
     /// The ID of the first alert of the previous batch.
-    previous: Option<String>,
+    previous_first_id: Option<String>,
 }
 
 impl Broker for Kafka {
@@ -94,10 +94,12 @@ impl Broker for Kafka {
         });
         Ok(Producer {
             partitions: try_join_all(partitions).await?,
-            previous: None,
+            previous_first_id: None,
         })
     }
 
+    /// Distributes messages over the partitions by their subject, and produces those that are not
+    /// stored yet. Returns the alerts that are too large for the topic.
     async fn publish(
         &self,
         producer: &mut Producer,
@@ -105,15 +107,15 @@ impl Broker for Kafka {
     ) -> anyhow::Result<Vec<RejectedAlert>> {
         let Producer {
             partitions,
-            previous,
+            previous_first_id,
         } = producer;
 
         // A batch may have been sent before in two cases. The first batch of a connection may
         // follow an error or a change of leader. A batch that starts with the same alert as the
         // previous batch means that the position of the archive was not committed.
-        let first = messages.first().map(|message| message.alert_id.clone());
-        let may_be_repeated = previous.is_none() || *previous == first;
-        *previous = first;
+        let first_id = messages.first().map(|message| message.alert_id.clone());
+        let may_be_repeated = previous_first_id.is_none() || *previous_first_id == first_id;
+        *previous_first_id = first_id;
 
         let mut batches: Vec<Vec<Message>> = partitions.iter().map(|_| Vec::new()).collect();
         for message in messages {

@@ -139,6 +139,9 @@ async fn connections_to_all_brokers_use_tls_with_server() {
 /// client's first SASL message.
 async fn reject_login(listener: TcpListener) -> Vec<u8> {
     let (mut client, _) = listener.accept().await.unwrap();
+
+    // These are the bodies of the three responses, each of which begins with an error code of two
+    // bytes.
     let responses: [&[u8]; 3] = [
         // ApiVersions: version 1 of SaslHandshake (17) and version 0 of SaslAuthenticate (36).
         &[
@@ -149,6 +152,9 @@ async fn reject_login(listener: TcpListener) -> Vec<u8> {
         // SaslAuthenticate: SASL_AUTHENTICATION_FAILED.
         &[0, 58, 255, 255, 0, 0, 0, 0],
     ];
+
+    // Each message begins with its length. A response then repeats the correlation ID of the
+    // request, which follows the API key and the version of two bytes each.
     let mut request = Vec::new();
     for response in responses {
         request = vec![0; client.read_u32().await.unwrap() as usize];
@@ -197,8 +203,9 @@ async fn token_is_sent_as_in_rfc_7628() {
     );
     let oauth = format!("OAUTHBEARER, oauth2: {oauth}, sasl_extensions: {{logicalCluster: a}}");
 
-    // These are the expected logins with OAuth and with AWS. The token for AWS is a signed URL in
-    // Base64, of which only the start is constant.
+    // These are the expected logins with OAuth and with AWS. The token server builds its token from
+    // the grant type, the scope `send` and a serial number. The token for AWS is a signed URL in
+    // Base64, of which only the start, `https://kafka.e`, is constant.
     let expected = [
         "n,,\x01logicalCluster=a\x01auth=Bearer client_credentials-send-0\x01\x01",
         "auth=Bearer aHR0cHM6Ly9rYWZrYS5l",

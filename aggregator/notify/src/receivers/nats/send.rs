@@ -55,6 +55,8 @@ impl Broker for Nats {
         Ok(options.connect(servers).await?)
     }
 
+    /// Publishes messages, and returns the alerts that are too large for the server. With
+    /// `JetStream`, it also waits until the server has acked each message. Plain NATS has no acks.
     async fn publish(
         &self,
         client: &mut Client,

@@ -84,6 +84,7 @@ fn result(item: &Item) -> Value {
         Priority::Critical | Priority::Alert | Priority::Emergency => ("fail", "critical"),
     };
 
+    // Output fields with a value become properties. `text` returns the shortened value of a field.
     let property =
         |name: &str| Some((shorten(name, PROPERTY_CHARS_MAX), text(alert, name)?.into()));
     let fields = alert.fields.iter().filter_map(|(name, _)| property(name));

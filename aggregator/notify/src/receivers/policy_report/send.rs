@@ -47,6 +47,9 @@ impl Reports {
             .client
             .url_below(&format!("apis/{API_VERSION}/{path}/{name}"));
 
+        // The errors that this function creates itself leave the report unchanged.
+        let may_have_arrived = false;
+
         // An existing report is replaced, and a missing one is created.
         let existing = self.client.send(self.client.get(report_url.clone())).await;
         let (mut report, request) = match existing {
@@ -56,7 +59,7 @@ impl Reports {
                     .filter(|report: &Value| report["kind"] == kind);
                 let Some(report) = report else {
                     let error = anyhow!("{} returned no {kind}", self.target());
-                    return Err(DeliveryError::retryable(false, error));
+                    return Err(DeliveryError::retryable(may_have_arrived, error));
                 };
                 (report, self.client.request(Method::PUT, report_url))
             }
@@ -80,7 +83,7 @@ impl Reports {
                 Ok(false)
             }
             Err(error) if is_missing(&error) => Err(DeliveryError::retryable(
-                false,
+                may_have_arrived,
                 anyhow!("{error}; install the CRDs of {API_VERSION}"),
             )),
             // This includes a conflict with another writer.
@@ -136,10 +139,13 @@ impl Service for Reports {
             for (namespace, indexes) in by_namespace {
                 if started.elapsed() > NAMESPACES_TIMEOUT {
                     deferred.extend(indexes);
-                } else if !self
+                    continue;
+                }
+
+                let is_namespace_usable = self
                     .add(namespace.as_deref(), &select(items, &indexes))
-                    .await?
-                {
+                    .await?;
+                if !is_namespace_usable {
                     for_cluster_report.extend(indexes);
                 }
             }

@@ -179,7 +179,9 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
     }
 
     // Each report has a line with its labels, summary and results, and a line with its last result.
-    // The result `oldest` was dropped because of `max_results`.
+    // Alert `n` is shown as its pod `pod-n`. The result `oldest` was dropped because of
+    // `max_results`. The cluster's report has the order of the namespaces `../a`, `deleted`,
+    // `gone`.
     expect![[r#"
         {"team":"shop"} {"error":0,"fail":1,"pass":0,"skip":0,"warn":2} "of falcosidekick" "pod-2" "pod-3"
         {"category":"SI - System and Information Integrity","message":"10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)","policy":"syscall","properties":{"hostname":"web-1","k8s.ns.name":"shop","k8s.pod.name":"pod-3","tiercel.fingerprint":"00000000000000000000000000000001"},"resources":[{"apiVersion":"v1","kind":"Pod","name":"pod-3","namespace":"shop"}],"result":"warn","rule":"Read sensitive file","severity":"medium","source":"Falco","timestamp":{"nanos":419063181,"seconds":1795430033}}
@@ -212,7 +214,7 @@ async fn slow_server_gets_the_report_of_each_namespace_once() {
             return StatusCode::NOT_FOUND.into_response();
         }
 
-        // This segment of the path is the namespace.
+        // The path is `/apis/GROUP/VERSION/namespaces/NAMESPACE/policyreports`.
         keep.lock()
             .unwrap()
             .push(request.uri.path().split('/').nth(5).unwrap().to_owned());
@@ -220,6 +222,8 @@ async fn slow_server_gets_the_report_of_each_namespace_once() {
         StatusCode::CREATED.into_response()
     });
     let archive = testing::archive("policy_report", &format!("url: '{url}', timeout: 60s"));
+
+    // Three alerts of different findings are in the namespaces `a`, `b` and `c`.
     let alerts = [alert(1, 1, "a"), alert(2, 2, "b"), alert(3, 3, "c")];
 
     // During the first report, the clock jumps past the 20 seconds that one attempt may take.

@@ -97,6 +97,8 @@ impl PostgresqlArchive {
         client.batch_execute(&statement).await
     }
 
+    /// Inserts alerts, which the server gets as one JSON array. The connection is kept only after a
+    /// success, so every failure leads to a new one.
     async fn store(&self, alerts: &[ArchiveAlert]) -> anyhow::Result<()> {
         let kept = self
             .client

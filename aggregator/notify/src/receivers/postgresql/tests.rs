@@ -53,6 +53,8 @@ impl Cluster {
             data.display()
         );
         let password = format!("--pwfile={}", password.display());
+
+        // `command` returns a program and its first arguments, because root has to switch the user.
         let initdb = cluster.command("initdb");
         let arguments: Vec<&str> = initdb[1..]
             .iter()

@@ -75,6 +75,8 @@ impl Broker for Rabbitmq {
         let channel = connection.open_channel(None).await?;
         let (sender, responses) = mpsc::channel(RESPONSES_MAX);
         channel.register_callback(Responses(sender)).await?;
+
+        // From now on, the broker confirms each message that is published on this channel.
         channel
             .confirm_select(ConfirmSelectArguments::default())
             .await?;
@@ -87,6 +89,9 @@ impl Broker for Rabbitmq {
         })
     }
 
+    /// Publishes messages, and waits until the broker has confirmed all of them. The broker refers
+    /// to a message by its number on the channel, which `published` counts. No single alert is
+    /// rejected: any failure fails the whole batch.
     async fn publish(
         &self,
         connection: &mut RabbitmqConnection,
@@ -139,7 +144,10 @@ impl Broker for Rabbitmq {
                 Some(Response::Confirmed {
                     number,
                     with_earlier: true,
-                }) => unconfirmed = unconfirmed.split_off(&(number + 1)),
+                }) => {
+                    // Only the messages after `number` remain unconfirmed.
+                    unconfirmed = unconfirmed.split_off(&(number + 1));
+                }
                 Some(Response::Failed(reason)) => bail!(reason),
                 None => bail!("the connection was closed"),
             }

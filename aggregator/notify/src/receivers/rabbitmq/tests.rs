@@ -55,6 +55,7 @@ async fn alerts_are_confirmed_by_the_broker_with_server() {
     // The broker does not run yet.
     store(&*archive, [1]).await.unwrap_err();
 
+    // RabbitMQ needs the port mapper of Erlang, `epmd`.
     let epmd_options = ["-port", &epmd_port.to_string(), "-address", "127.0.0.1"];
     let _epmd = Server::start("epmd", epmd_options, epmd_port).unwrap();
     let server = start(directory, port, epmd_port).unwrap();

@@ -60,6 +60,8 @@ impl ReceiverConfig for SmtpConfig {
 }
 
 impl SmtpConfig {
+    /// Validates the options and builds the receiver. `self.tls` is the kind of encryption, and the
+    /// parameter `tls` has the certificates for it.
     pub(super) fn notifier(
         self,
         tls: &TlsOptions,
@@ -125,6 +127,8 @@ impl SmtpConfig {
     }
 }
 
+/// Returns how to log in: with a user name and either a password file or OAuth, or not at all. The
+/// password file is only checked here, and is read again for each login.
 fn credentials(
     username: Option<String>,
     password_file: Option<PathBuf>,

@@ -76,14 +76,14 @@ impl SmtpNotifier {
         &self,
         envelope: &Envelope,
     ) -> Result<Session<Box<dyn Connection>>, DeliveryError> {
-        let mut session = self
-            .connect()
-            .await
-            .map_err(|error| DeliveryError::retryable(false, error))?;
-
         // The content is sent only after these commands, so no failure here can have delivered the
         // mail.
         let may_have_arrived = false;
+        let mut session = self
+            .connect()
+            .await
+            .map_err(|error| DeliveryError::retryable(may_have_arrived, error))?;
+
         let sender = envelope.from().map(ToString::to_string).unwrap_or_default();
         let reply = session.command(&format!("MAIL FROM:<{sender}>")).await;
         check(reply, may_have_arrived, &format!("sender {sender}"))?;

@@ -57,15 +57,15 @@ impl<S: Connection> Session<S> {
         let mut session = Self {
             stream: BufStream::new(stream),
         };
-        session.read_reply().await?.expect("connection")?;
+        session.read_reply().await?.require_ok("connection")?;
         Ok(session)
     }
 
     /// Sends STARTTLS and returns the stream for the handshake. Whatever else the server has sent
     /// without encryption is discarded.
     pub(super) async fn starttls(mut self, hello: &str) -> anyhow::Result<S> {
-        self.command(hello).await?.expect("EHLO")?;
-        self.command("STARTTLS").await?.expect("STARTTLS")?;
+        self.command(hello).await?.require_ok("EHLO")?;
+        self.command("STARTTLS").await?.require_ok("STARTTLS")?;
         Ok(self.stream.into_inner())
     }
 
@@ -82,7 +82,7 @@ impl<S: Connection> Session<S> {
         hello: &str,
         credentials: Option<&Credentials>,
     ) -> anyhow::Result<()> {
-        let extensions = self.command(hello).await?.expect("EHLO")?;
+        let extensions = self.command(hello).await?.require_ok("EHLO")?;
         let Some(Credentials { username, secret }) = credentials else {
             return Ok(());
         };
@@ -106,10 +106,10 @@ impl<S: Connection> Session<S> {
                 .any(|mechanism| mechanism == name)
         };
         let reply = if supports("LOGIN") && !supports("PLAIN") {
-            self.command("AUTH LOGIN").await?.expect("AUTH LOGIN")?;
+            self.command("AUTH LOGIN").await?.require_ok("AUTH LOGIN")?;
             self.command(&STANDARD.encode(username))
                 .await?
-                .expect("user name")?;
+                .require_ok("user name")?;
             self.command(&STANDARD.encode(password)).await?
         } else {
             self.command(&format!(
@@ -118,20 +118,22 @@ impl<S: Connection> Session<S> {
             ))
             .await?
         };
-        reply.expect("user name or password").map(drop)
+        reply.require_ok("user name or password").map(drop)
     }
 
     /// Logs in with XOAUTH2: https://developers.google.com/workspace/gmail/imap/xoauth2-protocol
     async fn log_in_with_token(&mut self, username: &str, token: &str) -> anyhow::Result<()> {
         let response = STANDARD.encode(format!("user={username}\x01auth=Bearer {token}\x01\x01"));
         // The token is sent on its own line, because it is longer than a command may be.
-        self.command("AUTH XOAUTH2").await?.expect("AUTH XOAUTH2")?;
+        self.command("AUTH XOAUTH2")
+            .await?
+            .require_ok("AUTH XOAUTH2")?;
         let mut reply = self.command(&response).await?;
         // A server that rejects the token first sends a challenge, which needs an empty response.
         if reply.code == 334 {
             reply = self.command("").await?;
         }
-        reply.expect("user name or token").map(drop)
+        reply.require_ok("user name or token").map(drop)
     }
 
     pub(super) async fn command(&mut self, command: &str) -> io::Result<Reply> {
@@ -160,6 +162,7 @@ impl<S: Connection> Session<S> {
         self.stream.flush().await
     }
 
+    /// Reads one reply of the server, which can have several lines.
     async fn read_reply(&mut self) -> io::Result<Reply> {
         let mut input = (&mut self.stream).take(REPLY_BYTES_MAX);
         let mut lines = Vec::new();
@@ -173,7 +176,8 @@ impl<S: Connection> Session<S> {
                 ));
             }
 
-            // A line is a code of three digits, then `-` if further lines follow, and then a text.
+            // A line is a code of three digits, then `-` if further lines follow or else a space,
+            // and then a text.
             let line = String::from_utf8_lossy(&line);
             let parts = line
                 .trim_end()
@@ -206,7 +210,8 @@ impl Reply {
         self.code >= 500 && self.code != 530
     }
 
-    fn expect(self, subject: &str) -> anyhow::Result<Self> {
+    /// Returns the reply if it is positive, and otherwise fails because `subject` was rejected.
+    fn require_ok(self, subject: &str) -> anyhow::Result<Self> {
         ensure!(self.is_positive(), "the server rejected {subject}: {self}");
         Ok(self)
     }

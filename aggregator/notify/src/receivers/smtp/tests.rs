@@ -88,6 +88,8 @@ async fn notifications_of_a_finding_are_one_conversation_with_server() {
         port,
         &["security@example.org", "On call <oncall@example.org>"],
     );
+
+    // The same finding is notified twice. Each notification has its own key.
     let again = Notification {
         key: uuid::Uuid::from_u128(0x5678),
         ..examples::finding()
@@ -182,6 +184,9 @@ async fn texts_of_alerts_stay_texts_with_server() {
             .await
             .unwrap();
         let mail = read(directory.path(), number);
+
+        // The test server writes the recipients before the headers. A complete mail ends with `--`,
+        // the end of its last MIME boundary.
         let (head, body) = mail.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("security@example.org\r\n"), "{head}");
         assert!(
@@ -418,7 +423,8 @@ async fn token_is_kept_and_renewed_with_server() {
     };
     let login = || fs::read_to_string(directory.path().join("xoauth2")).unwrap();
 
-    // A token ends with its serial number. Two mails use token 0, so the token is kept.
+    // A token consists of the grant type, the scope `send` and a serial number. Two mails use token
+    // 0, so the token is kept. `login` returns what the mail server has received last.
     let mut oauth = crate::testing::serve_oauth(directory.path());
     let application = notifier(&oauth);
     for _ in 0..2 {
@@ -429,7 +435,8 @@ async fn token_is_kept_and_renewed_with_server() {
         );
     }
 
-    // With a refresh token, the receiver requests another token, which the mail server rejects.
+    // With a refresh token, the receiver requests another token. That one contains the refresh
+    // token, and the mail server rejects every token that contains `expired`.
     let refresh_token = directory.path().join("refresh-token");
     fs::write(&refresh_token, "expired").unwrap();
     oauth["refresh_token_file"] = refresh_token.to_str().into();

@@ -36,6 +36,8 @@ impl ReceiverConfig for SplunkConfig {
         })?;
         http.headers
             .insert("Authorization".to_owned(), format!("Splunk {token}"));
+
+        // Splunk acks batches only on a channel, whose ID the client chooses.
         http.headers.insert(
             "X-Splunk-Request-Channel".to_owned(),
             Uuid::new_v4().to_string(),

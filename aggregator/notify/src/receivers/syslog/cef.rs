@@ -19,6 +19,9 @@ pub(super) fn render(alert: &Alert, id: &str) -> String {
     let version = env!("CARGO_PKG_VERSION");
     let severity = severity(alert.priority);
     let milliseconds = alert.time.0 / 1_000_000;
+
+    // The header has the vendor, the product, its version, the ID and the name of the event class
+    // (both are the rule), and the severity.
     let mut line = format!(
         "CEF:0|Tiercel|Tiercel|{version}|{rule}|{rule}|{severity}|externalId={} start={milliseconds} cat={}",
         escape(id),

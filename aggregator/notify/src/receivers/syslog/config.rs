@@ -48,6 +48,7 @@ impl ReceiverConfig for SyslogConfig {
             app_name,
         } = self;
 
+        // RFC 5424 limits the name of an application to 48 printable ASCII characters.
         let app_name = app_name.unwrap_or_else(|| "tiercel".to_owned());
         if !(1..=48).contains(&app_name.len())
             || !app_name.bytes().all(|byte| byte.is_ascii_graphic())

@@ -191,7 +191,8 @@ fn texts_cannot_add_fields() {
     .render(&alert, "id", String::new())
     .replace(env!("CARGO_PKG_VERSION"), "VERSION");
 
-    // Each format stays on one line, in which the separators are escaped or replaced.
+    // Each format stays on one line, in which the separators are escaped or replaced. The number in
+    // `<84>` is the facility times 8 plus the severity, which is 4 for a warning.
     expect![[r#"
         <84>1 2026-11-23T10:33:53.419Z web_1_<0> tiercel - - - {}
         <188>1 2026-11-23T10:33:53.419Z web_1_<0> Falco - - - CEF:0|Tiercel|Tiercel|VERSION|a\|b\\c=d e|a\|b\\c=d e|5|externalId=id start=1795430033419 cat=syscall dvchost=web 1\n<0> msg=a|b\\c\=d\ne tags=T1555,host proc_args_1_=a|b\\c\=d\ne sproc=sh"#]].assert_eq(&format!("{json}\n{cef}"));

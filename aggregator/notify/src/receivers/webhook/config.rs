@@ -81,7 +81,8 @@ impl ReceiverConfig for WebhookConfig {
             )));
         }
 
-        let batch_size = request_size(self.batch_size, 1)?;
+        let default_size = 1;
+        let batch_size = request_size(self.batch_size, default_size)?;
         let body = self
             .body
             .as_deref()

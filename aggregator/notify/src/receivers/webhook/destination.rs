@@ -44,7 +44,7 @@ impl Destination {
     }
 
     /// Parses the body of a response with status 2xx, and fails if it shows that the request
-    /// failed.
+    /// failed. `error_template` renders the reason of such a failure, and nothing for a success.
     fn check_response(
         &self,
         text: &str,
@@ -55,15 +55,17 @@ impl Destination {
             let error = anyhow!(
                 "{target} returned a web page; check the path of the URL, and proxies with a login"
             );
-            return Err(DeliveryError::retryable(false, error));
+            let may_have_arrived = false;
+            return Err(DeliveryError::retryable(may_have_arrived, error));
         }
 
         let body: Value = serde_json::from_str(text).unwrap_or_default();
         let error = error_template
             .render(&json!({"response": body, "text": text}))
             .map_err(|error| {
+                let may_have_arrived = true;
                 DeliveryError::retryable(
-                    true,
+                    may_have_arrived,
                     anyhow!(
                         "{} returned an unexpected response: {error}",
                         self.client.target()

@@ -108,6 +108,9 @@ fn outside_thread(notification: &Notification) -> Notification {
 }
 
 impl Notifier for Webhook<Notifications> {
+    /// Updates the earlier message, replies in its thread, or sends a new message. Returns the
+    /// reference that later notifications about the finding will use. After a reply, that remains
+    /// the first message of the thread.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,

@@ -62,6 +62,7 @@ async fn the_endpoint_gets_body_and_headers() {
     .unwrap();
     notifier.deliver(&examples::finding()).await.unwrap();
 
+    // The example notification has the key 0x1234, and is a second attempt that may be a duplicate.
     let (headers, body) = seen.lock().unwrap().pop().unwrap();
     assert_eq!(body, document::render(&examples::finding()));
     let header = |name: &str| {

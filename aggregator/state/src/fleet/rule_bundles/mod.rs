@@ -228,10 +228,13 @@ impl RuleBundles {
             BundleChange::Withdraw { version, pool } => {
                 let rollout = self.get(version).ok_or(UserActionError::Unknown)?;
                 let selector = rollout.bundle.selector.clone();
+
+                // With `pool`, all other bundles with the same selector are withdrawn too.
                 let is_selected = |Rollout { bundle, .. }: &Rollout| {
                     bundle.version == version || (pool && bundle.selector == selector)
                 };
-                if self.withdraw(is_selected, &format!("rolled back by {author}")) == 0 {
+                let withdrawn = self.withdraw(is_selected, &format!("rolled back by {author}"));
+                if withdrawn == 0 {
                     return Err(UserActionError::Outdated);
                 }
 
@@ -300,7 +303,8 @@ impl RuleBundles {
             self.rollouts.remove(&evicted);
         }
 
-        // The new bundle replaces a bundle of its pool that is still on the canary nodes.
+        // The new bundle replaces a bundle with the same selector, and so for the same nodes, that
+        // is still on the canary nodes.
         let is_unfinished = |rollout: &Rollout| {
             rollout.stage == Stage::Canary && rollout.bundle.selector == bundle.selector
         };

@@ -5,7 +5,8 @@ use crate::tests::ada;
 use crate::{AuthorKind, Command, Reply, State, UserAction};
 
 /// Returns the command of a line such as `push VERSION [SELECTOR [CANARY]]` or
-/// `passed AGENT VERSION`.
+/// `passed AGENT VERSION`. `SELECTOR` and `CANARY` are matchers separated by commas, or `all` for
+/// none. `trying`, `passed` and `flooded` are reports of an agent about the trial of a bundle.
 pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
     let number = |position: usize| words[position].parse().unwrap();
     let matchers = |position: usize| {
@@ -61,7 +62,8 @@ pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
 }
 
 /// Runs lines that begin with their time in seconds. `node LABEL... => VERSION` checks the bundle
-/// of a node, and `=> ERROR` after a command that it is rejected.
+/// that a node with these labels gets, where 0 means none. Any other line is a command, which must
+/// succeed unless it ends with `=> ERROR`.
 #[track_caller]
 fn check(script: &str) -> State {
     let mut state = State::default();

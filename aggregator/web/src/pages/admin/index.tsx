@@ -116,6 +116,9 @@ function UserRow({ user, showLink }: UserProps) {
 function UserList() {
   const users = useData<Users>("/v1/users");
   const [link, setLink] = useState("");
+
+  // A new user, or one whose password was reset, gets a one-time link. The server returns only its
+  // path, which becomes a full URL here.
   const showLink = (result: PasswordLink | null) =>
     setLink(result?.link ? `${location.origin}${href(`/${result.link.replace(/^\//, "")}`)}` : "");
 

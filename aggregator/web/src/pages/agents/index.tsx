@@ -9,7 +9,7 @@ import { Strip } from "../../components/strip";
 import { totalsOf } from "../../components/timeline";
 import { equals } from "../../condition";
 import { age, count, plural, visible } from "../../format";
-import { href, link, param, path, setParams } from "../../url";
+import { href, link, param, path, replaceParams, setParams } from "../../url";
 import { Mark } from "./mark";
 import { type AgentState, commonVersion, describe, eventRate, STATES, stateOf } from "./state";
 import "./agents.css";
@@ -54,6 +54,7 @@ function NoAgents() {
 
 /** Shows all agents: totals, one mark for each agent, and a table that is sorted by state. */
 function Fleet({ agents }: { agents: Agent[] }) {
+  // An agent that does not have the most frequent version counts as outdated.
   const version = commonVersion(agents);
   const rows = agents.map((agent): Row => ({ agent, state: stateOf(agent, version) }));
   const byName = rows.toSorted((left, right) =>
@@ -98,7 +99,7 @@ function Fleet({ agents }: { agents: Agent[] }) {
             aria-label="Find agent"
             placeholder="Find agent"
             value={search}
-            onInput={(event) => setParams({ q: event.currentTarget.value }, true)}
+            onInput={(event) => replaceParams({ q: event.currentTarget.value })}
           />
           <a class="button" href={href("/api/v1/agents")} download="tiercel-agents.json">
             Export
@@ -210,9 +211,13 @@ interface RowProps {
   hasTrend: boolean;
 }
 
+/**
+ * One agent in the table, with its details if it is expanded. `version` is the most frequent one
+ * among all agents, and `isSelected` means that the URL names this agent.
+ */
 function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowProps) {
   const [isOpen, open] = useState(isSelected);
-  const name = STATES.find(([known]) => known === state)?.[1];
+  const stateName = STATES.find(([known]) => known === state)?.[1];
   const isExpanded = isOpen || isSelected;
   const rate = eventRate([agent]);
 
@@ -220,7 +225,7 @@ function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowP
     <>
       <tr class={state} data-open={isExpanded}>
         <td>
-          <Mark state={state} /> <span class="state-name">{name}</span>
+          <Mark state={state} /> <span class="state-name">{stateName}</span>
         </td>
         <td>
           <button

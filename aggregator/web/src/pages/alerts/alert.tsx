@@ -48,11 +48,12 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
   const findings = useData<Findings>(query("/v1/findings", { condition, since: "30days" }));
   const finding = findings.value?.findings[0] ?? null;
 
+  // The buttons and keys act on the finding of this alert, for which the alert itself stands in.
   const subject = subjectOf([{ ...alert, latest: alert }]);
-  const permalink = () =>
+  const copyLink = () =>
     navigator.clipboard.writeText(`${location.origin}${href(`/alerts/${alert.id}`)}`);
   useFindingKeys(subject);
-  useKeys({ l: permalink, c: () => navigator.clipboard.writeText(JSON.stringify(alert, null, 2)) });
+  useKeys({ l: copyLink, c: () => navigator.clipboard.writeText(JSON.stringify(alert, null, 2)) });
 
   const place = [alert.hostname, workload(alert)].filter(Boolean).join(", ");
   const arrivedLate = Math.abs(Date.parse(alert.received_at) - Date.parse(alert.time)) > 60_000;
@@ -77,7 +78,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
         </p>
         <div class="buttons">
           <FindingButtons subject={subject} status={finding?.status ?? null} />
-          <button type="button" onClick={permalink}>
+          <button type="button" onClick={copyLink}>
             Copy link <kbd>L</kbd>
           </button>
           <a
@@ -203,7 +204,8 @@ function Steps({ alert }: { alert: AlertType }) {
 function Processes({ alert }: { alert: AlertType }) {
   const tree = useData<Tree>(`/v1/alerts/${alert.id}/process-tree`);
 
-  // Without a process tree, the names of the ancestors in the alert's fields are shown.
+  // Without a process tree, the names of the ancestors in the alert's fields are shown,
+  // the most distant one first. Level 2 is the grandparent.
   const names = [5, 4, 3, 2].map((level) => field(alert, `proc.aname[${level}]`));
   const chain = [...names, field(alert, "proc.pname"), field(alert, "proc.name")].filter(Boolean);
   if (tree.error?.status === 404 || tree.value?.processes.length === 0) {

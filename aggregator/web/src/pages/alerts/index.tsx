@@ -206,7 +206,10 @@ interface LayoutProps {
   columns: Column<Row>[];
 }
 
-/** The page around both kinds of list: search bar, timeline, facets, and the opened alert. */
+/**
+ * The page around the list of findings or of single alerts: search bar, timeline, facets, and the
+ * opened alert. `pages.fresh` are rows that have arrived but are not in the list yet.
+ */
 function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
   const [selected, select] = useState(new Set<string>());
   const histogram = useData<Histogram>(
@@ -220,6 +223,8 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
   const opened = param("open");
   const openedIndex = pages.rows.findIndex((row) => row.id === opened);
   const openedRow = pages.rows[openedIndex];
+
+  // Only the first opened alert adds a step for the Back button, not each move to another one.
   const replacesHistory = opened !== "";
   const open = (row: Row) => setParams({ open: row.id }, replacesHistory);
 
@@ -238,6 +243,8 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
     else setParams({ order: isOldestFirst() ? null : "oldest", follow: null });
   };
   const hint = [total, histogram.value && describeTotal(histogram.value)];
+
+  // The search bar shows why a search is invalid. `Loaded` shows other errors, or a placeholder.
   const invalid = pages.error?.status === 400 ? `${pages.error.message} ${pages.error.hint}` : "";
 
   return (
@@ -353,6 +360,10 @@ function describeNew(fresh: Row[]): string {
   return `${least}${count(fresh.length)} new${critical ? `, ${critical} critical` : ""}`;
 }
 
+/**
+ * The buttons that move from the opened alert to its neighbours, or close it. `index` is its
+ * position in `rows`, or -1 if it is not among them.
+ */
 function Navigation({
   rows,
   index,

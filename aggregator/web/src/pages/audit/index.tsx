@@ -4,7 +4,7 @@ import { useData } from "../../api/data";
 import type { AuditLog } from "../../api/types";
 import { Loaded } from "../../components/states";
 import { moment, plural, visible } from "../../format";
-import { param, setParams } from "../../url";
+import { param, replaceParams } from "../../url";
 import "./audit.css";
 
 const REFRESH_MS = 10_000;
@@ -31,12 +31,12 @@ export function AuditPage() {
             aria-label="Author"
             placeholder="Author"
             value={param("by")}
-            onChange={(event) => setParams({ by: event.currentTarget.value.trim() }, true)}
+            onChange={(event) => replaceParams({ by: event.currentTarget.value.trim() })}
           />
           <select
             aria-label="Period"
             value={param("since")}
-            onChange={(event) => setParams({ since: event.currentTarget.value }, true)}
+            onChange={(event) => replaceParams({ since: event.currentTarget.value })}
           >
             {PERIODS.map(([value, name]) => (
               <option key={value} value={value}>

@@ -20,6 +20,8 @@ export function AddNode({ onClose }: { onClose: () => void }) {
       setAdded(
         await request<ClusterChange>("POST", "/v1/cluster/members", Object.fromEntries(data)),
       );
+
+      // This makes the page behind the dialog load its data again.
       revision.value++;
     } catch (failure) {
       setError(reasonOf(failure));

@@ -47,6 +47,10 @@ export function useArtifacts(
   return data;
 }
 
+/**
+ * Lists the programs, files and addresses in the alerts of an incident, and links to all alerts of
+ * its hosts around that time.
+ */
 export function Artifacts({
   incident,
   data,
@@ -112,7 +116,10 @@ function namesOrCount(total: number, names: string[], noun: string): string {
   return total > names.length ? plural(total, `other ${noun}`) : visible(names.join(", "));
 }
 
-/** Shows one artifact, since when it has been in alerts, and where else it was seen. */
+/**
+ * Shows one artifact, since when it has been in alerts, and where else it was seen. A `new`
+ * artifact first appeared with this incident. It is remarkable unless it is a system program.
+ */
 function Line(artifact: Artifact) {
   const {
     value,

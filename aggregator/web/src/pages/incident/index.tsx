@@ -197,7 +197,10 @@ interface StepProps extends EntriesProps {
   entry: TimelineEntry;
 }
 
-/** One finding in the timeline, shown by its first alert. */
+/**
+ * One finding in the timeline, shown by its first alert. `alerts` is the number of its alerts.
+ * `process` and `marked`, the highlighted process, are indexes into the process tree.
+ */
 function Step({
   entry: { alert, alerts, last_time, activity, user, status, process },
   details,

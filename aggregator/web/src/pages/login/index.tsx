@@ -26,6 +26,7 @@ export function LoginPage() {
 
 /** The login form, which is also shown over a page whose session has expired. */
 export function LoginForm() {
+  // The secret of a one-time link for setting a password, if the page was opened with such a link.
   const [link] = useState(linkSecret);
   // The entered name and password, kept if the server demands that the password be changed.
   const [initial, setInitial] = useState<{ name: string; password: string }>();
@@ -49,8 +50,9 @@ export function LoginForm() {
 
       await loadSession();
       // Leave the login page, and remove the secret of a one-time link from the URL.
-      if (path.value === "/login") navigate("/", true);
-      else if (link) navigate(path.value, true);
+      const replacesHistory = true;
+      if (path.value === "/login") navigate("/", replacesHistory);
+      else if (link) navigate(path.value, replacesHistory);
     } catch (reason) {
       if (reason instanceof RequestError && reason.code === "password_change_required") {
         setInitial({ name, password });

@@ -25,6 +25,7 @@ function Names({
   state: AgentState;
   agents: Agents | null;
 }) {
+  // Each agent is compared with its own version, so that none counts as outdated here.
   const found = agents?.agents.filter((agent) => stateOf(agent, agent.version) === state) ?? [];
   if (found.length === 0) return null;
 

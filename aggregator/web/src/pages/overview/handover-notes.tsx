@@ -6,6 +6,7 @@ import type { Notes as List } from "../../api/types";
 import { Notes } from "../../components/notes";
 import { REFRESH_MS } from "./refresh";
 
+/** The notes for the next shift. Nothing is shown if the server does not offer notes. */
 export function HandoverNotes() {
   const notes = useData<List>("/v1/notes?about=shift", REFRESH_MS);
   if (notes.error?.status === 404) return null;

@@ -40,6 +40,7 @@ function alertsWith(term: string): string {
 }
 
 function AlertTimeline() {
+  // For the default range of 24 h, each of the 144 bars stands for ten minutes.
   const histogram = useData<Histogram>(
     alertsPath("/histogram", { steps: 144, baseline: true }),
     REFRESH_MS,
@@ -92,6 +93,7 @@ function NoisiestRules({ facets }: { facets: Data<Facets> }) {
       </h2>
       <Loaded data={facets}>
         {({ facets }) => {
+          // The only facet is that of the rules, with the most frequent rule first.
           const rules = facets[0]?.values ?? [];
           const most = rules[0]?.alerts ?? 1;
           return (

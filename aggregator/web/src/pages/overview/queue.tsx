@@ -62,7 +62,7 @@ export function keepPlaces(shown: Line[], current: Line[]): Line[] {
  * back meanwhile, until `showHeld` is called.
  */
 function useSteadyLines(queue: Data<QueueType>, section: { current: HTMLElement | null }) {
-  // What the previous render showed.
+  // What the previous render showed. `revision` counts the changes that the user has made.
   const shown = useRef({
     lines: [] as Line[],
     value: queue.value,
@@ -79,6 +79,8 @@ function useSteadyLines(queue: Data<QueueType>, section: { current: HTMLElement 
   const isRequested = isNewResponse && hasUserActed;
   const isInUse = section.current?.querySelector("tbody:hover, tbody:focus-within") && !isRequested;
   const lines = isInUse ? keepPlaces(shown.current.lines, current) : current;
+
+  // The revision advances only with the response to a change, so `hasUserActed` holds until then.
   shown.current = {
     lines,
     value: queue.value,
@@ -100,13 +102,16 @@ function useSteadyLines(queue: Data<QueueType>, section: { current: HTMLElement 
 export function Queue() {
   const queue = useData<QueueType>(query("/v1/queue", { condition: param("q") }), REFRESH_MS);
   const section = useRef<HTMLElement>(null);
+
+  // New lines are held back while the user points at the table, so that its rows do not move.
   const { lines, held, showHeld } = useSteadyLines(queue, section);
   const highestHeld = PRIORITIES.find((priority) =>
     held.some(({ row }) => row.priority === priority),
   );
   useKeys({ ".": showHeld });
 
-  // One row can stand for several incidents or findings with the same activity.
+  // One row can stand for several incidents or findings with the same activity. `items` counts
+  // these, and `total` counts the rows.
   const incidents = queue.value?.incidents.items ?? 0;
   const findings = queue.value?.findings.items ?? 0;
   const rowCount = queue.value ? queue.value.incidents.total + queue.value.findings.total : 0;
@@ -184,6 +189,8 @@ function subjectOf({ kind, items, rules, latest }: QueueRow): Subject {
   const { id = "", name = "" } = items[0] ?? {};
 
   if (kind === "incident") {
+    // These incidents list only some of their findings. An action loads the others, using the
+    // search condition of the page.
     const largeIncidents = items
       .filter((item) => item.has_more_findings)
       .map((item) => ({ ...item, condition: param("q") }));
@@ -206,6 +213,10 @@ function subjectOf({ kind, items, rules, latest }: QueueRow): Subject {
 const pageOf = (row: QueueRow, id: string) =>
   row.kind === "incident" ? `/incidents/${id}` : link("/alerts", { since: "30days", open: id });
 
+/**
+ * The table of the queue, with one body for each section. Keys act on the focused row, unless that
+ * row has left the queue and only keeps its place (`isGone`).
+ */
 function Table({ lines, queue }: { lines: Line[]; queue: QueueType }) {
   // The selection is a key and not a position, so that an action cannot apply to another row that
   // has moved to that position.
@@ -278,7 +289,11 @@ interface RowProps {
   onFocus: () => void;
 }
 
-/** One row of the queue. `isGone` marks a row that has left the queue but still keeps its place. */
+/**
+ * One row of the queue. It stands for `row.total` similar incidents or findings, and names the
+ * first of them. `isGone` marks a row that has left the queue but still keeps its place. `isDrawn`
+ * is false during the first render of the table, which must be fast.
+ */
 function Row({ line: { row, isGone }, index, isDrawn, onFocus }: RowProps) {
   const { id = "", name = "", findings = [], has_more_findings = false } = row.items[0] ?? {};
   const isIncident = row.kind === "incident";

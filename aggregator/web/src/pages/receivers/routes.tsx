@@ -4,6 +4,10 @@ import type { Routes as RoutesType } from "../../api/types";
 import { Loaded } from "../../components/states";
 import { count, plural, visible } from "../../format";
 
+/**
+ * Lists the routes, each with the number of recent alerts that it matches. If the counts are not
+ * `complete`, they cover only the latest alerts instead of 24 h.
+ */
 export function Routes() {
   const routes = useData<RoutesType>("/v1/routes");
   const { complete, alerts } = routes.value ?? { complete: true, alerts: 0 };

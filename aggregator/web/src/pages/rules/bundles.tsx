@@ -18,6 +18,7 @@ const LINE_CLASSES: Record<string, string> = { "+": "good", "-": "bad", "@": "di
 
 export const isInUse = ({ state }: RuleBundle) => state !== "replaced" && state !== "withdrawn";
 
+/** Lists the latest rule bundles and those in use, or on request all. The newest comes first. */
 export function BundleTable({
   bundles,
   selected,
@@ -164,7 +165,7 @@ function Diff({ version, previous, diff }: RuleBundleDiff) {
       <pre class="diff">
         {lines.slice(0, LINES_MAX).map((line, index) =>
           line.startsWith("+++ ") ? (
-            <b key={index}>{visible(line.slice(4))}</b>
+            <b key={index}>{visible(line.slice("+++ ".length))}</b>
           ) : (
             <span key={index} class={LINE_CLASSES[line.charAt(0)]}>
               {visible(line)}

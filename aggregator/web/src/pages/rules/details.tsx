@@ -36,6 +36,10 @@ interface Props {
   isFirst: boolean;
 }
 
+/**
+ * One definition of a rule. A rule has several if agents have different versions of it. The name,
+ * the recent alerts and the description are shown only with the first one.
+ */
 function Definition({ rule, definition, isFirst }: Props) {
   const { priority, tags, file, line, agents, agents_total, description } = definition;
   const [isExpanded, expand] = useState(false);
@@ -101,6 +105,7 @@ function LastWeek({ rule }: { rule: string }) {
   );
 }
 
+/** Highlights the syntax of a condition. The name of a macro has its definition as a tooltip. */
 function Condition({ text, definition }: { text: string; definition: RuleDefinition }) {
   const macros = new Map(definition.macros.map(({ name, condition }) => [name, condition]));
   // Each step of a correlation keeps its own line.

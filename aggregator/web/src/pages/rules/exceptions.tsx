@@ -30,6 +30,8 @@ export function Exceptions() {
 }
 
 function Item({ id, rule, condition, reason, author, proposed_at, accepted_by }: Exception) {
+  const startOfHistory = new Date(0).toISOString();
+
   return (
     <li>
       <b>{visible(rule)}:</b> {visible(reason)}{" "}
@@ -38,7 +40,7 @@ function Item({ id, rule, condition, reason, author, proposed_at, accepted_by }:
         {accepted_by && `; accepted by ${visible(accepted_by)}`}
       </span>
       <pre>{visible(condition)}</pre>
-      <a href={alertsHref(`${equals("rule", rule)} and ${condition}`, new Date(0).toISOString())}>
+      <a href={alertsHref(`${equals("rule", rule)} and ${condition}`, startOfHistory)}>
         Alerts that it matches
       </a>
       {may("manage_rules") && (

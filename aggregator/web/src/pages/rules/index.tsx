@@ -5,7 +5,7 @@ import { useData } from "../../api/data";
 import type { Finding, Findings, Rule, RuleBundles, Rules } from "../../api/types";
 import { Loaded, Message, Notice } from "../../components/states";
 import { count, moment, plural, visible } from "../../format";
-import { href, link, param, path, setParams } from "../../url";
+import { href, link, param, path, replaceParams } from "../../url";
 import { BundleDetails, BundleTable, isInUse } from "./bundles";
 import { RuleDetails } from "./details";
 import { Exceptions } from "./exceptions";
@@ -107,6 +107,8 @@ function RuleTable({
     .filter(({ name, tags }) => `${name} ${tags.join(" ")}`.toLowerCase().includes(search))
     .map((rule): Row => {
       const findings = resolvedByRule.get(rule.name) ?? [];
+
+      // A remark says that the rule differs between agents, or comments on its resolved findings.
       const difference = differenceOf(rule, rules.agents);
       return {
         rule,
@@ -141,7 +143,7 @@ function RuleTable({
             aria-label="Find rule"
             placeholder="Find rule"
             value={param("q")}
-            onInput={(event) => setParams({ q: event.currentTarget.value }, true)}
+            onInput={(event) => replaceParams({ q: event.currentTarget.value })}
           />
         </span>
       </div>

@@ -1,7 +1,7 @@
 /** When a silence starts and ends, and whether it recurs. */
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { fromInputTime, toInputTime, zoneName } from "../../format";
-import { param, setParams } from "../../url";
+import { param, replaceParams } from "../../url";
 
 const HOUR = 3_600_000;
 const DURATIONS: [string, number][] = [
@@ -70,7 +70,8 @@ function TimeInput({ time, onChange, ...limits }: TimeInputProps) {
 
 /**
  * The inputs for the start, the length and the recurrence of a silence. Their values are parameters
- * of the URL: `start`, `until`, `duration`, `every` and `period`.
+ * of the URL: `start`, `until`, `duration` in milliseconds, and `every` for a recurring silence.
+ * `period` has the length of each period of an edited silence, until the user chooses a duration.
  */
 export function Duration() {
   const until = Date.parse(param("until"));
@@ -80,9 +81,9 @@ export function Duration() {
   // A one-time silence has either an end or a duration, so setting one clears the other.
   const setUntil = (time: number) =>
     time &&
-    setParams({ until: new Date(time).toISOString(), ...(!every && { duration: null }) }, true);
+    replaceParams({ until: new Date(time).toISOString(), ...(!every && { duration: null }) });
   const setStart = (time: number) =>
-    setParams({ start: time ? new Date(time).toISOString() : null }, true);
+    replaceParams({ start: time ? new Date(time).toISOString() : null });
 
   // Each period of a recurring silence must be shorter than the interval between the periods.
   const durations = DURATIONS.filter(
@@ -106,9 +107,7 @@ export function Duration() {
           <span>Recurs</span>
           <select
             value={every}
-            onChange={(event) =>
-              setParams({ every: event.currentTarget.value, period: null }, true)
-            }
+            onChange={(event) => replaceParams({ every: event.currentTarget.value, period: null })}
           >
             <option value="">Never</option>
             <option value="1day">Every 24 h</option>
@@ -126,10 +125,11 @@ export function Duration() {
               type="button"
               aria-pressed={isChosen(name, value)}
               onClick={() =>
-                setParams(
-                  { duration: String(value), period: null, ...(!every && { until: null }) },
-                  true,
-                )
+                replaceParams({
+                  duration: String(value),
+                  period: null,
+                  ...(!every && { until: null }),
+                })
               }
             >
               {name}

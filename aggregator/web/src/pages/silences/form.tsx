@@ -9,7 +9,7 @@ import { may, missingPermission } from "../../api/session";
 import type { Preview as PreviewType, Silence } from "../../api/types";
 import { Notice } from "../../components/states";
 import { moment, visible } from "../../format";
-import { navigate, param, params, setParams } from "../../url";
+import { navigate, param, params, replaceParams } from "../../url";
 import { chosenEnd, chosenTimes, Duration } from "./duration";
 import { Preview } from "./preview";
 
@@ -56,7 +56,7 @@ export function SilenceForm() {
   const add = () => {
     const matcher = added.trim();
     if (!matcher) return;
-    setParams({ new: [...matchers, matcher] }, true);
+    replaceParams({ new: [...matchers, matcher] });
     setAdded("");
   };
 
@@ -83,6 +83,8 @@ export function SilenceForm() {
       const isCreated = await exists(silence);
       if (isCreated === null) return setError("It is unknown whether the silence was created.");
       if (!isCreated) return setError("The silence was not created.");
+
+      // The silence exists, so the error is withdrawn and all data is loaded again.
       changeError.value = "";
       revision.value++;
     }
@@ -119,7 +121,7 @@ export function SilenceForm() {
                 type="button"
                 class="link"
                 onClick={() =>
-                  setParams({ new: matchers.filter((other) => other !== matcher) }, true)
+                  replaceParams({ new: matchers.filter((other) => other !== matcher) })
                 }
               >
                 remove
@@ -150,7 +152,7 @@ export function SilenceForm() {
           ref={comment}
           value={param("comment")}
           placeholder="Reason and ticket"
-          onChange={(event) => setParams({ comment: event.currentTarget.value }, true)}
+          onChange={(event) => replaceParams({ comment: event.currentTarget.value })}
         />
       </label>
       {matchers.length > 0 && <Preview preview={preview} />}

@@ -76,6 +76,7 @@ function describeRecurrence({ duration, every }: NonNullable<Silence["recurrence
   return `for ${duration} every ${interval}`;
 }
 
+/** One silence in the table. `hasLastMatch` says whether this row looks up its latest alert. */
 function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolean }) {
   const { state } = silence.status;
   const start = Date.parse(silence.startsAt);
@@ -164,6 +165,10 @@ function MatcherText({ matcher }: { matcher: Silence["matchers"][number] }) {
   );
 }
 
+/**
+ * The buttons of a silence. Editing or recreating it copies its values into the URL, from which the
+ * form reads them. The parameter `new` holds the matchers.
+ */
 function Actions({ silence }: { silence: Silence }) {
   const matchers = silence.matchers.map(({ text }) => text);
   if (silence.status.state === "expired") {

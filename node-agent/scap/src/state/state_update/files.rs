@@ -88,6 +88,7 @@ impl<'a> OpenRequest<'a> {
         match entry.text("name") {
             Some(name) if name != NO_PATH => Self {
                 name,
+                // Some flags, such as the layer of an overlay, are known only at the exit.
                 flags: entry.word("flags").unwrap_or(0) | given.flags & ADDED_FLAGS,
                 dirfd: entry.number("dirfd"),
             },

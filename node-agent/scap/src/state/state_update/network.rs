@@ -133,6 +133,9 @@ pub(super) fn handle_connect(
     };
 
     socket.connected = true;
+
+    // The parameter `tuple` has both endpoints. If it is missing, the peer is taken from the enter
+    // event `entry`.
     match call.bytes("tuple").and_then(address::tuple) {
         Some(Tuple::Ip {
             source,
@@ -267,6 +270,7 @@ pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, directio
             destination,
             v6,
         }) if socket.is_ip() => {
+            // A copy is changed, because `set_peer` needs `state`, from which `socket` is borrowed.
             let mut updated = socket.clone();
             let has_new_peer = set_ends(&mut updated, source, destination, v6);
             if has_new_peer {
@@ -378,6 +382,7 @@ fn infer_role(state: &CaptureState, tid: i64, source: Endpoint, direction: Direc
     let table = state.threads.descriptors(tid);
     let descriptors = table.iter().flat_map(|table| table.iter());
     for socket in descriptors.filter(|descriptor| descriptor.kind == FdKind::Ipv4) {
+        // A socket without endpoints counts as having the port 0 at both ends.
         let (client_port, server_port) = match socket.ends {
             Ends::None => (Some(0), 0),
             Ends::Bound(own) => (None, own.port),

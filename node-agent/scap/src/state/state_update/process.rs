@@ -33,9 +33,9 @@ pub(super) fn handle_clone(state: &mut CaptureState, call: Call<'_>) {
 fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) {
     let tid = call.event.tid;
     let flags = call.word("flags").unwrap_or(0);
-    let was_caller_known = track(state, tid);
+    let was_caller_known = is_known_or_add(state, tid);
     if !was_caller_known {
-        link_caller(state, call);
+        set_ids_of_caller(state, call);
     }
     let Some(caller) = state.threads.get(tid) else {
         return;
@@ -54,11 +54,12 @@ fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) 
     if state
         .threads
         .get(child)
-        .is_some_and(|thread| thread.flags & clone::INVERTED != 0)
+        .is_some_and(|thread| thread.flags & clone::ADDED_BY_OWN_EVENT != 0)
     {
         return;
     }
 
+    // Any other thread with the ID of the child has exited unnoticed, and is replaced.
     state.threads.remove(child);
     let Some(caller) = state.threads.get(tid) else {
         return;
@@ -76,13 +77,14 @@ fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) 
     new.process.virtual_pid = new.pid;
     add_thread(state, call, new, was_caller_known);
 
+    // The event has the program of the child, which is also that of the unknown caller.
     if !was_caller_known && let Some(caller) = state.threads.get_mut(tid) {
         set_names(caller, call);
     }
 }
 
 /// Returns whether a thread is known, and starts to track it if it is not.
-fn track(state: &mut CaptureState, tid: i64) -> bool {
+fn is_known_or_add(state: &mut CaptureState, tid: i64) -> bool {
     if state.threads.get(tid).is_none() {
         state.threads.insert(Thread::unknown(tid));
     }
@@ -93,7 +95,7 @@ fn track(state: &mut CaptureState, tid: i64) -> bool {
 }
 
 /// Sets the process and the parent of a caller that was unknown.
-fn link_caller(state: &mut CaptureState, call: Call<'_>) {
+fn set_ids_of_caller(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
     if let Some(caller) = state.threads.get_mut(tid) {
         let virtual_pid = call.number("vpid");
@@ -116,7 +118,7 @@ fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
 
     // A thread that was added recently comes from the parent's event. An older thread with this ID
-    // has exited unnoticed, and is replaced.
+    // has exited unnoticed, and is replaced. A start time of 0 means that no clone was seen.
     if let Some(known) = state.threads.get(tid)
         && known.process.started_at.0 != 0
     {
@@ -139,16 +141,16 @@ fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
     // A thread inherits from its main thread, a process from its parent.
     let source = if is_thread { pid } else { ptid };
 
-    let was_source_known = track(state, source);
+    let was_source_known = is_known_or_add(state, source);
     if !was_source_known && is_thread {
-        link_main(state, call, pid, ptid, virtual_pid.unwrap_or(-1));
+        set_ids_of_main_thread(state, call, pid, ptid, virtual_pid.unwrap_or(-1));
     }
     let Some(parent) = state.threads.get(source) else {
         return;
     };
 
     let mut new = inherit(parent, was_source_known, tid);
-    new.flags = flags | clone::INVERTED;
+    new.flags = flags | clone::ADDED_BY_OWN_EVENT;
     new.pid = pid;
     new.ptid = ptid;
     new.vtid = vtid;
@@ -157,7 +159,13 @@ fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
 }
 
 /// Sets the parent and the names of the main thread of the process `pid`, which was unknown.
-fn link_main(state: &mut CaptureState, call: Call<'_>, pid: i64, ptid: i64, virtual_pid: i64) {
+fn set_ids_of_main_thread(
+    state: &mut CaptureState,
+    call: Call<'_>,
+    pid: i64,
+    ptid: i64,
+    virtual_pid: i64,
+) {
     if let Some(main) = state.threads.get_mut(pid) {
         main.vtid = virtual_pid;
         main.process.virtual_pid = virtual_pid;
@@ -249,7 +257,7 @@ pub(super) fn handle_exec(state: &mut CaptureState, call: Call<'_>, entry: Optio
     if !call.has_succeeded() || state.threads.get(tid).is_none() {
         return;
     }
-    link_executed(state, call);
+    set_ids_if_unknown(state, call);
     let exe_path = call
         .text("trusted_exepath")
         .or_else(|| given_path(state, call, entry?).map(Cow::from));
@@ -267,9 +275,9 @@ pub(super) fn handle_exec(state: &mut CaptureState, call: Call<'_>, entry: Optio
     }
     thread.login_uid = call.word("loginuid").unwrap_or(thread.login_uid);
 
-    // An exec clears all flags of the clone. Only the mark `INVERTED` is kept, so that a late clone
-    // event of the parent does not add the thread again.
-    thread.flags &= clone::INVERTED;
+    // An exec clears all flags of the clone. Only one mark is kept, so that a late clone event of
+    // the parent does not add the thread again.
+    thread.flags &= clone::ADDED_BY_OWN_EVENT;
 
     let process = &mut thread.process;
     if let Some(environment) = call.bytes("env") {
@@ -297,7 +305,7 @@ pub(super) fn handle_exec(state: &mut CaptureState, call: Call<'_>, entry: Optio
 }
 
 /// Sets the process and the parent of a thread if they were unknown.
-fn link_executed(state: &mut CaptureState, call: Call<'_>) {
+fn set_ids_if_unknown(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
     let Some(thread) = state.threads.get_mut(tid) else {
         return;

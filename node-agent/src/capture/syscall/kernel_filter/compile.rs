@@ -88,8 +88,10 @@ pub(super) fn compile(
 }
 
 impl<'a> FilterBuilder<'a> {
-    /// Starts a filter that lets every call pass: each table entry allows all alternatives. `bits`
-    /// is the number of mask bits that the alternatives own together.
+    /// Starts a filter that lets every call pass. A call is recorded if it satisfies one of the
+    /// alternatives of the filter. Each table entry is a mask of the alternatives that are possible
+    /// with that value, and at first allows all of them. `bits` is the number of mask bits that the
+    /// alternatives own together.
     fn new(call: &'a Call, bits: usize, updates_state: bool) -> Self {
         let all = (1 << bits) - 1;
         let filter = ValueFilter {
@@ -135,6 +137,9 @@ impl<'a> FilterBuilder<'a> {
             KernelTest::Number(Quantity::Result, ranges) => {
                 self.restrict_results(alternative, ranges)
             }
+
+            // `Renamed` and `Contained` are 0 or 1, so ranges without 0 require them to be true.
+            // Only a call with an address can change the name of its socket.
             KernelTest::Number(Quantity::Renamed, ranges) if !ranges.contains(0) => {
                 self.require_address(alternative)
             }
@@ -484,6 +489,7 @@ fn open_bits(any: u64) -> Option<u32> {
     // it. The second case finds flags that consist of several bits, such as `O_TMPFILE`.
     let tested_non_mode_flags = |flags: u32| tested_flags(flags) & !READ_WRITE;
     let all_non_mode_bits = !(ACCESS_MODES - 1);
+    // The bit after those of the access modes is skipped, because it is `BIT_NO_DIRECTORY`.
     for position in ACCESS_MODES + 1..u32::BITS {
         let bit = 1 << position;
         if tested_non_mode_flags(bit) != 0
@@ -494,6 +500,7 @@ fn open_bits(any: u64) -> Option<u32> {
         }
     }
 
+    // Whether a file is created is known only afterwards, but it needs a flag in `CREATING`.
     if any & CREATED != 0 {
         bits |= CREATING;
     }

@@ -78,6 +78,9 @@ fn run((database, id): (String, u32)) -> Result<String, String> {
         .enable_all()
         .build()
         .map_err(|error| error.to_string())?;
+
+    // `getent` gets a pipe as its input, so that it does not inherit the worker's standard input,
+    // which is the socket to the agent.
     let mut command = tokio::process::Command::new("getent");
     command
         .args([&database, &id.to_string()])

@@ -136,6 +136,7 @@ impl NameTable {
             addresses
         });
 
+        // The time until the next resolution doubles for as long as the addresses stay the same.
         let changed = found
             .as_ref()
             .is_some_and(|addresses| *addresses != host_name.addresses);

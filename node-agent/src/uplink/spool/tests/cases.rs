@@ -216,6 +216,9 @@ fn alerts_lost_after_the_checkpoint_are_reported() {
 #[test]
 fn spool_with_an_unwritable_identity_uses_a_temporary_id() {
     let mut simulation = Simulation::new(1024 * 1024);
+
+    // `append` takes the priority, the number of alerts and the size of each. `open` restarts the
+    // agent.
     simulation.append(Priority::Critical, 2, 10);
     let id = simulation.spool().id();
 
@@ -271,6 +274,7 @@ fn missing_segment_is_reported() {
 fn unreadable_segment_is_retried_until_a_timeout() {
     for recovers in [true, false] {
         // An earlier run has left a segment with three alerts, and the current run adds a fourth.
+        // Each has 10 bytes, and `open` starts a new run.
         let mut simulation = Simulation::new(1024 * 1024);
         simulation.append(Priority::Critical, 3, 10);
         simulation.open();
@@ -379,11 +383,13 @@ fn acked_alerts_are_reported_as_skipped_to_a_cluster_that_lost_them() {
 #[test]
 fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
     let mut simulation = Simulation::new(64 * 1024 * 1024);
+
+    // `append` takes the priority, the number of alerts and the size of each.
     simulation.append(Priority::Critical, 1, 10);
 
     // Moving the directory away simulates a disk failure: the spool cannot create a segment. Two
     // further alerts are still available, from memory. The snapshot has one batch in each line:
-    // `GENERATION/LANE SEQUENCES: ALERTS`.
+    // `GENERATION/LANE SEQUENCES: ALERTS`. A range excludes its end, and `#N` is alert number N.
     let now = Instant::now();
     let moved = simulation.directory.path().with_extension("moved");
     fs::rename(simulation.directory.path(), &moved).unwrap();

@@ -103,8 +103,9 @@ fn killed_process_loses_no_appended_alert() {
     );
 }
 
-/// Starts a process that appends alerts from `first` on, kills it after `goal`, and counts the
-/// alerts that it has sent. Returns the first number that the process did not report as appended.
+/// Starts a process that appends alerts from the number `first` on, kills it `delay` after it has
+/// reached the number `goal`, and counts the alerts that it has sent. Returns the first number that
+/// the process did not report as appended.
 fn run_and_kill(simulation: &mut Simulation, first: u64, goal: u64, delay: Duration) -> u64 {
     let mut child = Command::new(env::current_exe().unwrap())
         .args([

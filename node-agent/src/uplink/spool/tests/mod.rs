@@ -53,6 +53,8 @@ impl Cluster {
     /// and returns the sequence to ack. Fails if the batch follows a gap, or if an alert is counted
     /// twice.
     fn add(&mut self, batch: &Batch) -> Sequence {
+        // `next` is the first sequence of the stream that the cluster has not seen. The time of an
+        // alert serves as its number.
         let next = self.next.entry(batch.stream).or_insert(Sequence::FIRST);
         assert!(
             batch.first <= *next,

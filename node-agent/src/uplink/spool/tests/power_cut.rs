@@ -66,11 +66,9 @@ fn run(
         match random.random_range(0..10) {
             0..4 => {
                 let first = simulation.produced;
-                simulation.append(
-                    priority,
-                    random.random_range(1..5),
-                    random.random_range(0..900),
-                );
+                let count = random.random_range(1..5);
+                let size = random.random_range(0..900);
+                simulation.append(priority, count, size);
                 unsynced[lane.index()].extend(first..simulation.produced);
             }
             4 | 5 => {
@@ -78,9 +76,11 @@ fn run(
                 synced.extend(unsynced[lane.index()].drain(..));
             }
             6 | 7 => {
-                simulation.send(lane, random.random());
+                let is_acked = random.random();
+                simulation.send(lane, is_acked);
             }
             8 => simulation.spool().checkpoint(),
+            // The agent is killed and restarts.
             _ => simulation.open(),
         }
         expectations.push(Expectation {

@@ -69,6 +69,7 @@ fn destructive_operations() -> BoxedStrategy<Operation> {
     .boxed()
 }
 
+/// Applies one operation to the spool, and checks that its counters still add up.
 fn perform(simulation: &mut Simulation, operation: &Operation) {
     match operation {
         Operation::Append {
