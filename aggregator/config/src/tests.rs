@@ -50,6 +50,16 @@ fn smallest_configuration_is_one_node_on_loopback() {
 }
 
 #[test]
+fn heartbeat_interval_must_suit_the_default_election_timeout() {
+    let text = format!("{SMALLEST}cluster: {{heartbeat_interval: 1s}}\n");
+    let errors = parse(&text, &[]).unwrap_err().to_string();
+    assert!(
+        errors.contains("`election_timeout.min` is 2s, but must be at least 3 heartbeat intervals"),
+        "{errors}"
+    );
+}
+
+#[test]
 fn backups_are_kept_by_number_or_age() {
     let keep = |keep: &str| {
         let text = format!("{SMALLEST}backup: {{directory: /backups, keep: {keep}}}\n");

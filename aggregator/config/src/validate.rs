@@ -312,6 +312,7 @@ fn templated_fields(
 
 /// Checks the section `cluster`, and fills in its defaults. Errors are reported to `document`.
 fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
+    let interval_key = raw.heartbeat_interval.clone();
     let TimeSpan(interval) = document.in_range(
         raw.heartbeat_interval,
         SHORTEST..,
@@ -319,22 +320,29 @@ fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
     );
 
     let timeout = raw.election_timeout;
-    let configured_key = timeout.min.clone().or_else(|| timeout.max.clone());
+    let timeout_key = timeout.min.clone().or_else(|| timeout.max.clone());
     let TimeSpan(min) = document.in_range(timeout.min, SHORTEST.., ELECTION_TIMEOUT_MIN_DEFAULT);
     let TimeSpan(max) = document.in_range(timeout.max, SHORTEST.., ELECTION_TIMEOUT_MAX_DEFAULT);
 
-    // The timeouts are compared only if one of them is configured. Errors are shown at that key.
-    if let Some(configured_key) = configured_key {
-        if min >= max {
+    // The defaults agree with each other, so an error is shown at a key that is configured.
+    if let Some(key) = &timeout_key
+        && min >= max
+    {
+        document.error(
+            key,
+            "`min` must be below `max`, or all nodes become candidates at the same time",
+        );
+    }
+    if min < interval * HEARTBEATS_PER_ELECTION_MIN {
+        let requirement =
+            format!("must be at least {HEARTBEATS_PER_ELECTION_MIN} heartbeat intervals");
+        if let Some(key) = &timeout_key {
+            document.error(key, format!("`min` {requirement}"));
+        } else if let Some(key) = &interval_key {
             document.error(
-                &configured_key,
-                "`min` must be below `max`, or all nodes become candidates at the same time",
+                key,
+                format!("`election_timeout.min` is {min:?}, but {requirement}"),
             );
-        }
-        if min < interval * HEARTBEATS_PER_ELECTION_MIN {
-            let message =
-                format!("`min` must be at least {HEARTBEATS_PER_ELECTION_MIN} heartbeat intervals");
-            document.error(&configured_key, message);
         }
     }
 
