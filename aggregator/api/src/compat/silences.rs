@@ -385,8 +385,10 @@ impl PostableMatcher {
                 is_equal,
             } => {
                 // Alertmanager has no operators such as `<=`, so clients send them at the start of
-                // the value. Responses do the same.
-                if let Some((order, _)) = value.split_once(' ')
+                // the value of an equality. Responses do the same.
+                if is_equal
+                    && !is_regex
+                    && let Some((order, _)) = value.split_once(' ')
                     && ORDERING_OPERATORS.contains(&order)
                 {
                     return parse_matcher(&format!("{name} {order} {}", &value[order.len()..]));
@@ -542,5 +544,28 @@ impl IntoResponse for PlainError {
         let Self(error) = self;
         let text = format!("{error}; {}", error.hint());
         (error.status_code(), Json(text)).into_response()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_equality_can_have_an_ordering_operator_in_its_value() {
+        let operator = |is_equal, is_regex| {
+            let parts = PostableMatcher::Parts {
+                name: "user.uid".to_owned(),
+                value: "< 1000".to_owned(),
+                is_regex,
+                is_equal,
+            };
+            let matcher = parts.parse().ok()?;
+            Some(matcher.parts().1.to_owned())
+        };
+
+        assert_eq!(operator(true, false).as_deref(), Some("<"));
+        assert_ne!(operator(false, false).as_deref(), Some("<"));
+        assert_ne!(operator(true, true).as_deref(), Some("<"));
     }
 }
