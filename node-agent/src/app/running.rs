@@ -129,7 +129,7 @@ impl Running {
     pub(super) async fn stop(self, config: &Config, stop: &Stop, server: &Server) -> Statistics {
         // A new rule bundle is on trial: if the agent dies meanwhile, the next start blames the
         // bundle. A clean shutdown is no crash, so it ends the trial.
-        if let (Stop::Signal(_), Some(bundles)) = (stop, &config.bundles) {
+        if let (Stop::Signal(_) | Stop::TimeLimit, Some(bundles)) = (stop, &config.bundles) {
             Bundles::end_trial(bundles);
         }
         if let Some(audit) = self.audit {
