@@ -60,14 +60,15 @@ pub enum ParameterValue {
     Uid {
         /// The ID, `u32::MAX` for none.
         id: u32,
-        /// The account name; `None` if the account does not exist.
+        /// The account name; `None` if there is none. A live event has `None` only for the ID
+        /// `u32::MAX`, and a placeholder for an unknown account.
         name: Option<Text>,
     },
     /// A group ID with its name.
     Gid {
         /// The ID, `u32::MAX` for none.
         id: u32,
-        /// The group name; `None` if the group does not exist.
+        /// The group name; `None` in the same cases as for [`Self::Uid`].
         name: Option<Text>,
     },
     /// Flags in Falco's portable encoding.

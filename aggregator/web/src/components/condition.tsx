@@ -87,8 +87,9 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
   const onKeyDown = (event: KeyboardEvent) => {
     const chosen = suggestions[selected];
     if (isOpen && (event.key === "ArrowDown" || event.key === "ArrowUp")) {
-      const step = event.key === "ArrowDown" ? 1 : -1;
-      select((selected + step + suggestions.length) % suggestions.length);
+      // `selected` is -1 until a suggestion is highlighted.
+      const previous = selected > 0 ? selected - 1 : suggestions.length - 1;
+      select(event.key === "ArrowDown" ? (selected + 1) % suggestions.length : previous);
     } else if (isOpen && event.key === "Tab" && !event.shiftKey) {
       accept(chosen ?? (suggestions[0] as Suggestion));
     } else if (event.key === "Enter" && chosen) {

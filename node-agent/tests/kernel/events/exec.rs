@@ -232,6 +232,7 @@ fn threads_and_processes_are_tracked_until_exit() {
     let pid = captured.pid;
     let mut thread = None;
     let mut child = None;
+    let mut exits = 0;
     for event in &captured.events {
         match &event.data {
             // A new thread has the PID of the workload.
@@ -255,16 +256,19 @@ fn threads_and_processes_are_tracked_until_exit() {
             }
             KernelEventData::Exit(exit) if Some(event.tid) == thread => {
                 assert!(!exit.last_thread, "the process outlives its thread");
+                exits += 1;
             }
             KernelEventData::Exit(exit) if Some(event.pid) == child => {
                 // As in the status of `wait`, the exit code is in the second byte.
                 assert_eq!((exit.code, exit.last_thread), (3 << 8, true));
                 assert!(exit.reaper_pid > 0);
+                exits += 1;
             }
             _ => {}
         }
     }
     assert!(thread.is_some() && child.is_some());
+    assert_eq!(exits, 2);
 }
 
 fn fork_name(number: u32) -> &'static str {

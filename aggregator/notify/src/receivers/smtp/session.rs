@@ -170,10 +170,12 @@ impl<S: Connection> Session<S> {
             let mut line = Vec::new();
             input.read_until(b'\n', &mut line).await?;
             if !line.ends_with(b"\n") {
-                return Err(io::Error::new(
-                    io::ErrorKind::UnexpectedEof,
-                    "the server closed the connection",
-                ));
+                let reason = if input.limit() == 0 {
+                    "the reply of the server is too long"
+                } else {
+                    "the server closed the connection"
+                };
+                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, reason));
             }
 
             // A line is a code of three digits, then `-` if further lines follow or else a space,
