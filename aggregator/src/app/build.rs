@@ -257,6 +257,7 @@ impl Core {
             submitter: Some(self.submitter.clone()),
             credentials: Some(credentials.clone()),
             cluster: Some(self.cluster.clone()),
+            turn: Arc::default(),
         };
         HttpInput {
             spool: Arc::new(spool.clone()),

@@ -42,6 +42,8 @@ pub struct Metrics {
     pub credentials: Option<Credentials>,
     /// Decides which member exports the counters that dashboards of Falco add up.
     pub cluster: Option<Cluster>,
+    /// Scrapes take turns, so that many of them cannot occupy all threads of the HTTP input.
+    pub turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl std::fmt::Debug for Metrics {
@@ -58,6 +60,8 @@ impl Metrics {
             Some(cluster) => cluster.claim_export(target).await,
             None => true,
         };
+
+        let _turn = self.turn.lock().await;
         self.render(has_events)
     }
 
@@ -571,6 +575,7 @@ impl Metrics {
             submitter: None,
             credentials: None,
             cluster: None,
+            turn: Arc::default(),
         }
     }
 }
