@@ -317,10 +317,13 @@ impl<'a> Victim<'a> {
             self.withstand(&name, target.send_on(MANY, headers.as_bytes()));
         }
 
-        let mut request = request_with_body(post_path, "", &vec![b' '; body_bytes]);
-        request.pop();
-        let connections = (400 << 20) / body_bytes;
-        self.withstand("slow bodies", target.send_on(connections, &request));
+        // Small bodies occupy the most connections, and large ones the most on each connection.
+        for (connections, bytes) in [(1500, 40 << 10), ((400 << 20) / body_bytes, body_bytes)] {
+            let mut request = request_with_body(post_path, "", &vec![b' '; bytes]);
+            request.pop();
+            let name = format!("slow bodies of {} KiB", bytes >> 10);
+            self.withstand(&name, target.send_on(connections, &request));
+        }
 
         let request = compressed_request(post_path, &" ".repeat(16 << 20));
         self.withstand("compressed bodies", target.send_on(32, &request));

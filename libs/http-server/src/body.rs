@@ -49,7 +49,7 @@ pub async fn read_body(mut body: Body, bytes_max: usize) -> Result<Vec<u8>, Body
 }
 
 /// The size of the blocks in which a large body is collected.
-const BLOCK_BYTES: usize = 64 << 10;
+const BLOCK_BYTES: usize = 16 << 10;
 
 /// The part of a body that has arrived.
 ///
@@ -88,6 +88,11 @@ impl Blocks {
     }
 }
 
+/// While a body arrives, hyper's read buffer grows up to the limit for headers. Its outgrown
+/// copies, the pieces on their way to the handler and the free part of the last block occupy memory
+/// too. Together they take up to this multiple of the received bytes, or of that limit.
+const READ_BUFFERS_FACTOR: usize = 4;
+
 /// The body of a request, as the router sees it.
 pub(crate) struct RequestBody {
     inner: Incoming,
@@ -97,6 +102,8 @@ pub(crate) struct RequestBody {
     /// The most that is charged for a message that a client has announced but not sent yet. The
     /// gRPC service rejects larger messages anyway, so announcing one must not evict other clients.
     announced_bytes_max: usize,
+    /// The size up to which the read buffer of the connection grows.
+    read_buffer_bytes_max: usize,
     timeout: Duration,
     /// The deadline starts when the server first has to wait for the client.
     deadline: Option<Pin<Box<Sleep>>>,
@@ -126,6 +133,7 @@ impl RequestBody {
             progress,
             charge,
             announced_bytes_max: limits.buffered_bytes_max / 8,
+            read_buffer_bytes_max: limits.headers_bytes_max as usize,
             timeout: limits.body_timeout,
             deadline: None,
             on_timeout: Box::new(on_timeout),
@@ -136,7 +144,9 @@ impl RequestBody {
         match &mut self.progress {
             Progress::Whole(received) => {
                 *received += data.len();
-                self.charge.set(*received);
+                let read_buffer = (*received).min(self.read_buffer_bytes_max);
+                self.charge
+                    .set(*received + READ_BUFFERS_FACTOR * read_buffer);
             }
             Progress::Grpc(message) => {
                 if message.advance(data) {

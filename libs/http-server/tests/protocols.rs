@@ -259,11 +259,11 @@ fn body_has_a_deadline_and_a_limit() {
 fn incomplete_bodies_make_room_for_another_request() {
     let server = TestServer::start(LIMITS, None);
 
-    // Only four of these 20 incomplete uploads fit into the memory limit.
+    // Only two of these 20 incomplete uploads fit into the memory limit, with their read buffers.
     let _incomplete: Vec<_> = (0..20)
         .map(|_| server.begin(&upload(240_001, 240_000)))
         .collect();
-    server.wait_for_rejections("buffered_bytes", 16);
+    server.wait_for_rejections("buffered_bytes", 18);
 
     let response = server.response_to(&upload(400_000, 400_000));
     assert!(response.ends_with("400000 bytes"), "{response}");
