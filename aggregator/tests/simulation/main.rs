@@ -92,7 +92,7 @@ fn up_to(ms_max: u64) -> Duration {
 }
 
 /// The receiver that gets one thread for an incident.
-const WITH_INCIDENTS: &str = "phone";
+const RECEIVER_WITH_THREADS: &str = "phone";
 
 /// One cluster with its agents and receivers.
 struct Simulation {
@@ -132,7 +132,7 @@ fn credentials() -> Credentials {
 }
 
 /// Returns the route tree. `pager` and `siren` get one notification for each finding, `chat` gets
-/// severe alerts in groups, and `WITH_INCIDENTS` gets one thread for each incident.
+/// severe alerts in groups, and `RECEIVER_WITH_THREADS` gets one thread for each incident.
 fn route() -> Route {
     let child = |name: &str| Route {
         continue_matching: true,
@@ -153,7 +153,7 @@ fn route() -> Route {
     };
     let phone = Route {
         incidents: true,
-        ..child(WITH_INCIDENTS)
+        ..child(RECEIVER_WITH_THREADS)
     };
     Route::root(
         "nobody".into(),
@@ -182,7 +182,7 @@ impl Simulation {
                 (ResponseMode::default(), DeliveryGuarantee::AtMostOnce),
             ),
             (
-                WITH_INCIDENTS,
+                RECEIVER_WITH_THREADS,
                 (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce),
             ),
             (

@@ -14,7 +14,7 @@ use tiercel_state::{
 };
 
 use super::node::POLICY;
-use super::{REPEAT_INTERVAL_MS, WITH_INCIDENTS, route};
+use super::{RECEIVER_WITH_THREADS, REPEAT_INTERVAL_MS, route};
 
 /// Rule name of summaries for senders that exceed their limit for all rules.
 const OTHER_RULES: &str = "other rules";
@@ -184,7 +184,7 @@ impl NotificationChecker {
 
         // A notification or a summary covers the alert only if it is recent enough.
         // The receiver with threads for incidents gets a finding repeated less often.
-        let covers_ms = if receiver == WITH_INCIDENTS {
+        let covers_ms = if receiver == RECEIVER_WITH_THREADS {
             THREAD_KNOWN_MS
         } else {
             KNOWN_MS
@@ -217,19 +217,23 @@ impl NotificationChecker {
     /// Returns whether a person resolved the subject after the alert arrived, so that no
     /// notification is needed. This applies only to the receiver with incidents.
     fn is_resolved_for(&self, receiver: &str, subject: &Subject, received_at: UnixMillis) -> bool {
-        receiver == WITH_INCIDENTS && self.actions.values().any(|(at, action)| {
+        receiver == RECEIVER_WITH_THREADS && self.actions.values().any(|(at, action)| {
             matches!(action, UserAction::SetStatus { status: NewStatus::Resolved { note, .. }, .. }
                     if *at >= received_at && **note == subject.to_string())
         })
     }
 
-    /// Returns a violation for each host that has more rate-limited alerts than the summaries for
-    /// this receiver count.
+    /// Returns a violation for each host whose rate-limited alerts are not all counted in the
+    /// summaries that `receiver` has got.
     fn find_uncounted<'a>(
         &self,
         alerts: impl Iterator<Item = &'a AcceptedAlert<'a>>,
         receiver: &str,
     ) -> Vec<String> {
+        let received = || {
+            let arrivals = self.arrivals.iter();
+            arrivals.filter_map(|((to, _), (_, content))| (**to == *receiver).then_some(content))
+        };
         let mut uncounted: BTreeMap<&str, i64> = BTreeMap::new();
 
         // Add up the rate-limited alerts that the receiver has no other way to know about.
@@ -242,13 +246,8 @@ impl NotificationChecker {
                 .any(|(_, silence)| record.received_at < silence.ends_at);
             // An alert has one outcome for all receivers. So it can be rate-limited although this
             // receiver has the finding in a thread.
-            let mut arrivals = self
-                .arrivals
-                .iter()
-                .filter(|((to, _), _)| **to == *receiver);
-            let is_in_thread = receiver == WITH_INCIDENTS
-                && arrivals
-                    .any(|(_, (_, content))| Subject::of(alert).is_in(content, alert.priority));
+            let is_in_thread = receiver == RECEIVER_WITH_THREADS
+                && received().any(|content| Subject::of(alert).is_in(content, alert.priority));
             let is_resolved =
                 self.is_resolved_for(receiver, &Subject::of(alert), record.received_at);
             *uncounted.entry(&record.alert.hostname).or_default() +=
@@ -256,10 +255,8 @@ impl NotificationChecker {
         }
 
         // Subtract the alerts that the summaries count.
-        for ((to, _), (_, content)) in &self.arrivals {
-            if let Content::RateLimitSummary(summary) = content
-                && **to == *receiver
-            {
+        for content in received() {
+            if let Content::RateLimitSummary(summary) = content {
                 for ((_, hostname), counted) in &summary.hosts {
                     *uncounted.entry(hostname).or_default() -= counted.alerts.cast_signed();
                 }

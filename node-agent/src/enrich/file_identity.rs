@@ -137,12 +137,15 @@ impl FileIdentities {
             || self.is_outdated(key, file, now_ns, host)
         {
             self.refresh(now_ns, host);
-            // A file in the rules can have received this inode number since the event.
+            // If the entry still does not fit, the file of the event is gone, and a file in the
+            // rules has received its inode number since.
             if self.is_outdated(key, file, now_ns, host) {
                 return &[];
             }
         }
 
+        // Subvolumes of btrfs and layers of an overlay number their files independently, so a file
+        // in another volume can have the same key.
         let look_up = || host.resolve(&pids(), &file.path);
         let known = self
             .files

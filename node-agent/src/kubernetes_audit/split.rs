@@ -13,7 +13,7 @@ pub(super) struct Splitter {
 }
 
 impl Splitter {
-    /// Adds a line. Returns the text if the line completes it.
+    /// Adds a line. Returns the collected JSON text if this line closes its last bracket.
     pub(super) fn push(&mut self, line: &[u8]) -> Option<Vec<u8>> {
         self.text.extend_from_slice(line);
         line.iter().for_each(|byte| self.scan(*byte));

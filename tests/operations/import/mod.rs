@@ -47,6 +47,9 @@ fn check(source: &str, text: &str) {
         !config.contains(SECRET) && !report.contains(SECRET),
         "a secret is printed:\n{config}\n{report}"
     );
+
+    // The report says "no equivalent" about a setting that the importer does not know. Each setting
+    // of the text must be converted, or be left out with a specific reason.
     assert!(
         !report.contains("no equivalent"),
         "a known setting needs a reason:\n{report}"

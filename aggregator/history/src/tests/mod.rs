@@ -214,7 +214,8 @@ fn conditions_and_matchers_apply() {
     check(search("fingerprint endswith 0"), &[10, 8, 6, 4, 2]);
     check(search("outcome = notified and notified = pager"), &[8, 4]);
 
-    // Matchers, as silences use them, can select alerts too.
+    // Matchers, as silences use them, can select alerts too. As in syslog, a smaller priority is
+    // more severe, so the warnings are below `notice`.
     let matching = |text: &str| {
         let conditions = vec![
             tiercel_detection::Matcher::parse(text)

@@ -93,8 +93,9 @@ impl Revocations {
         let change = Change::new(&format!("revoke {role}"), &name, "", &new.reason);
         let key = (role, name);
 
-        // Each client certificate has a quota of its own, and all other authors share one. So a
-        // thief cannot prevent a revocation by using up the limit.
+        // Each client certificate has a quota of its own, and all other authors share one. So
+        // someone with a stolen client certificate cannot prevent a revocation by using up the
+        // limit.
         let in_same_quota = self
             .all
             .iter()
@@ -103,12 +104,13 @@ impl Revocations {
             return Err(UserActionError::TooMany);
         }
 
-        // Certificate times are in whole seconds, so a certificate issued just after the previous
-        // revocation can be dated up to a second ahead. Postdate this revocation to cover it. The
-        // previous one may be postdated itself, and `min` keeps these seconds from adding up.
+        // A certificate that replaces a revoked one is dated to the next full second, so that it is
+        // newer than the revocation. A second revocation must cover that certificate too, so it is
+        // dated at least a second after the previous one.
         if let Some(previous) = self.all.get(&key) {
-            let second_after_previous = previous.at.min(new.at).plus_ms(1_000);
-            new.at = new.at.max(second_after_previous);
+            // The previous date may lie ahead itself. Such seconds must not add up.
+            let previous_at = previous.at.min(new.at);
+            new.at = new.at.max(previous_at.plus_ms(1_000));
         }
 
         self.all.insert(key, new);

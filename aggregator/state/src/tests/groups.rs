@@ -78,7 +78,9 @@ fn group_respects_group_wait_and_group_interval() {
 fn first_finding_is_sent_immediately_without_group_wait() {
     // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
     // The group of `desk` has no `group_wait`, so `a` is enqueued at once. `b` and `c` wait for the
-    // `group_interval` of 60 s, and are then merged into the still pending notification.
+    // `group_interval` of 60 s, and are then merged into the still pending notification. The
+    // outcome `notified` only says that an alert was accepted for a notification. `show` prints the
+    // whole state, in which the line `notification 1` must have all three findings.
     check(
         "
         0s admit web-1 1 1 a@desk b@desk c@desk

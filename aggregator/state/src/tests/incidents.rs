@@ -547,9 +547,9 @@ fn silence_for_one_host_does_not_hide_the_findings_of_another() {
     let mut state = new_state();
     let at = UnixMillis(0);
 
-    // An alert is written `SCOPE/RULE@RECEIVER`. It comes from web-1, or with `+=web-2` from web-2.
-    // Finding `a` occurs on both hosts, finding `b` only on web-2. Then silence 1 covers web-2 from
-    // 0 s to 99 s.
+    // The command `direct` admits alerts. An alert is written `SCOPE/RULE@RECEIVER`. It comes from
+    // web-1, or with `+=web-2` from web-2. Finding `a` occurs on both hosts, finding `b` only on
+    // web-2. Then silence 1 covers web-2 from 0 s to 99 s.
     state.apply(command(
         at,
         "direct",
