@@ -16,6 +16,9 @@ use tiercel_http_server::{BodyError, read_body};
 /// as an escaped text.
 pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
 
+/// The highest compression ratio that gzip can reach.
+const GZIP_RATIO_MAX: usize = 1032;
+
 /// An object or array within a document becomes a text if it has more values than this. A parsed
 /// value takes up to 500 bytes, and a body can contain millions.
 const VALUES_MAX: usize = 10_000;
@@ -58,9 +61,13 @@ pub(super) async fn read(headers: &HeaderMap, body: Body) -> Result<String, Stri
 
 fn decompress(compressed: &[u8]) -> Result<Vec<u8>, String> {
     // One byte more than the limit is read, to notice a body that exceeds it.
-    let mut bytes = Vec::new();
+    let read_bytes_max = BODY_BYTES_MAX + 1;
+
+    // Reserved memory costs nothing until it is written. A growing vector would leave its outgrown
+    // buffers to the allocator, which keeps them for a while.
+    let mut bytes = Vec::with_capacity(read_bytes_max.min(compressed.len() * GZIP_RATIO_MAX));
     MultiGzDecoder::new(compressed)
-        .take(BODY_BYTES_MAX as u64 + 1)
+        .take(read_bytes_max as u64)
         .read_to_end(&mut bytes)
         .map_err(|error| format!("failed to decompress the body: {error}"))?;
 

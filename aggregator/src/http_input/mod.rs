@@ -47,7 +47,7 @@ const LIMITS: Limits = Limits {
     // This limit is small because the listener has many connections.
     headers_bytes_max: 8 << 10,
     body_timeout: Duration::from_secs(60),
-    buffered_bytes_max: 6 * body::BODY_BYTES_MAX,
+    buffered_bytes_max: 5 * body::BODY_BYTES_MAX,
 };
 
 /// Other members get the value of the header `Host` with each probe, so it must be short.
