@@ -11,7 +11,7 @@
 )]
 
 use std::io::Write as _;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,19 +57,25 @@ type Held = Box<dyn Send>;
 struct Target {
     address: SocketAddr,
     tls: Option<Arc<ClientConfig>>,
+    /// The address from which the client connects.
+    source: Ipv4Addr,
 }
 
 impl Target {
     fn plain(address: SocketAddr) -> Self {
-        Self { address, tls: None }
+        Self {
+            address,
+            tls: None,
+            source: Ipv4Addr::LOCALHOST,
+        }
     }
 
     fn with_tls(address: SocketAddr, client: &ClientTls, protocol: &str) -> Self {
         let mut config = client.web_config();
         config.alpn_protocols = vec![protocol.into()];
         Self {
-            address,
             tls: Some(Arc::new(config)),
+            ..Self::plain(address)
         }
     }
 
@@ -77,6 +83,7 @@ impl Target {
         // With a small buffer, unread responses stay in the server instead of the kernel.
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_recv_buffer_size(4096).unwrap();
+        socket.bind((self.source, 0).into()).unwrap();
         let stream = socket.connect(self.address).await.ok()?;
 
         let Some(config) = &self.tls else {
@@ -332,14 +339,17 @@ impl<'a> Victim<'a> {
         self.withstand("unread responses", target.send_on(300, requests.as_bytes()));
     }
 
-    /// Runs the attacks on a listener for gRPC. `insider` has a valid certificate for it.
-    fn withstand_grpc(&self, insider: &Target, path: &str, message_bytes: u32) {
-        let outsider = Target::plain(insider.address);
+    /// Runs the attacks on a listener for gRPC that need no certificate.
+    fn withstand_grpc_outsider(&self, address: SocketAddr) {
+        let outsider = Target::plain(address);
         self.withstand("silent connections", outsider.send_on(MANY, b""));
 
         let hello = incomplete_client_hello();
         self.withstand("slow handshakes", outsider.send_on(MANY, &hello));
+    }
 
+    /// Runs the attacks on a listener for gRPC for which `insider` has a valid certificate.
+    fn withstand_grpc_insider(&self, insider: &Target, path: &str, message_bytes: u32) {
         self.withstand("idle connections", insider.send_on(500, b""));
 
         let streams = Streams::with_incomplete_message(20, path, message_bytes);
@@ -415,7 +425,13 @@ impl Aggregator {
             200
         );
 
-        let api = Target::with_tls(self.cluster.api_addresses()[0], &self.anonymous, "http/1.1");
+        // The login above has the address of the attacker, as behind a proxy. With TLS it needs an
+        // address of its own, because a new connection does not replace recent handshakes from the
+        // same address.
+        let api = Target {
+            source: Ipv4Addr::new(127, 0, 0, 2),
+            ..Target::with_tls(self.cluster.api_addresses()[0], &self.anonymous, "http/1.1")
+        };
         let request = request_with_body("/api/v1/session", "", login.to_string().as_bytes());
         let status = self.runtime.block_on(async {
             let mut stream = api.connect().await.expect("the login was shut out");
@@ -531,13 +547,22 @@ fn http_input_withstands_hostile_clients() {
 }
 
 #[test]
-fn ingest_withstands_hostile_clients() {
+fn ingest_withstands_clients_without_a_certificate() {
+    let aggregator = Aggregator::start("outsider-ingest");
+    let address = aggregator.cluster.ingest_addresses()[0];
+
+    aggregator.attack(|victim| victim.withstand_grpc_outsider(address));
+}
+
+#[test]
+fn ingest_withstands_a_hostile_agent() {
     let aggregator = Aggregator::start("hostile-ingest");
     let intruder = client(&aggregator.pki, Role::Agent, "web-2");
     let target = Target::with_tls(aggregator.cluster.ingest_addresses()[0], &intruder, "h2");
 
-    aggregator
-        .attack(|victim| victim.withstand_grpc(&target, "/tiercel.v1.Ingest/Forward", 2 << 20));
+    aggregator.attack(|victim| {
+        victim.withstand_grpc_insider(&target, "/tiercel.v1.Ingest/Forward", 2 << 20)
+    });
 }
 
 #[test]
@@ -559,12 +584,21 @@ fn agents_that_share_a_certificate_keep_their_connections() {
 }
 
 #[test]
-fn raft_withstands_hostile_clients() {
+fn raft_withstands_clients_without_a_certificate() {
+    let aggregator = Aggregator::start("outsider-raft");
+    let address = aggregator.cluster.raft_addresses()[0];
+
+    aggregator.attack(|victim| victim.withstand_grpc_outsider(address));
+}
+
+#[test]
+fn raft_withstands_a_hostile_member() {
     let aggregator = Aggregator::start("hostile-raft");
     let intruder = client(&aggregator.pki, Role::Aggregator, "aggregator-9");
     let target = Target::with_tls(aggregator.cluster.raft_addresses()[0], &intruder, "h2");
 
-    aggregator.attack(|victim| victim.withstand_grpc(&target, "/tiercel.v1.Raft/Vote", 8 << 20));
+    aggregator
+        .attack(|victim| victim.withstand_grpc_insider(&target, "/tiercel.v1.Raft/Vote", 8 << 20));
 }
 
 fn server_tls_section(files: &TlsFiles) -> Value {
@@ -611,7 +645,7 @@ fn agent_withstands_hostile_clients() {
 
     // Attack the status server, the audit webhook and the gRPC output. `withstand_http` takes a
     // path to post to, the size of the request bodies in bytes, and a path to download.
-    // `withstand_grpc` takes a method and the size of its messages.
+    // `withstand_grpc_insider` takes a method and the size of its messages.
     victim.withstand_http(
         &Target::plain(agent.status()),
         "/healthz",
@@ -620,7 +654,8 @@ fn agent_withstands_hostile_clients() {
     );
     victim.withstand_http(&Target::plain(webhook), "/audit", 12 << 20, "/audit");
     let intruder = Target::with_tls(grpc, &client(&pki, Role::Client, "intruder"), "h2");
-    victim.withstand_grpc(&intruder, "/falco.outputs.service/sub", 4 << 10);
+    victim.withstand_grpc_outsider(grpc);
+    victim.withstand_grpc_insider(&intruder, "/falco.outputs.service/sub", 4 << 10);
 
     let metrics = agent.metrics().unwrap();
     assert!(metric_sum(&metrics, "tiercel_agent_connections_rejected_total") > 0);
