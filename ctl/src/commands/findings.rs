@@ -15,8 +15,8 @@ pub(crate) enum FindingsCommand {
     List(FindingsArguments),
     /// Acknowledge findings: no notifications until they have been inactive for the idle timeout.
     Acknowledge(AcknowledgeArguments),
-    /// Resolve findings. An attack is open again with its next alert; others are not notified until
-    /// they get more severe.
+    /// Resolve findings. A true positive reopens with its next alert; other findings trigger no
+    /// notifications until they become more severe.
     Resolve(ResolveArguments),
     /// Reopen acknowledged and resolved findings.
     Reopen(Selection),

@@ -30,10 +30,11 @@ pub(crate) enum IncidentsCommand {
     },
     /// Show an incident with its timeline.
     Show(Selection),
-    /// Acknowledge an incident: repetitions are not notified, and a new finding opens it again.
+    /// Acknowledge an incident: further alerts of its findings trigger no notifications, but a new
+    /// finding reopens it.
     Acknowledge(Decision),
-    /// Resolve an incident. An attack is open again with its next alert; anything else is not
-    /// notified any more.
+    /// Resolve an incident. A true positive reopens with its next alert; with another
+    /// classification, its findings trigger no more notifications.
     Resolve {
         #[command(flatten)]
         decision: Decision,
