@@ -1,5 +1,7 @@
 //! Runs seeds of `tiercel-loadtest chaos`. `make test` runs the first of these tests, and
 //! `make test-all` runs all. `make chaos` runs more seeds for a longer time.
+//!
+//! Consecutive seeds start with different faults, so that all tests together cover every fault.
 
 #![expect(
     clippy::unwrap_used,
@@ -7,14 +9,11 @@
     reason = "tests print their results and panic on errors"
 )]
 
+use std::ops::RangeInclusive;
 use std::process::Command;
 use std::time::Duration;
 
 use tiercel_tests::harness::{binary, run_bounded};
-
-/// Seeds per test. Consecutive seeds start with different faults, so that all tests together cover
-/// every fault.
-const SEEDS: u64 = 4;
 
 /// Seeds run in parallel: most of the time is spent waiting for elections and retries.
 const JOBS: u64 = 2;
@@ -26,12 +25,12 @@ const SECONDS: u64 = 3;
 const LIMIT: Duration = Duration::from_secs(280);
 
 #[track_caller]
-fn check(first: u64) {
+fn check(seeds: RangeInclusive<u64>) {
     let mut command = Command::new(binary("tiercel-loadtest").unwrap());
     command.arg("chaos");
     for (name, value) in [
-        ("--seed", first),
-        ("--seeds", SEEDS),
+        ("--seed", *seeds.start()),
+        ("--seeds", seeds.end() - seeds.start() + 1),
         ("--seconds", SECONDS),
         ("--jobs", JOBS),
     ] {
@@ -47,36 +46,41 @@ fn check(first: u64) {
 }
 
 #[test]
-fn nothing_is_lost_or_notified_twice_with_seeds_48_to_51() {
-    check(48);
+fn nothing_is_lost_or_notified_twice_with_seeds_48_to_49() {
+    check(48..=49);
+}
+
+#[test]
+fn nothing_is_lost_or_notified_twice_with_seeds_50_to_51() {
+    check(50..=51);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_52_to_55() {
-    check(52);
+    check(52..=55);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_56_to_59() {
-    check(56);
+    check(56..=59);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_60_to_63() {
-    check(60);
+    check(60..=63);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_64_to_67() {
-    check(64);
+    check(64..=67);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_68_to_71() {
-    check(68);
+    check(68..=71);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_72_to_75() {
-    check(72);
+    check(72..=75);
 }

@@ -465,7 +465,7 @@ fn client(pki: &Pki, role: Role, name: &str) -> ClientTls {
 /// Each `withstand` holds the connections of an attack open, and asserts that the server still
 /// answers and that its memory stays within a limit.
 #[test]
-fn api_withstands_hostile_clients() {
+fn api_withstands_hostile_clients_with_http2() {
     let aggregator = Aggregator::start("hostile-api");
     let address = aggregator.cluster.api_addresses()[0];
     let script = aggregator.script_path();
@@ -505,11 +505,18 @@ fn api_withstands_hostile_clients() {
 
         let connections = 120;
         victim.withstand("full header tables", http2.fill_header_tables(connections));
-
-        let http1 = Target::with_tls(address, &aggregator.anonymous, "http/1.1");
-        let body_bytes_max = 256 << 10;
-        victim.withstand_http(&http1, "/api/v1/session", body_bytes_max, &script);
     });
+}
+
+#[test]
+fn api_withstands_hostile_clients_with_http1() {
+    let aggregator = Aggregator::start("hostile-api-http1");
+    let address = aggregator.cluster.api_addresses()[0];
+    let target = Target::with_tls(address, &aggregator.anonymous, "http/1.1");
+    let script = aggregator.script_path();
+
+    aggregator
+        .attack(|victim| victim.withstand_http(&target, "/api/v1/session", 256 << 10, &script));
 }
 
 #[test]
