@@ -44,6 +44,10 @@ const MANY: usize = 2500;
 /// An attacker does not wait longer than this for a server that has stopped reading.
 const PATIENCE: Duration = Duration::from_secs(2);
 
+/// An honest client must be served within this time, by a debug build that shares the machine with
+/// other tests. It is shorter than the time limit for a body, which would end the attack.
+const SERVICE_LIMIT: Duration = Duration::from_secs(25);
+
 const PASSWORD: &str = "correct horse battery staple";
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -315,6 +319,12 @@ impl<'a> Victim<'a> {
     /// Runs the attacks that are possible with HTTP/1.1. The listener reads up to `body_bytes` at
     /// `post_path`, and has its largest response at `get_path`.
     fn withstand_http(&self, target: &Target, post_path: &str, body_bytes: usize, get_path: &str) {
+        self.withstand_slow_requests(target, post_path, body_bytes);
+        self.withstand_amplification(target, post_path, get_path);
+    }
+
+    /// Runs the attacks with requests that never become complete.
+    fn withstand_slow_requests(&self, target: &Target, post_path: &str, body_bytes: usize) {
         self.withstand("silent connections", target.send_on(MANY, b""));
 
         // These sizes are just below the limits of the listeners.
@@ -331,7 +341,10 @@ impl<'a> Victim<'a> {
             let name = format!("slow bodies of {} KiB", bytes >> 10);
             self.withstand(&name, target.send_on(connections, &request));
         }
+    }
 
+    /// Runs the attacks with small requests, for which the server needs much more than their size.
+    fn withstand_amplification(&self, target: &Target, post_path: &str, get_path: &str) {
         let request = compressed_request(post_path, &" ".repeat(16 << 20));
         self.withstand("compressed bodies", target.send_on(32, &request));
 
@@ -409,21 +422,41 @@ impl Aggregator {
 
     /// Runs attacks, and checks that they were counted.
     fn attack(&self, attacks: impl FnOnce(&Victim<'_>)) {
-        let check_service = || self.check_service();
-        let pid = self.cluster.node(0).daemon().pid();
-        attacks(&Victim::new(pid, &self.runtime, &check_service));
+        self.attack_without_rejections(attacks);
 
         let metrics = self.cluster.metrics(0).unwrap();
         assert!(metric_sum(&metrics, "tiercel_aggregator_connections_rejected_total") > 0);
     }
 
+    /// Runs attacks that may stay below the limits of the listener.
+    fn attack_without_rejections(&self, attacks: impl FnOnce(&Victim<'_>)) {
+        let check_service = || self.check_service();
+        let pid = self.cluster.node(0).daemon().pid();
+        attacks(&Victim::new(pid, &self.runtime, &check_service));
+    }
+
+    /// Posts a document as an honest client, and checks that it is accepted.
+    fn check_post(&self, target: &Target, path: &str, document: &Value) {
+        let request = request_with_body(path, "", document.to_string().as_bytes());
+        let exchange = async {
+            let mut stream = target.connect().await.expect("the client was shut out");
+            stream.write_all(&request).await.unwrap();
+            let mut status = [0; 12];
+            stream.read_exact(&mut status).await.unwrap();
+            status
+        };
+
+        let status = self
+            .runtime
+            .block_on(async { timeout(SERVICE_LIMIT, exchange).await });
+        let status = status.expect("the client was not served in time");
+        assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
+    }
+
     /// Logs in on both listeners of the API, and sends an alert as an agent and as Falco.
     fn check_service(&self) {
         let login = json!({"name": "admin", "password": PASSWORD});
-        assert_eq!(
-            post(self.api_http, "/api/v1/session", &login).unwrap().0,
-            200
-        );
+        self.check_post(&Target::plain(self.api_http), "/api/v1/session", &login);
 
         // The login above has the address of the attacker, as behind a proxy. With TLS it needs an
         // address of its own, because a new connection does not replace recent handshakes from the
@@ -432,21 +465,14 @@ impl Aggregator {
             source: Ipv4Addr::new(127, 0, 0, 2),
             ..Target::with_tls(self.cluster.api_addresses()[0], &self.anonymous, "http/1.1")
         };
-        let request = request_with_body("/api/v1/session", "", login.to_string().as_bytes());
-        let status = self.runtime.block_on(async {
-            let mut stream = api.connect().await.expect("the login was shut out");
-            stream.write_all(&request).await.unwrap();
-            let mut status = [0; 12];
-            stream.read_exact(&mut status).await.unwrap();
-            status
-        });
-        assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
+        self.check_post(&api, "/api/v1/session", &login);
 
         let sending = send_alert(&self.agent, self.cluster.ingest_addresses()[0]);
         self.runtime.block_on(sending).unwrap();
 
         let alert = json!({"rule": "Test", "priority": "Warning", "output": "test"});
-        assert_eq!(self.cluster.post_alert(0, &alert).unwrap(), 200);
+        let input = Target::plain(self.cluster.http_input_addresses()[0]);
+        self.check_post(&input, "/", &alert);
     }
 
     /// Returns the path of the script of the web UI, which is the largest response without a login.
@@ -530,12 +556,20 @@ fn api_for_proxies_withstands_hostile_clients() {
 }
 
 #[test]
-fn http_input_withstands_hostile_clients() {
+fn http_input_withstands_slow_requests() {
+    let aggregator = Aggregator::start("slow-input");
+    let target = Target::plain(aggregator.cluster.http_input_addresses()[0]);
+
+    aggregator.attack(|victim| victim.withstand_slow_requests(&target, "/", 8 << 20));
+}
+
+#[test]
+fn http_input_withstands_amplification() {
     let aggregator = Aggregator::start("hostile-input");
     let target = Target::plain(aggregator.cluster.http_input_addresses()[0]);
 
-    aggregator.attack(|victim| {
-        victim.withstand_http(&target, "/", 8 << 20, "/metrics");
+    aggregator.attack_without_rejections(|victim| {
+        victim.withstand_amplification(&target, "/", "/metrics");
 
         // As parsed JSON, each of these small objects would take more than 400 bytes.
         let objects = vec![r#"{"a":1}"#; 400_000].join(",");
