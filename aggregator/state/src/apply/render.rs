@@ -25,6 +25,7 @@ impl State {
             .map_or_else(|| "-".to_owned(), |id| id.to_string());
         writeln!(text, "cluster {cluster} at {}", self.now)?;
         self.write_producers(text)?;
+
         for (Fingerprint(fingerprint), window) in self.findings.iter() {
             let duplicates = window.duplicates;
             let ends_at = window.ends_at;
@@ -43,6 +44,7 @@ impl State {
                 summary.alerts, open_summary.ends_at
             )?;
         }
+
         for silence in self.silences() {
             let id = silence.id;
             let state = silence.state(self.now).name();
@@ -56,6 +58,7 @@ impl State {
             )?;
         }
         self.write_decisions(text)?;
+
         for (name, user) in self.users() {
             let login = user.login.name();
             let sessions = user.sessions_len(self.now);
@@ -65,6 +68,7 @@ impl State {
                 "user {name} {user}, login {login}, {sessions} sessions, {tokens} tokens"
             )?;
         }
+
         for (name, agent) in self.agents.iter() {
             let state = agent.state.name();
             let last_heartbeat_at = agent.last_heartbeat_at;
@@ -75,6 +79,7 @@ impl State {
                 "agent {name} {state}, last heartbeat at {last_heartbeat_at}{notified}, version {version}"
             )?;
         }
+
         for (name, archive) in self.archives.iter() {
             let number = archive.cursor.number;
             let archived = archive.archived;
@@ -85,6 +90,7 @@ impl State {
                 "archive {name} at {number}: {archived} archived, {rejected} rejected, {missed} missed"
             )?;
         }
+
         for rollout in self.rule_bundles.iter() {
             writeln!(
                 text,
@@ -95,6 +101,7 @@ impl State {
         for (agent, report) in self.rule_bundles.reports(&self.agents) {
             writeln!(text, "agent {agent} {report:?}")?;
         }
+
         for version in self.config.iter() {
             writeln!(
                 text,
@@ -102,6 +109,7 @@ impl State {
                 version.number, version.digest, version.author
             )?;
         }
+
         for (receiver, reference, Fingerprint(fingerprint)) in self.sent_messages.iter() {
             writeln!(
                 text,
@@ -126,6 +134,7 @@ impl State {
                 last_error.at, last_error.error
             )?;
         }
+
         self.write_counters(text)
     }
 
