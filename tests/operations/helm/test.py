@@ -4,6 +4,7 @@ Usage: test.py TIERCELCTL install|reuse-values
 """
 
 import base64
+import functools
 import json
 import shutil
 import subprocess
@@ -22,7 +23,19 @@ OLD_VERSIONS = ["1.28", "1.29"]
 APIS = ["monitoring.coreos.com/v1", "gateway.networking.k8s.io/v1", "security.openshift.io/v1"]
 OF_CLUSTER = ["ClusterRole", "ClusterRoleBinding", "PriorityClass", "SecurityContextConstraints"]
 
-schemas = {name: yaml.safe_load((root / f"deploy/config/{name}.schema.json").read_text()) for name in ["agent", "aggregator"]}
+# The library would parse all definitions of Kubernetes again for each manifest.
+kubernetes_validate.utils.schema_contents = functools.cache(kubernetes_validate.utils.schema_contents)
+
+
+def validator_of(program):
+    """Returns a validator for the configuration of a program."""
+    schema = json.loads((root / f"deploy/config/{program}.schema.json").read_text())
+    validator = jsonschema.validators.validator_for(schema)
+    validator.check_schema(schema)
+    return validator(schema)
+
+
+validators = {program: validator_of(program) for program in ["agent", "aggregator"]}
 checked = set()
 failures = []
 
@@ -40,8 +53,8 @@ def validate(name, values, versions, *arguments, chart=CHART):
         try:
             if key == "error":
                 failures.append(f"{name}: {document}")
-            elif key in schemas:
-                jsonschema.validate(document, schemas[key])
+            elif key in validators:
+                validators[key].validate(document)
             elif document["metadata"].get("namespace") != (None if document["kind"] in OF_CLUSTER else "falco"):
                 failures.append(f"{name}: {key} has the wrong namespace")
             elif document["apiVersion"] not in APIS:
