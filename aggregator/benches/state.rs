@@ -48,6 +48,9 @@ const POLICY: Policy = Policy {
 /// Fills a state with findings, and prints its memory and the costs of each step of a snapshot.
 fn main() {
     let mut state = State::default();
+
+    // `admit` applies a number of alerts, each of which creates a finding, and returns the
+    // microseconds per alert. `alerts` counts the alerts of all calls.
     let mut alerts = 0;
     let resident_before = resident_bytes();
     let micros_per_alert = admit(&mut state, &mut alerts, FINDINGS);

@@ -62,14 +62,14 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
     let temporary = tempfile::tempdir().context("failed to create a temporary directory")?;
     let directory = temporary.path();
 
-    // The Secret of the CA.
-    let (ca, is_new) = read_ca(
+    // The Secret of the CA. `read_ca` creates a CA if there is no Secret yet.
+    let (ca, must_write) = read_ca(
         arguments,
         secrets.read(&format!("{name}-ca")).await?,
         &directory.join("ca"),
         now,
     )?;
-    if is_new {
+    if must_write {
         let files = ca.save(&directory.join("new"))?;
         let data = [("tls.crt", &files.certificate), ("tls.key", &files.key)];
         secrets
@@ -77,7 +77,7 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
             .await?;
     }
 
-    // The Secret of the aggregators.
+    // The Secret of the aggregators. `renew` returns it unchanged if nothing is due.
     let stored = secrets
         .read(&format!("{name}-aggregator"))
         .await?
@@ -145,6 +145,8 @@ fn renew(
 }
 
 /// Returns why the certificates in the Secret of the aggregators must be replaced, if they must.
+/// `data` has the files of the Secret by name. `directory` is for temporary copies, because
+/// `inspect` reads only files.
 fn reason_to_renew(
     data: &Data,
     ca: &Ca,
@@ -333,11 +335,15 @@ mod tests {
                 dns_names,
             }
         };
+
+        // The settings of an installation: its number of aggregators and their additional DNS
+        // names.
         let three = arguments(3, &["tiercel"]);
         let five = arguments(5, &[]);
         let with_new_name = arguments(3, &["ui.example.org"]);
 
-        // A new installation gets a CA and the certificates for three aggregators.
+        // A new installation gets a CA and the certificates for three aggregators. `data` has the
+        // files of their Secret by name.
         let (ca, is_new) = read_ca(&three, None, directory.path(), now).unwrap();
         assert!(is_new);
         let data = renew(Data::new(), &ca, &three, directory.path(), now).unwrap();

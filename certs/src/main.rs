@@ -154,6 +154,7 @@ fn main() -> ExitCode {
     }
 }
 
+/// Runs one subcommand of `tiercel-certs`.
 fn run(command: Command) -> anyhow::Result<ExitCode> {
     let now = SystemTime::now();
     match command {
@@ -165,6 +166,9 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             days,
         } => {
             let validity = Validity::days(now, days);
+
+            // With `--ca-cert` and `--ca-key`, an existing CA is taken over instead of a new one
+            // being created.
             let existing = ca_cert
                 .zip(ca_key)
                 .map(|(certificate, key)| KeyPairFiles { certificate, key });

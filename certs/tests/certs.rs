@@ -88,6 +88,8 @@ fn keys_are_readable_by_owner_only() {
     }
 }
 
+/// `with_ca` returns a temporary directory with a CA in `pki`. `check` runs `tiercel-certs` there,
+/// and expects an exit code and a part of the output.
 #[test]
 fn files_are_never_overwritten() {
     let dir = with_ca();
@@ -125,6 +127,8 @@ fn files_are_never_overwritten() {
     assert!(!dir.path().join("pki/client-ops.pem").exists());
 }
 
+/// `with_ca` returns a temporary directory with a CA in `pki`. `check` runs `tiercel-certs` there,
+/// and expects an exit code and a part of the output. The CA has the trust domain example.org.
 #[test]
 fn client_role_is_part_of_the_identity() {
     let dir = with_ca();
@@ -208,6 +212,8 @@ fn inspect_fails_when_a_certificate_has_expired() {
     );
 }
 
+/// `with_ca` returns a temporary directory with a CA in `pki`. `check` runs `tiercel-certs` there,
+/// and expects an exit code and a part of the output.
 #[test]
 fn inspect_warns_30_days_before_expiration() {
     let dir = with_ca();
@@ -225,6 +231,8 @@ fn inspect_warns_30_days_before_expiration() {
         SUCCESS,
         "(29 days left, WARNING: renew soon)",
     );
+
+    // With 31 days left, there is no warning before the closing parenthesis.
     check(
         dir.path(),
         "issue agent later --dir pki --days 32",
@@ -250,6 +258,8 @@ fn days_left_are_negative_after_expiration() {
     assert!(inspection.is_expired(inspection.not_after + second));
 }
 
+/// `with_ca` returns a temporary directory with a CA in `pki`. `check` runs `tiercel-certs` there,
+/// and expects an exit code and a part of the output.
 #[test]
 fn renewal_keeps_identity_and_names_and_replaces_the_key() {
     let dir = with_ca();
@@ -275,7 +285,9 @@ fn renewal_keeps_identity_and_names_and_replaces_the_key() {
         (new.identity, new.dns_names, new.addresses),
         (old.identity, old.dns_names, old.addresses)
     );
-    // The old certificate was for 5 days, and the new one has the default of a year.
+
+    // The old certificate was for 5 days, and the new one has the default of a year. The new key is
+    // readable only by its owner.
     assert!(new.not_after > old.not_after + Duration::from_secs(300 * 86_400));
     assert_ne!(fs::read(&files.key).unwrap(), old_key);
     assert_eq!(
@@ -284,6 +296,9 @@ fn renewal_keeps_identity_and_names_and_replaces_the_key() {
     );
 }
 
+/// Each command has one mistake, which its error must name. `with_ca` returns a temporary directory
+/// with a CA in `pki`. `check` runs `tiercel-certs` there, and expects an exit code and a part of
+/// the output.
 #[test]
 fn errors_name_the_cause() {
     let dir = with_ca();
@@ -329,12 +344,15 @@ fn errors_name_the_cause() {
         USAGE_ERROR,
         "0 is not in 1..=36500",
     );
+
+    // The failed `init` commands have left nothing behind.
     assert!(!dir.path().join("other").exists());
 }
 
 /// Each case has a script that creates a CA with `openssl`, further options of `init`, and the
 /// reason why `init` must replace the CA's certificate. An empty reason means that the certificate
-/// is kept.
+/// is kept. Only the last CA is usable as it is: it has X.509 version 3, may sign certificates, and
+/// names a trust domain in a `spiffe://` URI.
 #[test]
 fn existing_ca_is_taken_over() {
     let replacement_notice = "is a new certificate for the same name and key as ca.crt: ";
@@ -370,6 +388,7 @@ fn existing_ca_is_taken_over() {
             String::from_utf8(output.stdout).unwrap()
         };
 
+        // Create the CA, take it over, and check that a replacement is reported with its reason.
         shell(script);
         let output = run(dir.path(), &format!("init --dir pki --ca-cert ca.crt --ca-key ca.key {options}"));
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -393,6 +412,8 @@ fn existing_ca_is_taken_over() {
     }
 }
 
+/// A renewal replaces both the certificate and its key, or neither. `check` runs `tiercel-certs` in
+/// a directory, and expects an exit code and a part of the output.
 #[test]
 fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
     let dir = TempDir::new().unwrap();
@@ -414,8 +435,8 @@ fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
     }
     fs::set_permissions(&key, fs::Permissions::from_mode(0o640)).unwrap();
 
-    // With each form of the path, both files are replaced, only one certificate is left, and the
-    // key keeps its mode.
+    // With each form of the path, both files are replaced and the key keeps its mode. The
+    // certificate file has two certificates during the renewal, but only one afterwards.
     for path in [
         "aggregator-one.pem",
         "links/../aggregator-one.pem",

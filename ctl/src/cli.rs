@@ -103,6 +103,8 @@ enum Command {
 }
 
 impl Cli {
+    /// Runs the subcommand. Those that get `connection` instead of a client create the client
+    /// themselves, because some of their commands need no server.
     pub(crate) async fn run(&self) -> anyhow::Result<()> {
         let connection = &self.connection;
         let client = || Client::new(connection);

@@ -36,14 +36,16 @@ fn main() {
         "{:<10} {:>9} {:>10} {:>10} {:>12} {:>14} {:>7}",
         "rules", "load ms", "events", "ns/event", "events/s", "allocs/event", "alerts"
     );
-    // `cargo bench` adds `--bench`.
+
+    // Flags are skipped, because `cargo bench` adds `--bench` to the arguments.
     let wanted = std::env::args()
         .skip(1)
         .find(|argument| !argument.starts_with('-'));
     let sets = rule_sets()
         .into_iter()
-        .filter(|(what, _)| wanted.as_ref().is_none_or(|wanted| what == wanted));
-    for (what, files) in sets {
+        .filter(|(name, _)| wanted.as_ref().is_none_or(|wanted| name == wanted));
+
+    for (name, files) in sets {
         let started = Instant::now();
         let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
         assert!(report.is_ok(), "{report}");
@@ -59,7 +61,7 @@ fn main() {
             let rate = 1e9 / ns;
             println!(
                 "{:<10} {load:>9} {stream:>10} {ns:>10.1} {rate:>12.0} {allocations:>14.3} {alerts:>7}",
-                format!("{what} {enabled}")
+                format!("{name} {enabled}")
             );
         }
     }

@@ -350,7 +350,10 @@ mod tests {
     #[test]
     fn formats_are_rendered_as_in_falco() {
         // Each case is a format, its text for a process named `init`, and the keys of its output
-        // fields. A number after `%` is a width, and the width 0 has no effect.
+        // fields. A number after `%` is a width, and the width 0 has no effect. The thread has the
+        // ID 1, and the event has the path `/test/dir` as its parameter 1. The ancestor 0 is the
+        // process itself. The name of a field ends where no longer name exists, so text can follow
+        // it directly.
         check("start %proc.name end", "start init end", &["proc.name"]);
         check("start %2proc.name end", "start in end", &["proc.name"]);
         check(
@@ -414,6 +417,8 @@ mod tests {
                 "evt.arg.path",
             ],
         );
+
+        // The process has no ancestors. A list is printed in parentheses.
         check("*%proc.aname", "<NA>", &["proc.aname"]);
         check("%fd.types", "(file,ipv4)", &["fd.types"]);
     }

@@ -95,7 +95,8 @@ fn section<'a>(elf: &'a [u8], name: &str) -> &'a [u8] {
         .unwrap_or_else(|| panic!("the object has no section {name}"))
 }
 
-/// Returns all structures of BTF by name.
+/// Returns all named structures in BTF, the type information of a BPF object, each with its size
+/// and the byte offsets of its members. Names are stored as offsets into a table of strings.
 fn structures(btf: &[u8]) -> BTreeMap<String, Structure> {
     // The header has its own length at byte 4, the offset and the length of the types at 8 and 12,
     // and the offset of the strings at 16.

@@ -177,7 +177,8 @@ fn variants(scratch: &Scratch) -> anyhow::Result<Vec<Variant>> {
 }
 
 impl Bench {
-    /// Runs the loads without an agent, and then all measurements with one.
+    /// Runs the loads without an agent ("bare"), and then all measurements with one. Returns the
+    /// rows of the result, each with a name and a value.
     fn measure(&self, variant: &Variant, directory: &Path) -> anyhow::Result<Round> {
         let bare_times_ns = self
             .loads
@@ -195,8 +196,9 @@ impl Bench {
         let pid = agent.daemon().pid();
         let idle_mib = resident_mib(pid)?;
 
-        // Each load adds three rows. In a row's name, the text before a tab only makes the name
-        // unique, and is not printed.
+        // Each load adds three rows: its slowdown by the agent, its bare CPU time per operation,
+        // and the agent's own CPU time. `fastest_ns` runs the load `RUNS` times. In a row's name,
+        // the text before a tab only makes the name unique, and is not printed.
         let mut round = Round::new();
         for (load, bare_ns) in self.loads.iter().zip(bare_times_ns) {
             let before = processor_ns(pid)?;
@@ -314,6 +316,8 @@ impl Bench {
             let mut program = self.start(&marker)?;
             let deadline = Instant::now() + LOOP_LIMIT;
             let mut line = String::new();
+
+            // Poll the file until the agent has written a whole line.
             while alerts.read_line(&mut line)? == 0 || !line.ends_with('\n') {
                 anyhow::ensure!(Instant::now() < deadline, "the alert is missing");
                 sleep(Duration::from_micros(20));
@@ -393,7 +397,8 @@ fn attach_empty_program() -> anyhow::Result<OwnedFd> {
     let type_and_instruction_count = TYPE_RAW_TRACEPOINT | 2 << 32;
     let name = u64::from_le_bytes(*b"empty\0\0\0");
 
-    // The array is a `bpf_attr` as 64-bit words. The zeros are unused fields.
+    // Each array is a `bpf_attr` as 64-bit words. The first has the type and the number of
+    // instructions in one word, and then the code, the license, unused fields and the name.
     let program = bpf(
         PROG_LOAD,
         &[

@@ -99,7 +99,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints the tables of the benchmark. With the argument `additions`, only the first is printed.
+/// Prints the tables of the benchmark. With the argument `additions`, only the first is printed:
+/// the cost of adding correlations and Sigma rules.
 fn run() -> anyhow::Result<()> {
     let folder = tempfile::tempdir().context("failed to make a directory")?;
     let recording = find_recording(folder.path())?;
@@ -196,7 +197,8 @@ fn prepare(files: &[RuleFile]) -> anyhow::Result<Rules> {
     })
 }
 
-/// Evaluates the events whose kind the rules need, as the agent does.
+/// Evaluates the events whose kind the rules need, as the agent does, and prints one row of the
+/// table. `enabled` is the number of enabled rules.
 fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
     let kinds = set.required_kinds();
     let filters = set.value_filters();
@@ -207,7 +209,8 @@ fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
     let mut filtered = 0_u64;
     let mut fired = 0_usize;
 
-    // The first pass counts, and collects the events that cause no alert.
+    // The first pass counts the alerts, and the events that the kernel filters would exclude. It
+    // collects the events that cause no alert in `quiet`.
     for event in events.iter().filter(|event| kinds.contains(event.kind)) {
         evaluated += 1;
         filtered += u64::from(!filters.passes(event));
@@ -314,6 +317,7 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
             ));
         }
 
+        // `rounds[round][row]` has the cost of both stages, and the number of events.
         let round = |_| {
             rows.iter()
                 .map(|(_, rules)| replay_stages(recording, &rules.set))
@@ -374,7 +378,8 @@ fn replay_stages(recording: &Path, set: &RuleSet) -> anyhow::Result<([Spent; 2],
     Ok(([decode, detect], detector.counters().received as f64))
 }
 
-/// Measures decoding and detection separately.
+/// Measures decoding and detection separately, and prints a row for each from its fastest round:
+/// events per second, nanoseconds per event, and allocations per event.
 fn stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
     let rounds = (0..ROUNDS)
         .map(|_| replay_stages(recording, set))

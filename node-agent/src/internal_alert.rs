@@ -11,7 +11,8 @@ use tiercel_detection::OutputContext;
 #[rtype(result = "()")]
 pub struct InternalAlert(pub Box<Alert>);
 
-/// Returns an alert with the source `internal`. The fields are sorted by name.
+/// Returns an alert with the source `internal`. The fields are sorted by name. Its text is
+/// `TIME: PRIORITY MESSAGE (NAME=VALUE ...)`.
 pub fn alert(
     context: &OutputContext,
     rule: &str,

@@ -64,6 +64,8 @@ fn replay_tcap(
     } = Input::recording(path)?;
     let mut detector = Detector::new(enricher, rules, context);
 
+    // `read` fills the batch, and returns whether more events follow. With several threads,
+    // `read_ahead` calls it while the previous batch is evaluated.
     let read = |batch: &mut Vec<_>| {
         batch.clear();
         Ok(source.next_batch(batch)?.progress != Progress::Finished)

@@ -115,6 +115,8 @@ fn weigh_observed() -> usize {
         Box::new(HostRecording::default()),
         Options::default(),
     );
+
+    // The allocator of this test counts the bytes in use in `BYTES`.
     let before = BYTES.load(Ordering::Relaxed);
 
     // PID 1 is the parent. The numbers of the system calls are `clone`, `execve` and `openat`.
@@ -178,7 +180,8 @@ fn weigh_scanned() -> usize {
         }
     };
 
-    // The PIDs start at 2, because the snapshot adds PID 1.
+    // The allocator of this test counts the bytes in use in `BYTES`. The PIDs start at 2, because
+    // the snapshot adds PID 1.
     let before = BYTES.load(Ordering::Relaxed);
     let snapshot = snapshot((2..PROCESSES + 2).map(scanned).collect());
     let enricher = Enricher::new(

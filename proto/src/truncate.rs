@@ -247,7 +247,9 @@ mod tests {
     #[test]
     fn alert_of_any_size_fits() {
         // `check` truncates an alert, and asserts that it fits into 256 KiB. The second argument is
-        // the expected list of the parts that the alert names as truncated.
+        // the expected list of the parts that the alert names as truncated. `alert()` is a small
+        // alert, `with` adds a field to it, and `text` returns a value of this many bytes. Its
+        // characters have two bytes each, so a careless cut would split one.
         let text = |bytes: usize| FieldValue::Text("é".repeat(bytes / 2).into());
 
         // Alerts below the limit are not truncated.
@@ -293,7 +295,8 @@ mod tests {
             "(output_fields)",
         );
 
-        // Processes are truncated too, but are not listed as truncated.
+        // Processes are truncated too, but are not listed as truncated, and neither is the field
+        // `a`.
         let long = || "é".repeat(9_000);
         let process = v1::Process {
             exe_path: long(),

@@ -41,13 +41,14 @@ impl<'a> AlertView<'a> {
         let mut fields = Vec::with_capacity(32);
         let mut tags = Vec::new();
 
-        // The tags are those of the message `Alert` in the `.proto` file. `visit` passes the value
-        // of an integer in `number`, and any other value in `bytes`.
-        visit(bytes, |tag, number, bytes| {
-            match tag {
-                1 => time = number,
+        // `visit` calls the closure for each protobuf field, with the number that the field has in
+        // the message `Alert` of the `.proto` file. It passes the value of an integer in `integer`,
+        // and any other value in `bytes`.
+        visit(bytes, |field_number, integer, bytes| {
+            match field_number {
+                1 => time = integer,
                 2 => rule = text(bytes)?,
-                3 => priority = number,
+                3 => priority = integer,
                 4 => source = text(bytes)?,
                 5 => hostname = text(bytes)?,
                 6 => output = text(bytes)?,
@@ -106,7 +107,8 @@ pub fn visit_processes(bytes: &[u8], mut each: impl FnMut([u64; 2])) {
 
 /// Reads name and value of an encoded [`v1::Field`].
 fn field(bytes: &[u8]) -> Option<(&str, ValueView<'_>)> {
-    // The name has the protobuf tag 1, and the value the tag 2. A missing part stays empty.
+    // `visit` calls the closure with the protobuf tag and the bytes of each part of a message. The
+    // name has the tag 1, and the value the tag 2. A missing part stays empty.
     let mut parts = [&bytes[..0]; 2];
     visit(bytes, |tag, _, bytes| {
         if let Some(part) = parts.get_mut(tag as usize - 1) {

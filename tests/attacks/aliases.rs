@@ -53,8 +53,10 @@ fn reads_through_other_paths_are_reported() {
         );
     };
 
-    // Each step is a shell script. The steps in `ALIASES` read a sensitive file by another path and
-    // must be reported; the steps in `HARMLESS` only look similar and must not.
+    // Each step is a name and a shell script. The steps in `ALIASES` read a sensitive file by
+    // another path, such as a link, and must be reported; the steps in `HARMLESS` only look similar
+    // and must not. `PRELUDE` defines shell functions for the steps. `HANDLE_RULE` adds
+    // `open_by_handle_at`, which Falco's rule does not cover.
     let rule_matching = "first";
     let test = AttackTest::start("aliases", official, HANDLE_RULE, rule_matching).unwrap();
     let alerts = test

@@ -120,7 +120,8 @@ fn process_names_fit_into_15_bytes() {
         }
     }
 
-    // An item may be the name of another list, which can be longer.
+    // Names of nested lists are skipped, because they may be longer. The minimum of 500 names only
+    // proves that the regular expressions still match the files.
     let trimmed = names.iter().map(|name| {
         name.trim_matches(|letter: char| letter.is_whitespace() || "'\"".contains(letter))
     });

@@ -151,6 +151,8 @@ impl Setup {
     }
 }
 
+/// `Setup` runs an agent whose only rule never matches, so all alerts come from self-protection.
+/// `wait_for_alert` takes a rule and a part of the output, and `$AGENT` is the PID of the agent.
 #[test]
 fn accesses_to_the_agent_are_reported() {
     let Some(mut setup) = Setup::new("accesses_to_the_agent_are_reported") else {
@@ -162,7 +164,8 @@ fn accesses_to_the_agent_are_reported() {
     println!("{report}");
     assert_eq!(report.missed(), [""; 0]);
 
-    // The agent also reports that the attacks have made it drop events.
+    // Some attacks try to hide in a flood of accesses. The agent also reports that these floods
+    // have made it drop events.
     setup.wait_for_alert(
         "Tiercel internal: self-protection overloaded",
         "events were dropped",
@@ -203,7 +206,9 @@ fn benign_accesses_trigger_no_alert() {
     };
 
     // These accesses are harmless: reads of `/proc`, signals that do not stop the agent, and system
-    // calls that do not aim at the agent: Python calls `bpf`, and reads its own memory.
+    // calls that do not aim at the agent: Python calls `bpf`, and reads its own memory. `$AGENT` in
+    // the shell and `agent` in Python are the PID of the agent. In Python, `call` makes a system
+    // call, and `words()` is 128 zero bytes.
     setup.shell("ps -ef > /dev/null; cat /proc/$AGENT/status /proc/$AGENT/environ /proc/$AGENT/maps > /dev/null");
     setup.shell(
         "ls -l /proc/$AGENT/fd /proc/$AGENT/task > /dev/null; kill -0 $AGENT; kill -HUP $AGENT; kill -USR1 $AGENT",
@@ -275,6 +280,8 @@ fn rules_and_self_protection_share_one_sys_exit_program() {
     }
 }
 
+/// The agent watches its rule file, its configuration and its spool. It must report each change
+/// with the program that made it, and must ignore other files such as `unrelated`.
 #[test]
 fn changes_to_files_of_the_agent_are_reported() {
     let Some(setup) = Setup::new("changes_to_files_of_the_agent_are_reported") else {
@@ -344,7 +351,8 @@ fn sigkill_is_reported_after_restart() {
         return;
     };
 
-    // The next run reports the monitoring gap, with the shell that sent the signal.
+    // `$AGENT` is the PID of the agent. A killed agent cannot report anything, so its next run
+    // reports the monitoring gap, with the shell that sent the signal.
     setup.shell("kill -KILL $AGENT");
     wait_for("the agent to exit", ALERT_LIMIT, || {
         (!setup.agent.is_running()).then_some(())
@@ -410,7 +418,8 @@ fn agent_works_with_reduced_privileges() {
         return;
     };
 
-    // In every thread, the permitted, effective and bounding sets have only the kept capabilities.
+    // The agent starts as root, and then drops all capabilities but those in the mask `KEPT`. In
+    // every thread, all three sets (permitted, effective and bounding) must equal that mask.
     let threads = capabilities(setup.pid());
     assert!(
         threads.len() > 3 && threads.iter().all(|sets| *sets == [KEPT; 3]),
@@ -428,11 +437,12 @@ fn agent_works_with_reduced_privileges() {
                 .contains("agent_seccomp_active 1")
     );
 
-    // These rules need the io_uring hooks, which are attached with reduced privileges.
+    // The rule `READ_HOSTS` reports opens of `/etc/hosts`. It needs the io_uring hooks, which the
+    // agent must attach with its reduced privileges; `change_rules` waits for that.
     let need_syscalls = true;
     setup.change_rules(READ_HOSTS, need_syscalls);
 
-    // The agent can still describe a process of another user.
+    // The agent can still describe a process of another user: 65534 is `nobody`.
     setup.shell("cd /tmp; setpriv --reuid 65534 --clear-groups cat /etc/hosts > /dev/null");
     let alert = setup.wait_for_alert("Read hosts", "read");
     let fields = &alert["output_fields"];
@@ -443,6 +453,8 @@ fn agent_works_with_reduced_privileges() {
     );
 }
 
+/// The agent passes alerts to a program of the operator. That program must not be restricted by the
+/// privileges that the agent has dropped.
 #[test]
 fn output_program_has_the_initial_privileges() {
     let directory = tempfile::tempdir().unwrap();
@@ -461,7 +473,7 @@ fn output_program_has_the_initial_privileges() {
         return;
     };
 
-    // The agent itself has dropped its privileges.
+    // The agent itself has dropped its privileges: each thread has only the capabilities `KEPT`.
     assert!(
         capabilities(setup.pid())
             .iter()
@@ -538,6 +550,9 @@ const DENIED: &[(&str, &str, &str)] = &[
     ),
 ];
 
+/// With `self_protection.enforce`, the kernel denies attacks on the agent. `setup.python` runs a
+/// Python program in which `agent` is the PID of the agent, asserts that it succeeds, and returns
+/// the program's PID. `setup.shell` asserts that a shell command succeeds.
 #[test]
 fn enforcement_denies_accesses_except_by_the_parent() {
     let test = "enforcement_denies_accesses_except_by_the_parent";
@@ -579,7 +594,8 @@ fn enforcement_denies_accesses_except_by_the_parent() {
         setup.scratch.join("rule.yaml").display()
     ));
 
-    // Each attack fails, and an alert says that the kernel has denied it.
+    // Each row of `DENIED` has an attack in Python, and the rule and text of its alert. The attack
+    // must return -1 or raise `PermissionError`, and the alert must say that the kernel denied it.
     for (access, rule, text) in DENIED {
         let attacker = setup.python(&format!(
             "{enter}\ntry: assert {access} == -1\nexcept PermissionError: pass"

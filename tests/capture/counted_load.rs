@@ -53,6 +53,9 @@ fn every_call_is_received_or_counted_as_dropped() {
         return skip(NAME, &why);
     }
     let scratch = Scratch::new("counted").unwrap();
+
+    // The scope is what the agent monitors. It must be a cgroup with only the loads in it; the
+    // fallback, the process tree of this test, would add events.
     let scope = Scope::create("counted").unwrap();
     if matches!(scope, Scope::ProcessTree) {
         return skip(
@@ -60,6 +63,8 @@ fn every_call_is_received_or_counted_as_dropped() {
             "cannot create cgroups (version 2), and this process must not be counted",
         );
     }
+
+    // `COUNTED_RULE` never matches, but makes the agent capture the system calls of the loads.
     let mut rules = vec![scratch.write("00-counted.yaml", COUNTED_RULE).unwrap()];
     rules.extend(official_rules().unwrap_or_default());
     println!("{} rule files", rules.len());
@@ -96,7 +101,7 @@ fn loads(scratch: &Scratch) -> [Load; 3] {
             rare: 1,
             bulk: opens,
         },
-        // Fork, exec and exit.
+        // Each round has three events: fork, exec and exit.
         Load {
             name: "execs",
             count: execs,
@@ -104,7 +109,8 @@ fn loads(scratch: &Scratch) -> [Load; 3] {
             rare: 3 * execs + 1,
             bulk: 0,
         },
-        // socket, connect and accept4 per connection; socket, bind and listen once.
+        // Each connection has three events: socket, connect and accept4. The other four are the
+        // listener's socket, bind and listen, and the exit.
         Load {
             name: "connections",
             count: connections,

@@ -64,6 +64,9 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
         webhook: receiver.url(),
         rate_per_minute: 60,
     };
+
+    // The body of each notification is only the advice of its rule. The rule `Step` has the advice
+    // "What to do: ask the user." in its description.
     let settings = json!({"receivers": [{"name": "hook", "webhook": {"url": receiver.url(), "body": "{{ advice }}"}}]});
     let cluster =
         Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
@@ -91,8 +94,9 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
     })
     .unwrap();
 
-    // Log in twice, from 127.0.0.2 and 127.0.0.3. Each session triggers three alerts: in its shell,
-    // in a deeply nested shell, and in a detached daemon.
+    // The script `LOGINS` starts an SSH server, and logs in twice, from 127.0.0.2 and 127.0.0.3.
+    // Each login runs `SESSION`, which triggers the rule `Step` with three different files: in its
+    // shell, in a deeply nested shell, and in a detached daemon.
     scratch.write("session", SESSION).unwrap();
     let sshd = sshd.canonicalize().unwrap();
     let path = format!(
@@ -125,7 +129,7 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
     alerts.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
 
     // Each login must be one incident, whose name ends with `from ADDRESS`. An incident is shown as
-    // [address, number of findings, number of alerts].
+    // [address, number of findings, number of alerts], the later login first.
     let describe = |incident: &Value| {
         let (_, origin) = incident["name"]
             .as_str()

@@ -111,7 +111,9 @@ fn every_member_shows_who_started_a_process() {
         });
         let alerts = alerts.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
 
-        // Each process is given as (position of its parent, command, number of alerts).
+        // The history lists the newest alert first, so `alerts[1]` is about `cat /etc/passwd`.
+        // `commands` lists each process of its tree as (position of its parent in this list,
+        // command, number of alerts).
         let tree = get(&format!(
             "/api/v1/alerts/{}/process-tree",
             alerts[1]["id"].as_str().unwrap()
@@ -154,6 +156,7 @@ fn every_member_shows_who_started_a_process() {
         );
 
         // The member also knows both rules of the agent, with their macros and numbers of alerts.
+        // The rule `Accounts read` uses one macro, and has matched once, for `cat /etc/passwd`.
         let rules = wait_for("the rules", LIMIT, || {
             Some(get("/api/v1/rules")).filter(|rules| rules["complete"] == true)
         });

@@ -107,7 +107,9 @@ fn damaged_spool_loses_only_reported_alerts() {
     };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
 
-    // The events of the test are Kubernetes audit events, which it posts to the agent.
+    // The events of the test are Kubernetes audit events, which it posts to the agent. Each causes
+    // one alert. The agent's other source is a recording that matches no rule, so it needs no BPF
+    // programs.
     let webhook = free_address().unwrap();
     let uplink = Some((
         cluster.ingest_addresses(),
@@ -133,7 +135,9 @@ fn damaged_spool_loses_only_reported_alerts() {
         reported: 0,
     };
 
-    // For each damage, `run` asserts which alerts are lost, and that the agent reports the loss.
+    // For each damage, `run` fills the spool, damages it, and asserts which alerts are lost and
+    // that the agent reports the loss. `None` follows `FullDisk`, whose agent may not have noticed
+    // the free space yet.
     for damage in [
         Damage::FlippedBit,
         Damage::Truncated,
@@ -158,6 +162,9 @@ fn damaged_spool_loses_only_reported_alerts() {
 
 impl Setup<'_> {
     /// Damages a spool with pending alerts, and checks how many are lost and reported as lost.
+    ///
+    /// The events are numbered, and each causes one alert. `PENDING` events are sent before the
+    /// damage, and `LATER` events after it.
     fn run(&mut self, damage: Damage) {
         // While the cluster is down, the alerts stay in the spool.
         self.cluster.node_mut(0).kill().unwrap();
@@ -187,7 +194,8 @@ impl Setup<'_> {
         let reported = self.wait_until_acked();
         self.reported += reported;
 
-        // No alert arrives twice, and only alerts from before the damage may be missing.
+        // `seen` maps the number of each event to how often the cluster has its alert. No alert
+        // arrives twice, and only alerts from before the damage may be missing.
         let seen = self.seen();
         let twice: Vec<_> = seen.iter().filter(|(_, times)| **times > 1).collect();
         assert!(

@@ -95,8 +95,11 @@ fn alerts_are_counted_once_after_kills_of_agent_and_aggregator() {
     let mut agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
     let mut opener = Opener::start(&scope, &scratch.join("storm"));
 
-    // The opener triggers alerts in chunks. `done` is the number of events before this chunk.
+    // The opener is a process that creates numbered files, and each file causes one alert. `open`
+    // lets it begin a chunk of files, and `wait` waits for the end of the chunk. `done` is the
+    // number of events before this chunk, and the constants `..._AFTER` are values of `done`.
     for done in (0..EVENTS / CHUNK).map(|chunk| chunk * CHUNK) {
+        // Before the kill, let all earlier chunks arrive, so that only this one can lose alerts.
         if done == AGENT_KILLED_AFTER {
             wait_for_accepted(&cluster, done);
         }
@@ -196,6 +199,7 @@ fn wait_for_accepted(cluster: &Cluster, count: u64) {
 /// Checks that the cluster has counted each event once, except for events that the killed agent had
 /// not spooled yet.
 fn check_sums(cluster: &Cluster, agent: &Agent) {
+    // The agent was killed once, so its current spool counters are those of its second run.
     let second_run = wait_until_acked(agent);
     let counters = cluster.get(0, "/api/v1/counters").unwrap();
     println!("cluster: {counters}");
@@ -234,6 +238,8 @@ fn check_sums(cluster: &Cluster, agent: &Agent) {
         counted,
         "the counter and the history differ"
     );
+
+    // The imbalance is the difference between counters of the cluster that must be equal.
     assert_eq!(
         counters["imbalance"], 0,
         "inconsistent counters: {counters}"

@@ -53,6 +53,8 @@ fn killed_leader_loses_nothing_and_counts_nothing_twice() {
         &addresses,
         &pki.issue(Role::Agent, "storm").unwrap(),
     );
+
+    // Kill the leader while the storm is still sending. The acks must resume under a new leader.
     wait_for_acked(&cluster, &storm, KILL_AFTER);
     let before = acked(&storm);
     cluster.node_mut(leader).kill().unwrap();
@@ -66,6 +68,7 @@ fn killed_leader_loses_nothing_and_counts_nothing_twice() {
     let new_leader = cluster.wait_for_leader(SETTLE_LIMIT).unwrap();
     assert_ne!(new_leader, leader);
 
+    // The storm ends when it has sent all its `ALERTS`, and then prints its counters.
     let sums = wait_for_sums(&mut storm);
     println!("storm: {sums:?}");
     assert_eq!(sums.acked, ALERTS, "not all alerts were acked");
@@ -74,7 +77,8 @@ fn killed_leader_loses_nothing_and_counts_nothing_twice() {
         "the agent was not connected to the leader"
     );
 
-    // Every member, including the restarted one, must have each alert exactly once.
+    // Every member, including the restarted one, must have each alert exactly once. A notification
+    // may be repeated only if it is marked as a possible duplicate.
     cluster.node_mut(leader).restart().unwrap();
     for position in 0..cluster.len() {
         check_node(&cluster, position, &sums);
@@ -170,6 +174,8 @@ fn check_node(cluster: &Cluster, position: usize, sums: &Counters) {
         )
     });
     println!("node {} counts {counters}", cluster.node(position).id());
+
+    // The imbalance is the difference between counters of the cluster that must be equal.
     assert_eq!(
         counters["imbalance"], 0,
         "inconsistent counters: {counters}"
@@ -181,6 +187,9 @@ fn check_node(cluster: &Cluster, position: usize, sums: &Counters) {
         0,
         "{counters}"
     );
+
+    // `number` reads the number of an alert. With as many distinct numbers as alerts, and the right
+    // highest one, each alert is there exactly once.
     let history = wait_for("the history of a member", SETTLE_LIMIT, || {
         let history = cluster.history(position).ok()?;
         (history.len() as u64 >= sums.alerts).then_some(history)

@@ -86,6 +86,9 @@ fn field(alert: &Value, name: &str) -> String {
         .to_owned()
 }
 
+/// The only aggregator is killed before the agent starts. The agent writes a critical alert to its
+/// fallback file if the alert is not acked within a second. `RULES` raise a critical alert for each
+/// read in the directory `critical`, and a less severe one for each read in `other`.
 #[test]
 fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
     const TEST: &str = "critical_alerts_go_to_fallback_output_while_cluster_is_down";
@@ -130,7 +133,8 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
     };
 
     // Each read is an alert, but only the critical one goes to the fallback output. A restart of
-    // the agent must not write it again.
+    // the agent must not write it again. `wait_for_alerts` waits until the fallback output has this
+    // many alerts, including those in its rotated file.
     setup.read("other/1");
     setup.read("critical/1");
     setup.wait_for_alerts(1, &agent);

@@ -46,6 +46,8 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     let mut agent = start_agent(&scratch, &cluster, &pki);
+
+    // The agent's page `/rules` contains the digest of its active rules.
     let rules = || get(agent.status(), "/rules").unwrap().1;
     let old_rules = rules();
     // This returns the digest of the rules that the agent has sent in its latest heartbeat.
@@ -83,8 +85,9 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
         .write("rules.yaml", &RULES.replace("NOTICE", "WARNING"))
         .unwrap();
 
-    // Until that heartbeat arrives, trigger critical alerts; each must reach the webhook. The new
-    // digest is the one that the agent's page `/rules` contains now, but did not contain before.
+    // Until that heartbeat arrives, trigger critical alerts: `delay_of_critical_alert` causes one
+    // with a new number, and waits until it reaches the webhook. The new digest is the one that
+    // `/rules` contains now, but did not contain before.
     let mut delays = Vec::new();
     let heartbeat = wait_for("the next heartbeat", LIMIT, || {
         delays.push(delay_of_critical_alert(delays.len(), &receiver));

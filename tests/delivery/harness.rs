@@ -12,6 +12,8 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// Container ID in the format of runtimes.
 const CONTAINER_ID: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 
+/// This tests the harness. A scope is a cgroup to which the agent of a test limits its monitoring,
+/// so the commands and containers of the test must run within that cgroup.
 #[test]
 fn commands_and_containers_run_inside_the_scope() {
     if let Some(why) = missing_kernel_support() {

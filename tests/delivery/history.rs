@@ -131,11 +131,14 @@ fn damaged_segment_is_found_without_a_search_and_copied_again() {
         member_count,
         |_| json!({"cluster": {"checksum_interval": "1s"}}),
     );
+
+    // Post 50 alerts of the rule `Test` to member 0, which replicates them.
     let padding_bytes = 10;
     members.post_alerts(0, 0..50, padding_bytes);
 
-    // Damage the 50 alerts on one member after the other. No search runs before the repair, so only
-    // the periodic checksums can find the damage.
+    // Damage the 50 alerts on one member after the other: `damage` flips a bit in each file of its
+    // history. No search runs before the repair, so only the periodic checksums can find the
+    // damage. The member must then copy all 50 alerts from the others.
     for member in 0..3 {
         members.wait_for_all(member, 50);
         members.damage(member);
@@ -159,27 +162,28 @@ fn damaged_segment_is_found_without_a_search_and_copied_again() {
 
 #[test]
 fn follower_whose_history_stalls_for_a_minute_says_so_and_loses_nothing() {
-    let members = Members::start("stalled-history", 3, |_| Value::Null);
+    let member_count = 3;
+    let no_settings = |_: &Scratch| Value::Null;
+    let members = Members::start("stalled-history", member_count, no_settings);
     let leader = members.cluster.wait_for_leader(LIMIT).unwrap();
     let follower = (leader + 1) % 3;
 
     // Stop the thread that writes the history of the follower, until `stalled` is dropped.
-    let (stalled, since) = (
-        members
-            .cluster
-            .node(follower)
-            .daemon()
-            .pause_thread("history-writer")
-            .unwrap(),
-        Instant::now(),
-    );
+    let stalled = members
+        .cluster
+        .node(follower)
+        .daemon()
+        .pause_thread("history-writer")
+        .unwrap();
+    let since = Instant::now();
 
     // These 200 large alerts are more than the queue of the stopped thread holds.
     let padding_bytes = 200_000;
     members.post_alerts(leader, 0..200, padding_bytes);
     std::thread::sleep(Duration::from_secs(60).saturating_sub(since.elapsed()));
 
-    // A search on the follower finds nothing, and says why.
+    // A search on the follower finds nothing, and says why. `find` returns the number of alerts,
+    // and the reason why the result is incomplete.
     let (found, reason) = members.find(follower).unwrap();
     assert!(
         found == 0
@@ -197,6 +201,7 @@ fn follower_whose_history_stalls_for_a_minute_says_so_and_loses_nothing() {
     assert!(dropped.as_u64().unwrap() > 0, "the queue had room for all");
 }
 
+/// The cluster has one member, at position 0, so no other member can repair its history.
 #[test]
 fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
     let backup = |scratch: &Scratch| json!({"backup": {"directory": scratch.join("backups"), "include_history": true}});
@@ -214,8 +219,9 @@ fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
     };
     let backup = wait_for("a backup", LIMIT, files).unwrap();
 
-    // After damage to the history, the API, `tiercelctl` (once per command) and the doctor all
-    // report the loss.
+    // `damage` flips a bit in each file of the history. Then the API, `tiercelctl` (once per
+    // command) and the doctor all report the loss. `warnings` returns the error output of
+    // `tiercelctl` with these arguments.
     members.damage(0);
     let page = members.cluster.get(0, "/api/v1/alerts").unwrap();
     assert!(

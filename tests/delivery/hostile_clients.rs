@@ -646,6 +646,8 @@ fn server_tls_section(files: &TlsFiles) -> Value {
     json!({"cert_file": files.certificate, "key_file": files.key, "client_ca_file": files.ca})
 }
 
+/// Clients try to exhaust the agent's memory through each of its three listeners, for example with
+/// thousands of connections or with requests that never end.
 #[test]
 fn agent_withstands_hostile_clients() {
     if let Some(reason) = missing_kernel_support() {
@@ -698,6 +700,7 @@ fn agent_withstands_hostile_clients() {
     victim.withstand_grpc_outsider(grpc);
     victim.withstand_grpc_insider(&intruder, "/falco.outputs.service/sub", 4 << 10);
 
+    // The attacks were strong enough to reach a limit of the listeners.
     let metrics = agent.metrics().unwrap();
     assert!(metric_sum(&metrics, "tiercel_agent_connections_rejected_total") > 0);
 }

@@ -73,6 +73,9 @@ fn alert(rule: &str, priority: &str) -> Value {
     })
 }
 
+/// `Setup` starts three members with `no_quorum` enabled and a watchdog notification every second.
+/// The member at the position `REMAINING` stays alive. `notifications` returns what the receiver
+/// has got for a rule.
 #[test]
 fn only_critical_alerts_are_notified_without_quorum() {
     let (critical, warning) = (
@@ -150,6 +153,8 @@ fn only_critical_alerts_are_notified_without_quorum() {
     );
     let report = &setup.notifications(REPORT)[0].body["output_fields"];
     assert_eq!(report["no_quorum.notifications"], 1, "{report}");
+
+    // The imbalance is the difference between counters of the cluster that must be equal.
     let counters = setup.cluster.get(REMAINING, "/api/v1/counters").unwrap();
     assert_eq!(counters["imbalance"], 0, "{counters}");
 }

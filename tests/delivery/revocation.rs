@@ -110,8 +110,10 @@ impl Fleet {
     }
 }
 
-/// `fleet.expect` repeats shell commands until they succeed and print the given text. `fleet.agent`
-/// starts an agent named `web`, in a directory and with the member that it connects to.
+/// `fleet.expect` repeats shell commands as the operator `ada` until they succeed and print the
+/// given text; `!` expects a failure. `fleet.agent` starts an agent named `web`. It takes the
+/// agent's directory, which also names its certificate `DIRECTORY.pem`, the member to connect to,
+/// and the settings for joining. `wait_for_state` waits for a text in the agent's `/readyz`.
 #[test]
 fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     let mut fleet = Fleet::start("revoke-agent");
@@ -156,7 +158,8 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
         .iter()
         .for_each(|thief| wait_for_state(thief, REFUSED));
 
-    // The real node tries to join again by itself, but its token predates the revocation.
+    // The real node tries to join again by itself, but its token predates the revocation. The list
+    // of revocations and the audit log have the reason, and the list also has the operator.
     wait_for_state(&node, "this token is not known to be newer");
     fleet.expect("tiercelctl agents list", "stopped");
     fleet.expect(
@@ -164,8 +167,9 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
         "revoke agent",
     );
 
-    // A token from before the revocation does not let a thief join again. `rejoin` leaves its
-    // quotation mark open for further options, and `token` extracts the token from a JSON file.
+    // A token from before the revocation does not let a thief join again. `rejoin` runs
+    // `tiercel-agent join` with a private `/run`, and leaves its quotation mark open for further
+    // options. `token` extracts the token from a JSON file.
     let rejoin = "unshare --map-root-user --mount sh -c \"mount -t tmpfs tmpfs /run; tiercel-agent join --server $server";
     let token = |file| format!("$(sed -n 's/.*\"token\": *\"\\([^\"]*\\).*/\\1/p' {file})");
     fleet.expect(

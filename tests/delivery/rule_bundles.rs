@@ -165,6 +165,8 @@ fn detect(agent: &Agent, rule: &str, scope: &Scope) {
     );
 }
 
+/// `Fleet::start` starts a cluster with this many members, and `fleet.run` runs shell commands as
+/// its operator; `!` expects a failure. Each `tiercelctl rules push` creates the next version.
 #[test]
 fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
     if let Some(reason) = missing_kernel_support() {
@@ -274,8 +276,9 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
 fn only_valid_changes_become_versions() {
     let fleet = Fleet::start("bundle-versions", 1);
 
-    // Invalid files and arguments are rejected. The last file lacks only a built-in macro, so it is
-    // valid with `--builtin`.
+    // Invalid files and arguments are rejected. `rejected` takes a command that prints the file,
+    // and a part of the error. The last file lacks only a built-in macro, so it is valid with
+    // `--builtin`. The directory `rules` is still empty, and `local.yaml` has one valid rule.
     let rejected = |file: &str, error| {
         fleet.check(
             &format!("{file} > a.yaml; ! tiercelctl rules push a.yaml"),
@@ -312,7 +315,8 @@ fn only_valid_changes_become_versions() {
         "no changes since version 1",
     );
 
-    // A new signing key makes a new version, and so does a changed rule.
+    // A new signing key makes a new version, and so does a changed rule. The first `openssl` only
+    // checks that OpenSSL can read the old key.
     fleet.run(
         "openssl pkey -in rules.key -noout; openssl genpkey -algorithm ed25519 -out rules.key",
     );
@@ -323,7 +327,9 @@ fn only_valid_changes_become_versions() {
         "+++ a.yaml\n@@ -1 +1 @@\n-- {rule: A\n+- {rule: B\n",
     );
 
-    // This command prints the states of the versions 3, 2 and 1.
+    // This command prints the states of the versions 3, 2 and 1. Version 3 waits for its canary
+    // nodes, and version 2 is on trial on all nodes. Releasing version 3 starts its trial and
+    // replaces version 2. A rollback with `--pool` withdraws all versions for the same nodes.
     let states = "tiercelctl rules status | awk '{print $3}' | xargs";
     fleet.check(states, "canary trial replaced");
     fleet.check(
@@ -338,6 +344,8 @@ fn only_valid_changes_become_versions() {
     fleet.check("tiercelctl cluster audit", "withdraw rule bundle");
 }
 
+/// The fleet has one member and one agent. `fleet.check` runs shell commands as the operator, and
+/// expects a text in their output.
 #[test]
 fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
     if let Some(reason) = missing_kernel_support() {
@@ -393,6 +401,9 @@ send -T manifest -H 'Content-Type: application/vnd.oci.image.manifest.v1+json' "
 "#;
 
 /// Like ghcr.io, the test registry requires a token and redirects downloads to another host.
+///
+/// `fleet.check` runs shell commands as the operator of a cluster, and expects a text in their
+/// output; `!` expects a failure. `fleet.serve` starts a program and waits until it listens.
 #[test]
 fn artifact_of_falcoctl_is_pulled_from_a_registry() {
     if Command::new("docker-registry")
@@ -437,13 +448,14 @@ fn artifact_of_falcoctl_is_pulled_from_a_registry() {
     );
     let _registry = fleet.serve("docker-registry", &["serve", &config], registry);
 
-    // Upload `local.yaml` as an artifact with the tag 5. The script `UPLOAD` leaves its parts in
-    // the files `manifest`, `config` and `layer`.
+    // Upload `local.yaml`, which has the rule `Local`, as an artifact with the tag 5. The script
+    // `UPLOAD` leaves its parts in the files `manifest`, `config` and `layer`.
     fleet.run(&format!(
         "file=local.yaml login='Bearer any' repository=http://{registry}/v2/team/rules{UPLOAD}"
     ));
 
-    // The artifact can be pulled by its tag and by its digest, but not by an unknown tag.
+    // The artifact can be pulled by its tag and by its digest, but not by an unknown tag. The log
+    // of the file server shows the request for a token and the redirected download.
     let push = format!("tiercelctl rules push oci://{registry}/team/rules");
     fleet.check(
         &format!("{push}:5; tiercelctl rules diff 1"),
@@ -482,6 +494,9 @@ pub(crate) fn wait_for_state(agent: &Agent, text: &str) {
     );
 }
 
+/// `fleet.run` runs shell commands, in which `rule NAME` prints a rule that matches `env NAME`.
+/// `detect` runs `env NAME` until the agent reports that rule, and `wait_for_state` waits for a
+/// text in the agent's `/readyz`.
 #[test]
 fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     const TEST: &str = "agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry";
@@ -500,6 +515,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     let fleet = Fleet::start("pull", 1);
 
     // The registry requires the password of the user `ann`. Perl writes its bcrypt hash to `users`.
+    // The rule in `local.yaml` needs the macro `spawned_process` from Falco's rules.
     let address = free_address().unwrap();
     let [storage, users, config] =
         ["storage", "users", "registry.yaml"].map(|name| fleet.scratch.join(name));
@@ -533,7 +549,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         ));
     };
 
-    // The agent `second` does not pull at its start, and its settings name a file, a rule and a tag
+    // Starts an agent with these local rule files, which pulls Falco's rules every second. The
+    // agent `second` does not pull at its start, and its settings name a file, a rule and a tag
     // that do not exist.
     let start_agent = |name: &str, files: Vec<_>| {
         let uplink = Some((
@@ -562,6 +579,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         .unwrap()
     };
 
+    // Reads `/etc/shadow` until the agent has an alert of this rule, and returns the alert.
     let read_shadow = |agent: &Agent, rule: &str| {
         let is_detected = || {
             scope
@@ -668,6 +686,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     );
 }
 
+/// To join, an agent exchanges a token for its certificate. `detect` triggers the rule `Local`
+/// until the agent reports it, and `wait_for_state` waits for a text in the agent's `/readyz`.
 #[test]
 fn agent_detects_and_spools_before_it_has_joined() {
     if let Some(reason) = missing_kernel_support() {

@@ -86,6 +86,8 @@ fn storm_does_not_hide_events_of_another_cgroup() {
         return skip(NAME, &why);
     }
     let scratch = Scratch::new("storm").unwrap();
+
+    // The agent monitors the cgroup `scope`, and `below` creates two cgroups within it.
     let scope = Scope::create("storm").unwrap();
     let (Some(stormy), Some(quiet)) = (below(&scope, "stormy"), below(&scope, "quiet")) else {
         return skip(NAME, "cannot create cgroups (version 2)");
@@ -134,6 +136,8 @@ fn storm_does_not_hide_events_of_another_cgroup() {
         records.dropped_other + records.rate_limited > 0,
         "the storm must fill the bulk ring buffer: {records:?}"
     );
+
+    // The agent's alerts account for each dropped event, and blame only the cgroup of the storm.
     check_drops(agent);
 }
 
@@ -209,7 +213,8 @@ fn victim(scratch: &Scratch) -> StaticProgram {
 
     program.wait_for_start();
     for round in 0..ROUNDS {
-        // These calls fail, but each is an alert. The first is PTRACE_ATTACH to a missing process.
+        // These calls fail, but each is an alert. They name a missing process for PTRACE_ATTACH
+        // (16), no attributes for `bpf`, an invalid descriptor, and a missing path.
         program.call(libc::SYS_ptrace, &[16, 0x7fff_ffff, 0, 0]);
         program.call(libc::SYS_bpf, &[1, 0, 0]);
         program.call(libc::SYS_finit_module, &[u64::MAX, nowhere, 0]);
@@ -219,7 +224,8 @@ fn victim(scratch: &Scratch) -> StaticProgram {
             let arguments = program.list(&[path, number]);
             program
                 .child(|program| program.call(libc::SYS_execve, &[path, arguments, environment]));
-            program.wait_for_child(0);
+            let no_flags = 0;
+            program.wait_for_child(no_flags);
             program.call(libc::SYS_nanosleep, &[millisecond, 0]);
         }
     }
@@ -260,6 +266,8 @@ fn check_drops(mut agent: Agent) {
             .filter(|alert| alert["rule"] == rule)
             .collect::<Vec<_>>()
     };
+
+    // Each alert about drops has the number since the previous such alert, and the total.
     let drops = of("Tiercel internal: syscall event drop");
     let reported: u64 = drops
         .iter()
@@ -271,6 +279,8 @@ fn check_drops(mut agent: Agent) {
         drops.len()
     );
     assert_eq!(Some(reported), since_start, "each drop is reported once");
+
+    // The cgroup of the storm is named `stormy`.
     let named = of("Tiercel internal: event rate limit exceeded")
         .iter()
         .filter_map(|alert| alert["output_fields"]["cgroup.path"].as_str())

@@ -166,6 +166,9 @@ pub(super) async fn send_alert(client: &ClientTls, address: SocketAddr) -> anyho
     }
 }
 
+/// `Setup` runs one aggregator. `check_rejected` sends an alert as a client, and asserts that the
+/// aggregator rejects it and logs the reason. `forge` issues a certificate with any CA and
+/// validity; its second argument only names a directory for the files.
 #[test]
 fn ingest_accepts_only_agents_of_the_installation() {
     let setup = Setup::new("tls-ingest");
@@ -174,7 +177,8 @@ fn ingest_accepts_only_agents_of_the_installation() {
     let stranger = Ca::create("tiercel", Validity::days(now, 1)).unwrap();
     let valid = Validity::days(now, 1);
 
-    // Each of these clients is rejected, and the aggregator logs the given reason.
+    // These clients have the wrong role, a foreign CA with the same name as ours, an expired
+    // certificate, and no certificate.
     let wrong_role = client(setup.pki.issue(Role::Client, "ops").unwrap(), Role::Client);
     setup.check_rejected(
         &wrong_role,

@@ -179,6 +179,10 @@ fn expect(cluster: &Cluster, components: &[(usize, String, &str, &str)]) {
     all.unwrap();
 }
 
+/// A test server plays the receivers. Each entry of `FAULTS` is a way to fail (a refused
+/// connection, a status code, or hanging) and a part of the reason that the cluster must show.
+/// `check` asserts that a member shows a component with a state and a reason, and `expect` waits
+/// for that for several components. `post` sends an alert of the rule with this name.
 #[test]
 fn fault_of_each_component_is_shown_until_its_repair() {
     let scratch = Scratch::new("health").unwrap();
@@ -243,7 +247,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
         assert_eq!(cluster.post_alert(follower, &alert).unwrap(), 200);
     };
 
-    // Give the receivers alerts to fail on, and make the configuration of the follower invalid.
+    // Give the receivers alerts to fail on. Then make the configuration of the follower invalid,
+    // with a receiver that lacks a required key.
     ["A", "B", "A", "C"].into_iter().for_each(post);
     let file = scratch.join(&format!("aggregator-{}/aggregator.yaml", follower + 1));
     let valid = fs::read_to_string(&file).unwrap();
@@ -291,7 +296,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     );
 
     // Now the server rejects only the rule Poison. Its notification is given up once the receiver
-    // has accepted another one (D). After the next success (E), the receiver is only degraded.
+    // has accepted another one (D). After the next success (E), the receiver is only degraded. From
+    // then on, the reason names the command that resends the notification.
     server.lock().unwrap().rejects_poison = true;
     post("Poison");
     let failed = || check(&cluster, follower, "receiver/notify-400", "failed", "400");
@@ -331,7 +337,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     };
     wait_for_success("an alert to be given up", LIMIT, degraded).unwrap();
 
-    // Despite the faults, all other alerts have arrived.
+    // Despite the faults, all alerts except Poison have arrived: each one and in order in the
+    // archives, and those of the routed rules at the other receivers.
     let stored = |path: &str| -> Vec<String> {
         let server = server.lock().unwrap();
         let own = server
@@ -391,6 +398,8 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
         &setup,
     )
     .unwrap();
+
+    // Succeeds if the webhook has got an alert of this rule about the component `name`.
     let is_notified = |name: &str, rule: &str| {
         let is_it =
             |body: &Value| body.to_string().contains(name) && body.to_string().contains(rule);
@@ -419,9 +428,9 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
         let shown = || {
             let other = (stuck + 1) % 3;
             let status = cluster.get(other, "/api/v1/status")?;
-            let is_it = |it: &Value| it["name"] == name && it["state"] == "failed";
+            let failed = |entry: &Value| entry["name"] == name && entry["state"] == "failed";
             ensure!(
-                status["components"].as_array().unwrap().iter().any(is_it),
+                status["components"].as_array().unwrap().iter().any(failed),
                 "{}",
                 status["components"]
             );
@@ -448,6 +457,9 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
     }
 }
 
+/// The archive `bucket` writes the alerts of the rule A to an object store: five in one object, or
+/// fewer after 15 s. A webhook plays the store, so each request to it is one object. `post` sends
+/// an alert of the rule with this name.
 #[test]
 fn object_is_written_when_it_is_full_or_its_interval_has_passed() {
     let scratch = Scratch::new("objects").unwrap();

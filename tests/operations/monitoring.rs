@@ -69,6 +69,9 @@ fn missing(page: &str, [named, increasing]: &[BTreeSet<String>; 2]) -> Vec<Strin
         .collect()
 }
 
+/// This is about the Prometheus alerts that we ship in `deploy/prometheus`, which `directory`
+/// returns. Their test cases must pass, and each alert needs a test case, a section in
+/// `docs/alerts.md`, and a link to that section.
 #[test]
 fn every_alert_has_a_test_case_and_a_runbook() {
     let mut promtool = Command::new("promtool");
@@ -315,6 +318,9 @@ fn alerts_and_dashboards_find_their_metrics() {
     let scratch = Scratch::new("monitoring").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let webhook = WebhookReceiver::start().unwrap();
+
+    // The cluster gets receivers that fail in different ways, so that the metrics about failures
+    // have data. One of them posts to `silent`, which never answers.
     let prometheus = free_address().unwrap();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let cluster = start_cluster(
@@ -325,6 +331,8 @@ fn alerts_and_dashboards_find_their_metrics() {
     );
 
     // The aggregator, and then the agent, must export every metric that our alerting rules use.
+    // `used_metrics` finds the names that match a pattern in these rules, and `missing` returns
+    // those that a page of metrics lacks.
     let page = cluster.metrics(0).unwrap();
     assert_eq!(
         missing(&page, &used_metrics(r"tiercel_aggregator_\w+")),
@@ -413,8 +421,8 @@ fn sum_of_events_is_right_whichever_members_are_scraped() {
         assert_eq!(sum(&cluster, members), [1, 1], "{members:?}");
     }
 
-    // Behind a load balancer, all members are scraped at one address, and each must export. The
-    // `Host` header makes the leader see the same address as `first`.
+    // Behind a load balancer, all members are scraped at one address and count as one target, so
+    // each must export. The `Host` header makes the leader see the same address as `first`.
     let mut curl = Command::new("curl");
     curl.args([
         "-s",

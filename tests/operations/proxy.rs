@@ -13,6 +13,8 @@ fn plain_http_is_only_for_proxies_and_notes_are_warnings() {
     let scratch = Scratch::new("proxy").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let webhook = WebhookReceiver::start().unwrap();
+
+    // Besides its TLS port, the API listens for plain HTTP, and trusts one address as a proxy.
     let plain = free_address().unwrap();
     let settings = json!({"listen": {"api_http": plain}, "api": {"proxy": {"addresses": ["127.0.0.7"]}}, "notes": ["a note"]});
     let setup = ClusterSetup {

@@ -170,7 +170,8 @@ fn web_ui_works_in_a_browser() {
         .env("TIERCEL_SIGNING_KEY", scratch.join("rules.key")));
 }
 
-/// Returns the command that runs a file of `tests/browser`.
+/// Returns the command that runs a file of `tests/browser`. Environment variables tell the browser
+/// tests how to reach the cluster, and where to save their screenshots.
 fn browser_tests(file: &str, cluster: &Cluster, pki: &Pki) -> Command {
     let members = (0..cluster.len()).map(|position| {
         json!({

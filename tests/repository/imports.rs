@@ -27,6 +27,8 @@ fn folders_do_not_import_each_other_in_a_circle() {
     );
 }
 
+/// `imports` returns each import within a crate, with the importing module (`from`), the imported
+/// one (`to`), and its file and line (`place`). A module is the list of the names in its path.
 #[test]
 fn handlers_do_not_use_each_other() {
     let imports = imports(&root().join("aggregator/api/src"));
@@ -36,21 +38,21 @@ fn handlers_do_not_use_each_other() {
     let handler = |module: &Module| {
         module
             .get(..2)
-            .filter(|it| it[0] == "v1" || it[0] == "compat")
+            .filter(|path| path[0] == "v1" || path[0] == "compat")
             .map(<[_]>::to_vec)
     };
     assert!(
         imports.iter().any(|import| handler(&import.from).is_some()),
         "found no handlers"
     );
-    let is_between = |it: &&Import| {
-        handler(&it.from)
-            .zip(handler(&it.to))
+    let is_between_handlers = |import: &&Import| {
+        handler(&import.from)
+            .zip(handler(&import.to))
             .is_some_and(|(from, to)| from != to)
     };
     let places: Vec<_> = imports
         .iter()
-        .filter(is_between)
+        .filter(is_between_handlers)
         .map(|import| &import.place)
         .collect();
     assert!(
@@ -59,6 +61,8 @@ fn handlers_do_not_use_each_other() {
     );
 }
 
+/// This tests `circles`, the check that finds circles of imports between modules, on a made-up
+/// crate. A circle is reported as one line `FILE:LINE: A imports B` for each of its imports.
 #[test]
 fn planted_circles_are_reported_with_file_and_line() {
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -100,7 +104,8 @@ fn planted_circles_are_reported_with_file_and_line() {
         ]
     );
 
-    // `Message` is re-exported from `wire`, so all three modules form a circle.
+    // Now `state` imports `Message`, which `lib.rs` re-exports from `wire`, and `wire` calls `log`.
+    // With the import of `state` in `log`, that is a circle of three imports.
     write("state/apply.rs", "use crate::Message;\n");
     assert_eq!(
         write("wire.rs", "fn encode() { super::log::write() }\n").len(),

@@ -26,6 +26,9 @@ fn every_mutant_applies_and_names_an_existing_test() {
     assert!(patches.len() >= 7, "found only {} mutants", patches.len());
     for patch in patches {
         let name = patch.file_name().unwrap().to_string_lossy().into_owned();
+
+        // The patch must apply, except for its part below `EXTERNAL`: that part changes third-party
+        // sources, which are not in this repository.
         let check = Command::new("git")
             .args(["apply", "--check", "--exclude", &format!("{EXTERNAL}*")])
             .arg(&patch)
@@ -48,6 +51,8 @@ fn every_mutant_applies_and_names_an_existing_test() {
             .rsplit(' ')
             .next()
             .expect("format is `Test: PACKAGE OPTIONS TEST`");
+
+        // All packages with mutants other than the agent are below `aggregator`.
         let directory = if package == "tiercel-agent" {
             "node-agent"
         } else {

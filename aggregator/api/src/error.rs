@@ -113,6 +113,7 @@ impl ApiError {
         }
     }
 
+    /// Returns what the user can do about the error.
     pub(crate) fn hint(&self) -> &str {
         match self {
             Self::InvalidParameter { hint, .. } => hint,

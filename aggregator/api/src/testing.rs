@@ -69,6 +69,9 @@ impl FakeCluster {
             .into_iter()
             .map(|record| Item::Alert(record.alert))
             .collect();
+
+        // The values of the policy are arbitrary. The alerts arrive at the time of the first
+        // record.
         let policy = Policy {
             dedup_window_ms: 300_000,
             rule_rate_per_minute: 9,
@@ -215,7 +218,8 @@ fn status() -> ClusterStatus {
     }
 }
 
-/// A healthy cluster.
+/// Returns the health of a node that passes every readiness check. `is_known` says that the node
+/// has verified its membership. The numbers are arbitrary.
 pub fn health() -> Health {
     let now = UnixMillis(1_795_430_034_000);
     Health {
@@ -245,7 +249,9 @@ pub fn health() -> Health {
     }
 }
 
-/// Returns example counters whose sums add up, with one notification pending for `audit`.
+/// Returns example counters whose sums add up: the outcomes of the 10 accepted alerts are
+/// 4 + 3 + 2 + 1. Of the 4 notifications, 3 are delivered, and 1 is pending for the receiver
+/// `audit`. The times are arbitrary.
 fn replicated_counters() -> ReplicatedCounters {
     let counters = Counters {
         accepted: 10,
@@ -300,7 +306,9 @@ pub fn agent(name: &str) -> Sender {
     }
 }
 
-/// Records of alerts 1 to `count`, all sent to `audit`.
+/// Returns the records of alerts 1 to `count`. All come from the agent `web-1`, belong to the
+/// finding with the fingerprint `feed`, and were sent to the receiver `audit`. Alert `n` arrived
+/// `n` milliseconds after 2026-11-23T10:33:20Z.
 pub fn records(count: u64) -> Vec<Record> {
     let record = |number| {
         let alert = Alert::from_falco_json(&falco_json(number, "web-1")).unwrap();

@@ -119,6 +119,9 @@ impl SharedConfig {
             .iter()
             .filter_map(|rule| rule.evaluate(&alert, sender.kind))
             .collect();
+
+        // `muted_by` names a time interval that has muted a route. `with_incidents` has the
+        // receivers that get one thread for each incident.
         let Targets {
             receivers,
             muted_by,

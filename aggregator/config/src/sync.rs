@@ -42,6 +42,8 @@ pub fn start(
 ) -> anyhow::Result<()> {
     // SIGHUP requests a reload. Each task needs its own listener for it.
     let hangup = || signal(SignalKind::hangup()).context("failed to listen for SIGHUP");
+
+    // The file was parsed at the start of the program, but is not yet submitted to the cluster.
     let watcher = FileWatcher {
         cluster: cluster.clone(),
         current: current.clone(),
@@ -144,6 +146,8 @@ pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: 
         return;
     };
 
+    // Errors are those of this node, such as a receiver whose file is missing. The version is used
+    // in spite of them, and is used again when they change.
     let errors = errors.lines();
     let previous_errors = std::mem::replace(&mut current.status().errors, errors.clone());
     // `config` is `None` if the version is from a newer release, and cannot be read at all.
@@ -276,8 +280,8 @@ impl FileWatcher {
         }
     }
 
-    /// Submits the shared sections unless the cluster knows them already. Returns false to try
-    /// again later.
+    /// Submits the shared sections unless the cluster knows them already. Returns true if that is
+    /// done, and false if the caller must try again later.
     async fn submit(&self, config: &SharedConfig) -> bool {
         let node = self.cluster.node();
         let digest = config.digest();
@@ -324,6 +328,8 @@ impl FileWatcher {
             }
         }
 
+        // The cluster can keep its version in spite of the submission, so that an outdated file
+        // does not undo later changes.
         if self.cluster.read(|state| state.config().is_outdated(node)) {
             warn!(
                 file = %self.file.display(),

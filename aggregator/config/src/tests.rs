@@ -20,6 +20,8 @@ fn parse(text: &str, variables: &[(&str, &str)]) -> Result<Config, ConfigErrors>
     Config::parse(Path::new("aggregator.yaml"), text, variables)
 }
 
+/// `SMALLEST` is a file with only a node ID, the TLS files, a route and its receiver. All values
+/// that are checked here are therefore the defaults.
 #[test]
 fn smallest_configuration_is_one_node_on_loopback() {
     let config = parse(SMALLEST, &[]).unwrap();
@@ -202,6 +204,8 @@ fn environment_overrides_the_file() {
     );
 }
 
+/// Each section of the file has at least one mistake. One error message lists them all, in the
+/// order of their lines. The address of `raft` is a duplicate because it is the default of the API.
 #[test]
 fn all_errors_are_reported_at_once() {
     let text = r#"node: {id: 9}
@@ -352,6 +356,9 @@ watchdog: {receiver: nobody}
            = help: expected `default`"#]].assert_eq(&parse(text, &[]).unwrap_err().to_string());
 }
 
+/// The file uses misspelt and unknown labels in matchers, `group_by`, `equal` and a template. It is
+/// valid, but each such label gets a warning. `ct.user` and `ct.id` get none, because they may be
+/// fields of a plugin, and `...` stands for all labels.
 #[test]
 fn labels_that_no_alert_has_are_warnings() {
     let text = r#"node: {id: 1}
@@ -385,6 +392,8 @@ receivers:
         aggregator.yaml:14:13: unknown output field `hostname`; did you mean `hostname` without `output_fields`?
         aggregator.yaml:14:13: unknown output field `proc.nmae`; did you mean `proc.name`?"#]]
     .assert_eq(&lines.join("\n"));
+
+    // Besides its one-line form, a warning has a long form that shows the place in the file.
     expect![[r#"
         warning: unknown label `severity`
          --> aggregator.yaml:6:19
@@ -394,6 +403,8 @@ receivers:
           |
           = help: did you mean `priority`?"#]]
     .assert_eq(&config.warnings[0].to_string());
+
+    // A file without such labels has no warnings.
     assert_eq!(parse(SMALLEST, &[]).unwrap().warnings, []);
 }
 
@@ -427,7 +438,8 @@ receivers: [{name: chat, stdout: {}}]
         "k8s.ns.name = prod and proc.name in (shells)"
     );
 
-    // Times are minutes of the day, and Monday is weekday 1.
+    // Times are minutes of the day, so 09:00 to 17:30 is 540 to 1050. Monday is weekday 1, and day
+    // -1 is the last day of a month.
     let office = &route.active_time_intervals[0].periods[0];
     assert_eq!(
         (&*office.times, &*office.weekdays),
@@ -495,8 +507,9 @@ receivers: [{name: chat, stdout: {}}]
 fn changed_keys_are_named() {
     let start = parse(SMALLEST, &[]).unwrap();
 
-    // Edits the file, and returns the changed keys of this node and of the shared sections. The
-    // digest must change exactly if a shared key does.
+    // Replaces `from` by `to` in the smallest valid file. Returns two lists of changed keys,
+    // separated by spaces: those of this node, and those of the sections that all members share.
+    // The digest of the shared sections must change exactly if one of their keys does.
     let changed = |from: &str, to: &str| {
         let new = parse(&SMALLEST.replace(from, to), &[]).unwrap();
         let shared = start.shared.source.keys.changed(&new.shared.source.keys);
@@ -514,6 +527,8 @@ fn changed_keys_are_named() {
         keys("", "")
     );
 
+    // Added and removed keys count as changed. `node` belongs to this node, and `route` and `dedup`
+    // are shared.
     assert_eq!(
         changed("{receiver: default}", "{receiver: default, routes: []}"),
         keys("", "route.routes")
@@ -587,6 +602,9 @@ receivers:
     .assert_eq(&parse(text, &variables).unwrap().shared.source.text);
 }
 
+/// `read_shared` parses the sections that all members share. It takes a name for messages and the
+/// text, and returns the configuration, the errors and the warnings. `notifier` returns the
+/// receiver to which this node would send a notification.
 #[test]
 fn node_without_a_file_uses_the_other_receivers() {
     // This node lacks the file of receiver `b`. That is one error, and receiver `a` still works.
@@ -644,6 +662,7 @@ inhibit_rules:
     let config = parse(&text, &[]).unwrap();
 
     // The defaults are 5 minutes for `group_interval` and 4 hours for `repeat_interval`.
+    let hour_ms = 3_600_000;
     let group_by = |labels: &[&str], wait_ms, repeat_interval_ms| {
         let labels = labels.iter().map(|label| (*label).into()).collect();
         Some(GroupBy {
@@ -655,7 +674,7 @@ inhibit_rules:
     };
     assert_eq!(
         config.shared.route.group_by,
-        group_by(&["rule"], 30_000, 14_400_000)
+        group_by(&["rule"], 30_000, 4 * hour_ms)
     );
 
     // Each child inherits what it does not set. `...` turns grouping off.
@@ -669,13 +688,13 @@ inhibit_rules:
     assert_eq!(
         children,
         [
-            group_by(&["rule"], 0, 3_600_000),
-            group_by(&[], 30_000, 14_400_000),
+            group_by(&["rule"], 0, hour_ms),
+            group_by(&[], 30_000, 4 * hour_ms),
             None
         ]
     );
 
-    // The inhibit rule has its defaults too.
+    // The inhibit rule has its defaults too: it lasts 5 minutes, and missing labels are not equal.
     assert_eq!(
         (
             config.shared.inhibit_rules[0].for_ms,
@@ -687,8 +706,10 @@ inhibit_rules:
 
 #[test]
 fn regular_expression_that_yaml_has_folded_is_a_warning() {
-    // Each case has the number of its warnings. YAML turns a line break into a space or keeps it,
-    // which changes a pattern. Breaks outside of a pattern, and escaped breaks, are harmless.
+    // Each case is the YAML of a route, and the expected number of warnings. YAML turns a line
+    // break into a space or keeps it, which changes a pattern: the first four cases break one after
+    // `|`. The others are harmless, because their breaks are outside of the patterns, escaped with
+    // a backslash, or in a value that is no pattern.
     for (route, expected) in [
         ("condition: >\n      proc.name regex \"a|\n      b\"", 1),
         ("condition: |\n      proc.name regex 'a|\n      b'", 1),
@@ -745,8 +766,9 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
 
     let mut problems = Vec::new();
     for (parent, key) in keys {
-        // Replaces the key or, with `None`, removes it. Returns the place of the marker `WRONG` and
-        // the errors. The marker becomes a nested list, which is the wrong type for every key.
+        // Parses the example, written as JSON, with this key replaced or, with `None`, removed. The
+        // value `WRONG` becomes a nested list, which is the wrong type for every key. Returns the
+        // `FILE:LINE:` of that value, and the errors.
         let parse_with = |key_and_value: Option<(&str, Value)>| {
             let mut changed = example.clone();
             let entries = changed
@@ -782,7 +804,8 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
         );
 
         // A wrong type and a misspelt key must each be reported in their line.
-        for name in [key.clone(), format!("{key}x")] {
+        let misspelt = format!("{key}x");
+        for name in [key.clone(), misspelt] {
             let (place, errors) = parse_with(Some((&name, json!("WRONG"))));
             if !errors.iter().any(|error| error.starts_with(&place)) {
                 problems.push(format!(

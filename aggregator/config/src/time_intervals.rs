@@ -33,6 +33,8 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
+/// Parses the named time intervals that routes can refer to. Invalid periods and duplicate names
+/// are reported to `document`.
 pub(super) fn time_intervals(
     raw: Vec<RawTimeInterval>,
     document: &mut Document,
@@ -82,8 +84,9 @@ pub(super) fn find_intervals(
     found
 }
 
-/// Parses one period of a time interval. The text in each call of `ranges` says what was expected,
-/// for the error message about an invalid value.
+/// Parses one period of a time interval. `ranges` parses a list of values and `FIRST:LAST` ranges.
+/// Its arguments are the list, what an error message says was expected, and the parser for one
+/// value.
 fn period(raw: RawPeriod, document: &mut Document) -> Period {
     Period {
         times: raw
@@ -94,7 +97,7 @@ fn period(raw: RawPeriod, document: &mut Document) -> Period {
         weekdays: ranges(
             &raw.weekdays,
             "`monday` or `monday:friday`",
-            |text| position(&WEEKDAYS, text),
+            |text| index_of_name(&WEEKDAYS, text),
             document,
         ),
         days_of_month: ranges(
@@ -132,7 +135,7 @@ fn parse_day(text: &str) -> Option<i16> {
 
 /// Parses the name or the number of a month.
 fn parse_month(text: &str) -> Option<i16> {
-    position(&MONTHS, text)
+    index_of_name(&MONTHS, text)
         .map(|index| index + 1)
         .or_else(|| parse_number(text, 1..=12))
 }
@@ -201,7 +204,7 @@ fn ranges(
     ranges
 }
 
-fn position(names: &[&str], text: &str) -> Option<i16> {
+fn index_of_name(names: &[&str], text: &str) -> Option<i16> {
     let index = names
         .iter()
         .position(|name| name.eq_ignore_ascii_case(text))?;

@@ -144,6 +144,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         // The caller fills in the text of the file.
         text: String::new(),
         shared: Arc::new(shared),
+        // The keys of the sections of this node, by which a reload finds out what has changed.
         keys: document.part::<RawConfig>().keys,
         // This field must be the last, because the lines above add the warnings to the document.
         warnings: document.warnings(),
@@ -153,6 +154,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
 /// Checks the sections that all members share. Errors are reported to `document`, and an invalid
 /// value is replaced by its default.
 pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> SharedConfig {
+    // `source` has the text and the keys of the shared sections, without the rest of the file.
     let source = document.part::<RawSharedConfig>();
     if source.text.len() > SHARED_BYTES_MAX {
         let message = format!(
@@ -179,6 +181,7 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
 
     SharedConfig {
         policy: policy(raw.dedup, raw.rate_limit, document),
+        // `in_range` takes the configured value, the permitted range and the default.
         agents_offline_after: document
             .in_range(
                 raw.agents.offline_after,
@@ -312,6 +315,8 @@ fn templated_fields(
 
 /// Checks the section `cluster`, and fills in its defaults. Errors are reported to `document`.
 fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
+    // `in_range` takes the configured value, the permitted range and the default. The `_key`
+    // variables keep the place of a configured value in the file, for later errors.
     let interval_key = raw.heartbeat_interval.clone();
     let TimeSpan(interval) = document.in_range(
         raw.heartbeat_interval,
@@ -492,6 +497,7 @@ fn route(
             Some(labels) if labels.iter().any(|label| label.value == "...") => None,
             Some(names) => Some(labels(&names, document)),
         },
+        // The last argument of `in_range` is the value to use if the route has none.
         wait: document.in_range(raw.group_wait, ..=LONGEST, parent.wait),
         interval: document.in_range(raw.group_interval, WINDOW_RANGE, parent.interval),
         repeat: document.in_range(raw.repeat_interval, WINDOW_RANGE, parent.repeat),
@@ -541,6 +547,7 @@ fn condition(
     lists: &Lists,
     document: &mut Document,
 ) -> Option<Arc<SearchCondition>> {
+    // A line break in YAML can add a space to a regular expression.
     warn_of_folded_patterns(text, document);
 
     let condition = match SearchCondition::with_lists(&text.value, lists) {
@@ -551,6 +558,7 @@ fn condition(
         }
     };
 
+    // A route cannot depend on the results of routing, such as the outcome of the alert.
     if let Some(field) = condition
         .fields()
         .iter()

@@ -36,6 +36,7 @@ const GOAL: Duration = Duration::from_millis(300);
 
 /// Fills a history, and prints how long lists, histograms and facets take with various conditions.
 fn main() {
+    // The first two numbers on the command line replace the defaults.
     let mut numbers = std::env::args().filter_map(|argument| argument.parse().ok());
     let (alerts, repetitions) = (
         numbers.next().unwrap_or(ALERTS),
@@ -59,13 +60,17 @@ fn main() {
         .expect("a clock after 1970")
         .as_millis();
     let newest_at = u64::try_from(newest_at).expect("a clock before the year 584 million");
+
+    // Each round writes the alerts of one log entry. `writing` adds up the time of the writer
+    // alone.
     for first in (0..alerts).step_by(ALERTS_PER_ENTRY) {
         let numbers = first + 1..=(first + ALERTS_PER_ENTRY as u64).min(alerts);
         let received_at = |number| newest_at - RANGE_MS + number * RANGE_MS / alerts;
         let records = numbers
             .map(|number| record(number, received_at(number), &mut random))
             .collect();
-        history.record(first + 1, records);
+        let log_index = first + 1;
+        history.record(log_index, records);
         let began_at = Instant::now();
         let must_flush = false;
         writer.catch_up(must_flush);
@@ -133,6 +138,8 @@ fn main() {
             };
             let mut durations: Vec<Duration> = (1..=repetitions).map(duration).collect();
             durations.sort_unstable();
+
+            // These are the 50th, 95th and 100th percentile.
             let [median, p95, longest] =
                 [50, 95, 100].map(|part| durations[(durations.len() * part).div_ceil(100) - 1]);
             println!(
@@ -246,6 +253,7 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         processes: Vec::new(),
     };
 
+    // A fifth of the alerts are notified, a fifth are rate-limited, and the others have no route.
     let outcome = match item % 5 {
         0 => AlertOutcome::Notified {
             receivers: Arc::from(["pager".into(), "chat".into()]),

@@ -117,6 +117,8 @@ impl Filter {
             .map(|field| part.search_column(field, &self.findings))
             .collect();
         let (groups, example_rows) = group(&columns, &rows);
+
+        // `matches` has the result for each group. The callback provides the value of a field.
         let matches = condition.matches(example_rows.len(), |group, field| {
             columns[field].value(example_rows[group])
         });
@@ -139,6 +141,8 @@ fn retain(rows: &mut Vec<u32>, column: &Column<'_>, accepts: impl Fn(&Option<Val
 fn group(columns: &[Column<'_>], rows: &[u32]) -> (Vec<u32>, Vec<u32>) {
     const NO_GROUP: u32 = u32::MAX;
 
+    // A column has each different value once in `values`, and in `numbers` the index of the value
+    // of each row.
     let mut groups = vec![0; rows.len()];
     if let [column] = columns {
         // A single column, the usual case, needs no hash table.

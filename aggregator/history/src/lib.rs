@@ -305,8 +305,8 @@ fn copy(
     let other_bytes = 0;
     segments.trim(SystemTime::now().into(), other_bytes)?;
 
-    // Gaps are found only between spans. An empty span at `latest` therefore makes the alerts after
-    // the last block a gap too.
+    // A span is the range of alerts that a block covers. Gaps are found only between spans, so an
+    // empty span at `latest` makes the alerts after the last block a gap too.
     let blocks = segments.blocks();
     let is_behind = blocks
         .last()

@@ -230,6 +230,9 @@ impl<M: Members> Replica<M> {
         let (blocks, gaps) = self.on_store(|store| (store.blocks(), store.gaps())).await;
         let head = blocks.last().map_or(after, |block| block.span().through);
 
+        // A span is the range of positions that excludes `after` and includes `through`. Each page
+        // first spans everything up to `head`, the end of this node's history. `add` shortens that
+        // span if the page gets full, and `complete_page` adds alerts from the other members.
         while after < head {
             let page = PageBuilder {
                 span: Span {
@@ -356,11 +359,12 @@ fn verify_next(store: &Store, after: ArchiveCursor) -> Result<Option<Verified>, 
     };
     block.read(|reader| reader.verify())?;
 
-    // If the retention has removed alerts of the block, only its newest alert is compared. Each
-    // member that has removed none must have that alert too. A span excludes its start, so it
-    // begins one number earlier.
+    // Members can remove different alerts for their retention. So if this block has lost alerts (it
+    // is not complete), only its newest alert is compared: each member that has removed none must
+    // have that alert too. A span excludes its start, so the span of that one alert begins one
+    // number earlier.
     let span = match block.summary.ends {
-        Some((_, newest)) if !block.is_complete() => Span {
+        Some((_oldest, newest)) if !block.is_complete() => Span {
             after: ArchiveCursor {
                 number: newest.number.saturating_sub(1),
                 ..newest
@@ -398,6 +402,7 @@ impl PageBuilder {
     /// Adds the alerts of these blocks that are in the span of the page. If the page reaches its
     /// maximum number of alerts or bytes, its span is shortened to end at the last alert that fits.
     fn add(mut self, blocks: &[Arc<Block>]) -> Result<Self, HistoryError> {
+        // The usual limit for bytes is raised if it has no room for `alerts_max` ordinary alerts.
         let bytes_max =
             ARCHIVE_PAGE_BYTES_MAX.max(self.alerts_max.saturating_mul(ARCHIVE_ALERT_BYTES)) as u64;
         let mut count = 0;
@@ -434,8 +439,9 @@ impl PageBuilder {
         }
 
         // Together with the alerts from other members, the page can have too many.
-        let last = self.alerts.keys().nth(self.alerts_max.saturating_sub(1));
-        self.span.through = last.map_or(self.span.through, |last| self.span.through.min(*last));
+        if let Some(last_that_fits) = self.alerts.keys().nth(self.alerts_max.saturating_sub(1)) {
+            self.span.through = self.span.through.min(*last_that_fits);
+        }
         self.alerts.retain(|cursor, _| self.span.contains(*cursor));
         Ok(self)
     }

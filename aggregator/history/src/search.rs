@@ -55,6 +55,8 @@ impl Backend for Store {
         let mut wanted: FxHashSet<AlertId> = alert_ids.iter().copied().collect();
         let hashes: FxHashSet<u32> = alert_ids.iter().map(id_hash).collect();
 
+        // The blocks are searched newest first. The hashes of the IDs select the candidate rows.
+        // Only then is `part` read, which has the columns that the filter needs.
         let mut found = Vec::new();
         for block in self.blocks().iter().rev() {
             let alerts = block.read(|reader| {
@@ -149,6 +151,10 @@ impl Store {
     pub(crate) fn page(&self, query: &Query, time_max: Duration) -> Result<Page, HistoryError> {
         let blocks = self.blocks();
         let mut alerts: Vec<HistoryAlert> = Vec::new();
+
+        // `search` calls the closure with the matching `rows` of each block, and with the columns
+        // that it has read (`part`). It returns a position only if it was cancelled or ran out of
+        // time.
         let stopped_at = search(&blocks, query, &[], time_max, |block, part, rows| {
             // Rows are in ascending order, so the newest alerts are at the end.
             let count = rows.len().min(query.limit - alerts.len());

@@ -158,12 +158,14 @@ impl Segments {
             .chain([end]);
 
         for hole in Span::between(known.collect()) {
-            // Writes those alerts of `batch` that lie in the hole, and removes no old segment.
+            // Writes those alerts of `batch` that lie in the hole to a new segment. The empty list
+            // tells `replace` that no old segment is removed.
             let write = |batch: &[Arc<Block>]| {
                 let inside_hole = self.rewrite(batch, hole, |_| true)?;
                 self.replace(&[], &inside_hole)
             };
 
+            // The blocks are written in batches of about the size of one segment.
             let mut batch = Vec::new();
             let mut bytes = 0;
             for block in blocks.iter().filter(|block| block.span().overlaps(hole)) {
@@ -232,6 +234,9 @@ impl Segments {
             let Some(alerts) = block.read(|reader| reader.alerts(&rows))? else {
                 continue;
             };
+
+            // The writer still has its default span if it has got no block yet. Accepted alerts are
+            // numbered consecutively, so different numbers mean that alerts are missing.
             let is_first = writer.span() == Span::default();
             let follows_gap = writer.span().through.number != part.after.number;
             if is_first || follows_gap {
@@ -254,6 +259,7 @@ impl Segments {
         old: &[Arc<Segment>],
         blocks: &[Arc<Block>],
     ) -> Result<(), HistoryError> {
+        // `verify` returns the bytes of a block, and `read` returns `None` for a damaged block.
         let mut intact = Vec::new();
         for block in blocks {
             if let Some(bytes) = block.read(|reader| reader.verify())? {
@@ -271,8 +277,9 @@ impl Segments {
             new.push(self.write_segment(run)?);
         }
 
-        // All new files are written, so from now on they are kept instead of the old ones. A file
-        // that is marked as obsolete is deleted when its last reader has finished.
+        // A file that is marked as obsolete is deleted when its last reader has finished. New files
+        // begin with that mark, so that an error above leaves none behind. Now that all of them are
+        // written, the mark moves to the old files.
         for segment in &new {
             segment.file.is_obsolete.store(false, Ordering::Relaxed);
         }

@@ -154,7 +154,8 @@ impl SeriesTable {
             self.through = *cursor;
         }
 
-        for ((texts, priority, tags), more) in counts {
+        for ((texts, priority, tags), added) in counts {
+            // `label` makes an owned text that is short enough for a label.
             let [rule, hostname, source, k8s_ns_name, k8s_pod_name] = texts.map(label);
 
             // Tags become `,a,b,`, so that a regular expression can match `,a,`.
@@ -177,12 +178,12 @@ impl SeriesTable {
                 Some(count) => count,
                 None => {
                     // If there are too many series, some labels are replaced by `other`.
-                    let labels = self.fit_labels(labels, more.alerts);
+                    let labels = self.fit_labels(labels, added.alerts);
                     self.counts.entry(labels).or_default()
                 }
             };
-            count.alerts += more.alerts;
-            count.last_at = count.last_at.max(more.last_at);
+            count.alerts += added.alerts;
+            count.last_at = count.last_at.max(added.last_at);
         }
     }
 
@@ -243,6 +244,8 @@ mod tests {
         )]);
     }
 
+    /// `count` adds one alert with the given time, rule and pod. It is always a notice (priority 5)
+    /// from `web-1`, with the tags `a` and `b` and without a namespace.
     #[test]
     fn labels_match_those_of_falco_exporter_and_a_replayed_alert_counts_once() {
         let expected = SeriesLabels {

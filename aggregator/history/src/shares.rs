@@ -89,6 +89,8 @@ pub(super) fn excess(parts: &[&Usage], bytes_max: u64) -> Vec<Usage> {
             let Some(left) = to_lose.get_mut(sender) else {
                 continue;
             };
+
+            // Index 0 is the class below critical, and index 1 is the critical class.
             let taken = [left[0].min(bytes[0]), left[1].min(bytes[1])];
             left[0] -= taken[0];
             left[1] -= taken[1];

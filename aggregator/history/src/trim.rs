@@ -56,6 +56,7 @@ impl Segments {
                 .windows(2)
                 .find(|pair| self.can_merge(&pair[0], &pair[1]))
             {
+                // `retain` rewrites the segments together, so keeping every alert merges them.
                 self.retain(pair, |_| true)?;
             } else {
                 return Ok(removed);
@@ -102,12 +103,13 @@ impl Segments {
         // `usages` counts uncompressed bytes, so the limit on disk is scaled to that unit. The
         // target is an eighth below the limit, so that each rewrite frees enough to be worth its
         // cost.
+        let target_on_disk = bytes_max - bytes_max / 8;
         let total: u64 = usages.iter().map(|usage| usage.total()).sum();
-        let total_max =
-            u128::from(total) * u128::from(bytes_max - bytes_max / 8) / u128::from(bytes);
+        let total_max = u128::from(total) * u128::from(target_on_disk) / u128::from(bytes);
         let excess = shares::excess(&usages, total_max.try_into().unwrap_or(u64::MAX));
 
-        // Fractions are compared in thousandths. `rev` makes the oldest segment win a tie.
+        // `excess` has one entry for each segment. Fractions are compared in thousandths. `rev`
+        // makes the oldest segment win a tie.
         let losers = excess
             .into_iter()
             .enumerate()

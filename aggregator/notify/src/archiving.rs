@@ -134,6 +134,8 @@ fn test_alert(first: &ArchiveAlert, rejected: &str) -> ArchiveAlert {
     alert.hostname = "tiercel".into();
     alert.tags = ["test".into()].into();
 
+    // A random spool ID makes the ID of the alert unique. The alert was never in the Raft log, so
+    // its position, fingerprint and outcome are placeholders.
     ArchiveAlert {
         incident: None,
         alert_id: AlertId {

@@ -113,8 +113,9 @@ mod tests {
             format!("matchers: [priority <= error, hostname = web-1], file: {{path: {path}}}");
         let archive = testing::receivers(&entry).archive("test").unwrap().clone();
 
-        // Only the second alert matches: the first is not severe enough, and the third has another
-        // host.
+        // As in syslog, a smaller priority is more severe, so `priority <= error` means an error or
+        // worse. Only the second alert matches: the first is not severe enough, and the third has
+        // another host.
         let alerts = [
             (1, Priority::Warning, "web-1"),
             (2, Priority::Error, "web-1"),

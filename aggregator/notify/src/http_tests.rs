@@ -392,12 +392,17 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     // First, a server accepts an alert. The request shows the credentials and the template.
     let (url, server) = TestServer::start(Behaviour::Accepts).await;
     let keys = properties(&mut kind.schema(&mut SchemaGenerator::default())).clone();
-    let has_text = keys.contains_key("text");
+    let has_text_option = keys.contains_key("text");
     let options = options(kind);
+
+    // If the receiver has the option `text`, it gets a template with the marker `MINE`, which must
+    // then appear in the body. A `webhook` uses its `text` only if it also has a `body`.
     let mut with_template = options.to_vec();
-    with_template.extend(has_text.then_some("text: MINE {{ rule }}"));
+    with_template.extend(has_text_option.then_some("text: MINE {{ rule }}"));
     with_template.extend((name == "webhook").then_some("body: '{\"text\": {{ text }}}'"));
     let (directory, receivers) = from_example(kind, &url, &with_template);
+
+    // `expect` records a mismatch instead of panicking, so that one run shows all of them.
     let mut expect = |what: &str, found: &str, expected: &str| {
         if found != expected {
             writeln!(problems, "{name}: {what}: {found}, expected {expected}").unwrap();
@@ -435,13 +440,15 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     expect(
         "template",
         &text.contains("MINE Read sensitive file").to_string(),
-        &has_text.to_string(),
+        &has_text_option.to_string(),
     );
     expect(
         "credentials",
         &auth.starts_with("missing").to_string(),
         "false",
     );
+
+    // `values` parses the JSON values of the body. The expected error is the empty text: none.
     let content = values(&head, &body);
     expect(
         "body",
@@ -465,7 +472,7 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     let is_batch =
         receivers.archive("test").is_some() && server.requests.lock().unwrap().is_empty();
     let [batch, id, resolve] = [is_batch, has_id, resolves(&receivers, &server).await]
-        .map(|is| if is { "yes" } else { "-" });
+        .map(|is_able| if is_able { "yes" } else { "-" });
 
     // Second, each behaviour of a server must lead to the expected result of the delivery.
     for (behaviour, expected) in EXPECTED {
@@ -534,7 +541,7 @@ async fn check(kind: &dyn Kind) -> (String, String) {
 
     // The columns `retry` and `Retry-After` are always `yes` and `7s`, because `EXPECTED` requires
     // that of every receiver.
-    let template = if has_text { "yes" } else { "-" };
+    let template = if has_text_option { "yes" } else { "-" };
     let line = format!(
         "{name:16}{request:76}{value_count:>4}  yes    7s           {auth:14}{template:10}{batch:7}{id:12}{resolve:9}{size}\n"
     );

@@ -21,6 +21,8 @@ use crate::options::{
 use crate::{Receivers, presets, receivers};
 
 /// Returns all kinds: one line for each that is written in Rust, and the presets.
+///
+/// `Coded` turns the type of a receiver's configuration into a [`Kind`]. It holds no value.
 pub(crate) fn kinds() -> impl Iterator<Item = &'static dyn Kind> {
     let coded: &[&'static dyn Kind] = &[
         #[cfg(feature = "cloud")]
@@ -135,6 +137,8 @@ pub fn build(
             document.error(&name, format!("receiver `{}` is defined twice", name.value));
         }
 
+        // `built` is `None` if the entry has no known kind. Otherwise it has the kind, and the
+        // receiver if that could be built.
         let built = build_entry(document, entry, &name, mode, external_url);
         if let Some((kind, _)) = &built {
             receivers.set_kind(&name.value, kind.name(), kind.is_for_people());
@@ -480,6 +484,9 @@ documentation of the service. No test uses an account of a hosted service.
         errors
     }
 
+    /// Spoils the documented example of each kind of receiver, one top-level key at a time.
+    /// `errors_in` builds a receiver from lines of YAML, and returns the errors of that
+    /// configuration.
     #[test]
     fn each_key_of_each_example_can_be_removed_misspelt_and_of_the_wrong_type() {
         let (mut keys, mut problems) = (0, Vec::new());
@@ -551,6 +558,9 @@ documentation of the service. No test uses an account of a hosted service.
         );
     }
 
+    /// Each entry has at least one mistake. `check` builds the receivers from this YAML, and
+    /// compares the report with the snapshot: no error may hide another one, and each points at its
+    /// place.
     #[test]
     fn all_errors_are_reported_with_their_place() {
         check(

@@ -197,6 +197,8 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
     // If the service has a fixed URL, its path is kept and only its host is replaced.
     let path = preset.and_then(Preset::service_path).unwrap_or_default();
     let mut lines = vec![format!("url: {url}{path}"), "timeout: 5s".to_owned()];
+
+    // Receivers for AWS get a credentials file, so that they look for no key in the environment.
     let aws_kinds = [
         "cloudwatch_logs",
         "kinesis",
@@ -209,6 +211,8 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
     if aws_kinds.contains(&kind.name()) {
         lines.push("credentials_file: /etc/tiercel/secrets/aws-credentials".to_owned());
     }
+
+    // The example's own URL and timeout are left out, because the lines above replace them.
     let example = kind
         .example()
         .lines()
@@ -221,7 +225,8 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
     };
     lines.extend(example.filter(|line| !is_replaced(line)));
 
-    // Each path of a secret is replaced by that of a new temporary file.
+    // Each path of a secret is replaced by that of a new temporary file. The file name ends with
+    // the line, or at the `,` or `}` of an inline mapping.
     for line in &mut lines {
         while let Some((start, rest)) = line.split_once("/etc/tiercel/secrets/") {
             let (name, end) = rest.split_at(rest.find(['}', ',']).unwrap_or(rest.len()));

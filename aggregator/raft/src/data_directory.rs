@@ -51,6 +51,7 @@ pub(crate) async fn open(
     let snapshots = SnapshotFolder::open(&data.join(SNAPSHOTS))?;
     let mut machine = StateMachine::open(snapshots.clone(), sink)?;
 
+    // `applied` is the last log entry that the snapshot covers, or `None` without a snapshot.
     let (applied, membership) = machine.applied_state().await.map_err(consensus)?;
     check_no_gap(&log, applied, &snapshots)?;
     let Some(applied) = applied else {

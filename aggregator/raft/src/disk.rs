@@ -86,7 +86,8 @@ impl DiskTrend {
         }
         trend.latest = writes;
 
-        // The statistics are totals since the start, so those from before this hour are subtracted.
+        // The statistics are totals since the start of the process. `trend.before` has the totals
+        // from before this hour, which are subtracted.
         let seconds = (writes.seconds_total - trend.before.seconds_total).max(0.0);
         let count = (writes.writes - trend.before.writes).max(1);
         let mean = Duration::from_secs_f64(seconds / count as f64);
@@ -136,8 +137,9 @@ mod tests {
             );
         };
 
-        // The writes and their seconds are running totals. Hour 0 has 10 writes in 0.01 s, and hour
-        // 1 has 10 more in 0.1 s. At their ends, 100 and 50 of the 200 bytes are free.
+        // The arguments are the time, the running totals of writes and of their seconds, and the
+        // free bytes. Hour 0 has 10 writes in 0.01 s, and hour 1 has 10 more in 0.1 s. At their
+        // ends, 100 and 50 of the 200 bytes are free.
         record(0, 0, 0.0, 200);
         record(60_000, 10, 0.01, 100);
         record(HOUR_MS, 20, 0.11, 50);

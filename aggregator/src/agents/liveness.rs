@@ -111,10 +111,14 @@ impl LivenessTracker {
         let watched_since = self.since;
         self.heartbeats.retain(|name, last| {
             let known = agents.get(name);
+
+            // The timeout never starts before this leader began to watch the agents.
             let last_seen = last
                 .as_ref()
                 .map_or(watched_since, |last| last.at.max(watched_since));
             let is_missed = now.here.saturating_duration_since(last_seen) >= offline_after;
+
+            // `is_notified` means that receivers were already notified that the agent is gone.
             let is_removed_or_reported = known.is_none_or(|known| known.is_notified);
             if is_missed && is_removed_or_reported {
                 return false;

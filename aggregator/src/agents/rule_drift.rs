@@ -79,8 +79,9 @@ struct Outlier {
 }
 
 impl RuleDrift {
-    /// Returns the agents that have been outliers for the grace period and were not reported yet.
-    /// `self.0` has the companion of each agent: another agent that last had the same rules.
+    /// Returns the agents that have been outliers for the grace period. `self.0` has the companion
+    /// of each agent: another agent that last had the same rules. The caller removes the entry of
+    /// an agent that it has reported, so that the agent is not returned again.
     fn check(&mut self, state: &State, grace: Duration, now: Instant) -> Vec<Outlier> {
         let agents = state.agents();
         self.0.retain(|name, _| agents.get(name).is_some());
@@ -109,6 +110,8 @@ impl RuleDrift {
                     && count_with_same_rules(other) > 1
                     && are_connected_with_same_version(agent, other)
             });
+
+            // The grace period counts from the last check at which the agent did not drift.
             let Some((agent, other)) = drifting_pair else {
                 companion.agreed_at = now;
                 continue;
@@ -165,6 +168,7 @@ fn are_connected_with_same_version(agent: &Agent, other: &Agent) -> bool {
 }
 
 impl Outlier {
+    /// Returns the internal alert that reports this agent, whose rules differ from all others.
     fn alert(&self, now: UnixMillis) -> Alert {
         let Self {
             name,
@@ -213,6 +217,8 @@ mod tests {
         let mut reported = Vec::new();
         for (minute, digests) in (0..).zip(minutes.split(' ')) {
             let at = UnixMillis(minute * 60_000);
+
+            // The version is "true" or "false": it only matters whether two versions are equal.
             let update = |(agent, digest): (usize, char)| {
                 let (version, rules_sha256) = (
                     digest.is_uppercase().to_string().into(),
@@ -235,6 +241,8 @@ mod tests {
                     alert: None,
                 }
             };
+
+            // The command needs a policy, whose values do not matter here.
             let policy = Policy {
                 dedup_window_ms: 1,
                 rule_rate_per_minute: 9,

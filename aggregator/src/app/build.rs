@@ -186,6 +186,10 @@ impl Core {
         .context("failed to serve agents")
     }
 
+    /// Starts the tasks that run beside ingestion until the node stops: scheduled backups, the
+    /// monitors of agents and of health, the repair of the history, the watchdog, the report about
+    /// times without a quorum, and the synchronisation of the configuration `file` with the
+    /// cluster.
     fn start_background_tasks(&self, config: &Config, file: &Path) -> anyhow::Result<()> {
         let Self {
             cluster,
@@ -267,6 +271,8 @@ impl Core {
         }
     }
 
+    /// Collects what the REST API needs from this node. Searches use ClickHouse if it is
+    /// configured, and otherwise the local history.
     fn api(
         &self,
         config: &Config,

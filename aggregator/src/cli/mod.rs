@@ -134,6 +134,8 @@ pub(crate) fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {}", Chain(&*error));
+
+            // A removed member has its own exit code, so that systemd does not restart it.
             match error.downcast_ref::<Failure>() {
                 Some(Failure::Removed(_)) => ExitCode::from(EXIT_REMOVED),
                 Some(Failure::Broken(_)) | None => ExitCode::FAILURE,
@@ -156,6 +158,8 @@ fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Creates a cluster of one node from a backup. Prints what became of the notifications that were
+/// pending in the backup, and how many alerts the restored history has.
 fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
     let config = Config::load(&arguments.config.config)?;
     let pending = arguments.pending;

@@ -50,6 +50,9 @@ pub fn start(
 
     archives.tasks.spawn(async move {
         let mut changes = config.changes();
+
+        // Each archive has one worker. With each version of the configuration, the workers of
+        // removed archives stop, and new archives get one.
         let mut running: BTreeMap<Text, CancellationToken> = BTreeMap::new();
         loop {
             let current = changes.borrow_and_update().clone();
@@ -80,6 +83,7 @@ pub fn start(
             }
             drop(current);
 
+            // Wait for the next version. The task ends if the node stops first.
             let changed = stop.run_until_cancelled(changes.changed()).await;
             if !matches!(changed, Some(Ok(()))) {
                 return;
@@ -195,6 +199,9 @@ impl<M: Members> ArchiveWorker<M> {
         after: ArchiveCursor,
         through: ArchiveCursor,
     ) -> anyhow::Result<Duration> {
+        // `given_up` has the single alerts that the archive has rejected for good; they are
+        // skipped. A permanent error means that it has rejected a batch of several alerts as a
+        // whole.
         let given_up = match store_or_give_up(archive, alerts).await {
             Ok(given_up) => given_up,
             Err(DeliveryError::Permanent { .. }) => {

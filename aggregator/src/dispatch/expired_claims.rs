@@ -52,6 +52,8 @@ impl ExpiredClaims {
 mod tests {
     use super::*;
 
+    /// Node 1 leads in term 2. Notification 1 is still claimed by node 2, the leader of term 1, and
+    /// notification 2 by node 1 itself.
     #[test]
     fn claim_of_another_is_taken_back_after_its_time() {
         let own = Owner {

@@ -270,8 +270,10 @@ impl ReceiverWorker {
             Err(failure) => failure,
         };
 
-        // A rejected alert may be retried, because the receiver may be at fault. A rejected update
-        // of an earlier message is final.
+        // A rejected alert may be retried, because the receiver may be at fault. `rejections`
+        // decides: the rejection is `Final` if the receiver has accepted another notification since
+        // the previous one, and `Repeated` if it has not. A rejected update of an earlier message
+        // is always final.
         let error = cut(failure.to_string());
         let (asked_pause, may_have_arrived, rejection) = match failure {
             DeliveryError::Retryable {
@@ -370,6 +372,8 @@ impl ReceiverWorker {
             return;
         }
 
+        // Only one commit runs at a time. `complete` returns the results that it could not commit,
+        // which are queued again.
         self.recording = true;
         let now = self.claim_store.now();
         let mut completions = Vec::with_capacity(self.ended.len());
@@ -529,7 +533,7 @@ async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Clai
     }
 
     // The claim is checked right before sending: once it has expired, another leader may send the
-    // notification.
+    // notification. So the attempt must end `START_MARGIN` earlier, and this node must still lead.
     let time_left = valid_until
         .saturating_duration_since(Instant::now())
         .checked_sub(START_MARGIN)?;

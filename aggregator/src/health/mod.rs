@@ -66,6 +66,9 @@ impl Monitor {
     /// Updates the components of this node, and tracks the outages of all members and agents.
     async fn round(&mut self) {
         let health = self.cluster.health();
+
+        // Update the components for the history, for the configuration (which shows warnings about
+        // custom fields), and for the receivers.
         self.update_history();
         if let Some(warning) = self.parser.custom_data().take_warning() {
             self.cluster.components().warn(

@@ -187,7 +187,8 @@ mod tests {
 
     #[test]
     fn valid_documents_are_found_beside_invalid_ones() {
-        // Each check has a body and the documents that are found in it. A blank body has none.
+        // Each check has a body and the documents that are found in it, where "invalid" stands for
+        // a part that cannot be parsed. A blank body has no documents.
         check("", &[]);
         check(" \n", &[]);
 

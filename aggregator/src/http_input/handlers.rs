@@ -57,6 +57,7 @@ pub(super) async fn alerts(
                 }
             }
         }
+        // There is no document (`Null`) from which the rejection could name a rule and a host.
         Err(message) => rejected.push(rejection(RejectionReason::Body, &message, &Value::Null)),
     }
 

@@ -96,6 +96,9 @@ async fn falco_alert_is_accepted_unchanged() {
     );
 }
 
+/// Configures fixed fields, fields from templates, and tags, and posts one alert. The alert has no
+/// team label, so the template of `team` falls back to "none". Tags are merged and sorted.
+/// `cluster.taken` has the alerts that the fake cluster behind the server has stored.
 #[tokio::test]
 async fn custom_fields_and_tags_are_added_to_each_alert() {
     let fields = [
@@ -141,6 +144,9 @@ async fn custom_fields_and_tags_are_added_to_each_alert() {
     assert_eq!(test["output_fields"]["cluster"], "production");
 }
 
+/// The server has a token, which it accepts as a bearer token or as a password, but not as a user
+/// name. Only the health check needs none. `cluster.taken` has the alerts that the fake cluster
+/// behind the server has stored.
 #[tokio::test]
 async fn senders_need_the_token() {
     let secret = "0123456789abcdef";
@@ -203,6 +209,9 @@ async fn web_pages_cannot_send_alerts() {
     assert!(server.cluster.taken.lock().unwrap().is_empty());
 }
 
+/// One CA issues a certificate for the server and one for the client `falco`. The server runs once
+/// without and once with that CA for clients, and gets a post without and a post with the
+/// certificate of the client.
 #[tokio::test]
 async fn tls_is_used_with_a_certificate() {
     let folder = tempfile::tempdir().unwrap();
@@ -253,6 +262,8 @@ async fn tls_is_used_with_a_certificate() {
     }
 }
 
+/// A POST stores its alert whatever its path is, even a path that has another meaning for GET.
+/// `cluster.taken` has the alerts that the fake cluster behind the server has stored.
 #[tokio::test]
 async fn any_path_accepts_an_alert() {
     let server = TestServer::open();
@@ -323,6 +334,8 @@ async fn defaults_match_falcosidekick() {
     );
 }
 
+/// Posts the same three alerts as lines, as a JSON array, and as compressed lines. `cluster.taken`
+/// has the alerts that the fake cluster behind the server has stored.
 #[tokio::test]
 async fn all_alerts_of_a_request_are_stored() {
     let alert = |number| testing::falco_json(number, "web-1");
@@ -397,6 +410,7 @@ async fn rejected_alerts_are_reported() {
     assert_eq!(server.cluster.taken.lock().unwrap().len(), 2);
 
     // The counters by reason add up the table above and the broken line, which is a `json` error.
+    // The slice leaves out the reasons that this test does not concern, such as `token`.
     assert_eq!(
         server.inputs.rejected_alerts()[1..5],
         [("method", 0), ("body", 2), ("json", 2), ("alert", 2)]
@@ -447,7 +461,8 @@ async fn alert_of_any_size_is_stored() {
         )
     };
 
-    // An alert of up to 6 MiB is stored with its large field truncated.
+    // An alert of up to 6 MiB is stored with its large field truncated. The field
+    // `tiercel.truncated` lists the names of such fields.
     for bytes in [300_000, 1_500_000, 6 << 20] {
         assert_eq!(server.post(alert(bytes)).await.status(), StatusCode::OK);
         let stored = server.cluster.taken.lock().unwrap().pop().unwrap();
@@ -494,6 +509,8 @@ async fn no_quorum_asks_the_sender_to_retry() {
     );
 }
 
+/// The paths for health checks and test alerts respond as those of falcosidekick do. A GET of
+/// `/test` stores a test alert in the fake cluster.
 #[tokio::test]
 async fn other_paths_match_falcosidekick() {
     let server = TestServer::open();

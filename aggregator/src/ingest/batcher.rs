@@ -508,7 +508,8 @@ mod tests {
             let stored = postcard::to_stdvec(&item).unwrap().len();
             let estimated = item_bytes(&item);
 
-            // The estimate must never be too low, and may be a few kilobytes too high.
+            // `stored` is the encoded size. The estimate must never be lower, and may be a few
+            // kilobytes higher.
             assert!(
                 (stored..=stored + ITEM_OVERHEAD_BYTES + 4_000).contains(&estimated),
                 "{estimated} for {stored}"

@@ -90,6 +90,7 @@ impl BundleSync {
                 return Changes::default();
             }
 
+            // The cluster is told only a report that differs from the one that it has.
             let if_new =
                 |report| Some(report).filter(|report| *report != bundles.report_of(&self.agent));
             let Some(status) = status else {
@@ -107,6 +108,7 @@ impl BundleSync {
             let report = BundleReport {
                 active: status.version,
                 assigned: assigned.map_or(0, |rollout| rollout.bundle.version),
+                // The result that the agent reports is about the bundle that it has received.
                 result: if is_received {
                     result(status)
                 } else {

@@ -56,6 +56,8 @@ impl CertificateUses {
         report: &mut AgentReport,
         now: Instant,
     ) {
+        // From time to time, remove the agents without a heartbeat in the period `REMEMBERED`. If
+        // the table is still full, a new agent is not checked.
         if self.cleaned_at.is_none_or(|at| now > at + REMEMBERED) {
             self.by_agent
                 .retain(|_, uses| now < uses.seen_at + REMEMBERED);
@@ -92,6 +94,7 @@ impl Uses {
     /// Records a heartbeat from this address and boot ID. A reconnecting agent does not return to
     /// its previous connection, so repeated returns prove that two machines share the certificate.
     fn record_heartbeat(&mut self, connection: (SocketAddr, Text), now: Instant) {
+        // The suspicion ends when there has been no return for the period `REMEMBERED`.
         if now > self.returned_at + REMEMBERED {
             self.returns = 0;
             self.fault = None;

@@ -198,6 +198,7 @@ impl Forwarder {
     async fn submit(&mut self) -> Result<(), ProposeError> {
         let origin = Origin::Spool {
             node: self.owner.clone(),
+            // This member numbers its alerts as an agent does, under a spool ID of its own.
             spool: member_spool(self.submitter.cluster.node()),
             generation: self.stream.generation,
             // The sender waits for the response, so its alerts are proposed at once.

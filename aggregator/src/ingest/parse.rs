@@ -257,6 +257,8 @@ mod tests {
         check(&alert, &Alert::try_from(truncated).unwrap());
     }
 
+    /// `validate` converts an alert to its stored form. The same alert, which has one process, is
+    /// converted without custom fields (`plain`) and with one (`stored`).
     #[test]
     fn custom_fields_are_added_to_the_alerts_of_agents() {
         let custom = CustomData {
@@ -313,9 +315,9 @@ mod tests {
             ..route.into()
         });
 
-        // Validates an alert with the host name `reported`, and expects that it is stored with
-        // `hostname`. If the name is replaced, the field `REPORTED_HOSTNAME` must hold the reported
-        // name instead of the value that the sender has put there.
+        // Converts an alert of `sender` with the host name `reported`, and expects that it is
+        // stored with `hostname`. The sender also forges the field `REPORTED_HOSTNAME`. If the host
+        // name `is_replaced`, that is counted, and the field must hold the reported name instead.
         let check = |sender: Sender, reported: &str, hostname: &str, is_replaced: bool| {
             let before = parser.replaced_hostnames();
             let mut alert = Alert::from_falco_json(&testing::falco_json(1, reported)).unwrap();

@@ -44,6 +44,8 @@ impl Proposer {
                 leader: Some(leader),
             }) => {
                 // Batches that another member has forwarded are not forwarded a second time.
+                // `reply_with_error` answers the selected submissions, and removes them from
+                // `taken`.
                 let error = ProposeError::NotLeader {
                     leader: Some(leader.clone()),
                 };
@@ -65,6 +67,7 @@ impl Proposer {
             return;
         }
 
+        // Each submitter gets its reply through a handle, with one result for each of its batches.
         let mut batches = Vec::new();
         let mut handles = Vec::new();
         for submission in taken {

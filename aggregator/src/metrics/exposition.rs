@@ -172,6 +172,7 @@ mod tests {
         let mut samples = exposition.family(counter("labelled_total", "With labels."));
         samples.sample(&[("path", "C:\\x \"y\"\nz"), ("empty", "")], 1);
 
+        // Of three observations, one took at most 0.5 s, and two took at most 1 s.
         let bounds = [0.5, 1.0];
         let at_most = [1, 2];
         let count = 3;

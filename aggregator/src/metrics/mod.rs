@@ -232,6 +232,8 @@ fn write_pending(exposition: &mut Exposition, sums: &ReplicatedCounters) {
     }
 }
 
+/// Writes the role of this node, the members, and the positions in the log. The leader is 0 if
+/// there is none. Other values that are unknown have no sample.
 fn write_raft(exposition: &mut Exposition, status: &ClusterStatus) {
     let mut roles = exposition.family(names::RAFT_ROLE);
     for role in [
@@ -280,6 +282,9 @@ fn write_raft(exposition: &mut Exposition, status: &ClusterStatus) {
     }
 }
 
+/// Writes the health of this node: its components, its log, its peers, its backups and its disk. A
+/// component has one sample for each state, of which the current one is 1. The time of a backup
+/// that has never happened is 0.
 fn write_health(exposition: &mut Exposition, health: &Health) {
     let mut states = exposition.family(names::COMPONENT_STATE);
     for component in &health.components {
@@ -438,6 +443,7 @@ fn write_attempts_by_kind(exposition: &mut Exposition, receivers: &Receivers) {
     }
 }
 
+/// Writes for each archive what became of its alerts, and by how many accepted alerts it is behind.
 fn write_archives(exposition: &mut Exposition, receivers: &Receivers, sums: &ReplicatedCounters) {
     let progress = |name| sums.archives.get(name).copied().unwrap_or_default();
     let mut alerts = exposition.family(names::ARCHIVE_ALERTS);
@@ -481,6 +487,7 @@ fn write_inputs(exposition: &mut Exposition, inputs: &InputStats) {
     exposition.single(names::INPUT_CORRECTED, inputs.corrected_alerts());
 }
 
+/// Writes the counters of this node for the batches that it receives and proposes.
 fn write_ingest(exposition: &mut Exposition, stats: &IngestStats) {
     for (family, value) in [
         (names::INGEST_STREAMS, stats.streams),

@@ -137,6 +137,9 @@ impl NoQuorumState {
     }
 
     /// Records the result of a notification.
+    ///
+    /// `unreported` sums up the delivered notifications, for the alert that this node raises when
+    /// the cluster has a quorum again.
     pub(super) fn done(
         &mut self,
         alert: &StoredAlert,
@@ -221,6 +224,7 @@ impl NoQuorumState {
 
 /// The alerts of a batch with their IDs. Alerts without a sequence get a placeholder.
 fn alerts(batch: &Batch) -> impl Iterator<Item = (AlertId, &StoredAlert)> {
+    // An item can take several sequences: a range of alerts that the agent has dropped.
     let mut next_offset = 0;
     batch.items.iter().filter_map(move |item| {
         let offset = next_offset;
@@ -281,6 +285,9 @@ mod tests {
         }
     }
 
+    /// `config()` lets a node notify `pager` by itself after `AFTER` without a leader. `batch` has
+    /// one critical finding for each number in its range. `choose` gets the time without a leader,
+    /// and returns the notifications to send. `done` records the result of one.
     #[test]
     fn finding_is_sent_once_after_the_configured_time() {
         let now = Instant::now();
@@ -348,6 +355,9 @@ mod tests {
         );
     }
 
+    /// `config()` lets a node notify `pager` by itself after `AFTER` without a leader. `batch` has
+    /// one critical finding for each number in its range. `choose` gets the time without a leader,
+    /// and returns the notifications to send. `done` records the result of one.
     #[test]
     fn notifications_above_the_rate_limit_are_left_to_the_quorum() {
         let now = Instant::now();
@@ -385,13 +395,17 @@ mod tests {
         );
     }
 
+    /// `config()` lets a node notify `pager` by itself after `AFTER` without a leader. `batch` has
+    /// one critical finding for each number in its range. `choose` gets the time without a leader,
+    /// and returns the notifications to send. `done` records the result of one. `poll` returns the
+    /// summary of what the node has sent by itself.
     #[test]
     fn summary_is_reported_when_there_is_a_quorum() {
         let now = Instant::now();
         let (mut state, config) = (NoQuorumState::new(now), config());
         let batch = batch("pager", 0..1);
 
-        // `choose` and `poll` get the time without a leader. From `AFTER` on, the node sends alone.
+        // The node has been without a leader for `AFTER`, so it notifies the pager by itself.
         let notifications = state.choose(&config, [&batch].into_iter(), AFTER, now);
         let has_arrived = true;
         state.done(&notifications[0].alert, &"pager".into(), has_arrived, now);

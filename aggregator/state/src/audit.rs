@@ -199,7 +199,8 @@ mod tests {
         }
         assert_eq!(log.iter().count(), ENTRIES_MAX);
 
-        // The newest entry comes first. Its text is cut, and the mark for the cut takes 3 bytes.
+        // The newest entry comes first, and its object is the last number, `ENTRIES_MAX`. Its text
+        // is cut, and the mark for the cut takes 3 bytes.
         let latest = log.iter().next().unwrap();
         assert_eq!(
             (&*latest.change.object, latest.change.after.len()),

@@ -46,6 +46,9 @@ impl Agent {
             .connect(bench.ingest_address(node), None)
             .await
             .map_err(|error| tonic::Status::unavailable(error.to_string()))?;
+
+        // The stream begins with a `Hello`. The spool ID is the name, padded with zeros, so an
+        // agent that connects again under its name continues its sequences.
         let (requests, stream) = mpsc::channel(64);
         let mut spool = [0; 16];
         spool[..name.len()].copy_from_slice(name.as_bytes());

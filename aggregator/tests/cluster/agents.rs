@@ -44,6 +44,8 @@ fn notified(receiver: &Receiver) -> Vec<String> {
     notified
 }
 
+/// The leader reports an agent that vanishes, stops or returns, at whichever member it is
+/// connected. It does not report an agent as long as that agent sends heartbeats.
 #[test]
 fn only_agents_without_heartbeats_are_reported() {
     run(async {
@@ -63,7 +65,8 @@ fn only_agents_without_heartbeats_are_reported() {
             panic!()
         };
 
-        // Three agents connect to different members. Only `alive` keeps sending heartbeats.
+        // Three agents connect to different members: the followers `one` and `other`, and the
+        // leader. `beat` sends a heartbeat, and only `alive` keeps sending them.
         let alive = Agent::connect(&bench, one, "alive").await.unwrap();
         let beating = actix::spawn(async move {
             loop {
@@ -81,8 +84,8 @@ fn only_agents_without_heartbeats_are_reported() {
             wait_until("all nodes to list the agent", is_listed).await;
         }
 
-        // `killed` vanishes, and `stopped` says goodbye. Each notification is written as the last
-        // word of its rule and the name of the agent, and the list is sorted.
+        // `killed` vanishes, and `stopped` says goodbye. `notified` returns a sorted list of "EVENT
+        // AGENT": "offline killed" means that the agent `killed` was reported as offline.
         drop(killed);
         stopped.leave().await;
 
@@ -94,7 +97,8 @@ fn only_agents_without_heartbeats_are_reported() {
         assert_eq!(state(&bench, leader, "alive"), Some(AgentState::Connected));
         assert_eq!(state(&bench, leader, "killed"), Some(AgentState::Offline));
 
-        // The next leader has received no heartbeat yet, and continues with the replicated states.
+        // The leader fails, and `killed` returns. The next leader knows from the replicated state
+        // that this agent was offline, so it reports the agent as online.
         bench.kill(leader);
         let killed = Agent::connect(&bench, other, "killed").await.unwrap();
         killed.beat().await;
@@ -129,16 +133,12 @@ fn agent_that_restarts_with_other_rules_is_reported() {
 
         // Start the task that reports an agent if its rules stay unique for longer than `grace`.
         let grace = Duration::from_millis(300);
-        report_rule_drift(
-            node.cluster.clone(),
-            parser,
-            spool,
-            grace,
-            Default::default(),
-        );
+        let stop = tokio_util::sync::CancellationToken::new();
+        report_rule_drift(node.cluster.clone(), parser, spool, grace, stop);
 
         // The three web agents share their rules. The database has always had its own, which must
-        // not be reported.
+        // not be reported. `report_rules` sends a heartbeat with this text as the digest of the
+        // rules.
         let mut agents = Vec::new();
         for (name, rules) in [
             ("database", "own"),
@@ -153,6 +153,8 @@ fn agent_that_restarts_with_other_rules_is_reported() {
         wait_until("the agents to be listed", || state(&bench, id, "web-3")).await;
 
         // web-3 restarts with other rules. The only notification must be that its rules differ.
+        // `notified` writes that as "differ web-3": the last word of the alert's rule, and the
+        // agent.
         agents.pop().unwrap().leave().await;
         wait_until("the shutdown", || {
             state(&bench, id, "web-3").filter(|state| *state == AgentState::Stopped)

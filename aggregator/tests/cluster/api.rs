@@ -53,12 +53,15 @@ fn session_is_valid_on_every_member_until_it_ends() {
         let mut bench = Bench::new(3);
         bench.has_history = true;
         bench.start_all().await;
+
+        // Each member serves the API, and an admin creates the user ada.
         let urls: Vec<String> = bench
             .ids()
             .into_iter()
             .map(|id| format!("{}/api/v1", serve(&bench, id)))
             .collect();
         let admin = client(&bench, ClientRole::Admin, "root");
+
         // Without a valid session, this client is known by the name in its certificate, "browser".
         let browser = client(&bench, ClientRole::Viewer, "browser");
         let user = json!({"name": "ada", "role": "analyst", "password": "correct horse battery"});
@@ -91,6 +94,8 @@ fn session_is_valid_on_every_member_until_it_ends() {
                 .unwrap()
                 .to_owned()
         };
+
+        // Returns the name under which one member knows the sender of this session cookie.
         let logged_in_as = async |url: &str, session: &str| -> Value {
             let shown = browser
                 .get(format!("{url}/session"))
@@ -100,7 +105,8 @@ fn session_is_valid_on_every_member_until_it_ends() {
                 .unwrap();
             shown.json::<Value>().await.unwrap()["name"].take()
         };
-        // Returns who is logged in on each member, after each has applied all changes.
+
+        // Returns that name for each member, after each has applied all changes.
         let names = async |session: &str| {
             bench.agreed_state().await;
             [
@@ -142,6 +148,8 @@ fn session_is_valid_on_every_member_until_it_ends() {
     });
 }
 
+/// A viewer and an analyst send changes to the API of a follower. Their client certificates have
+/// their roles and their names, vera and ada.
 #[test]
 fn changes_need_a_permission_and_have_the_name_of_the_sender() {
     run(async {
@@ -186,6 +194,7 @@ fn changes_need_a_permission_and_have_the_name_of_the_sender() {
         assert_eq!(made.status(), StatusCode::OK);
         let made: Value = made.json().await.unwrap();
 
+        // Both the silence and the newest entry of the audit log name ada.
         let get = async |path: &str| -> Value {
             viewer
                 .get(format!("{url}{path}"))
@@ -244,6 +253,8 @@ async fn next_event(stream: &mut Response, name: &str) -> (Value, String) {
     }
 }
 
+/// An analyst uses the API of both followers, whose URLs are `one` and `other`. Findings and event
+/// IDs are the same on all members, so she can switch between them at any time.
 #[test]
 fn findings_and_streams_continue_on_another_member() {
     run(async {
@@ -276,8 +287,9 @@ fn findings_and_streams_continue_on_another_member() {
             .await
             .unwrap();
 
-        // Three alerts make two findings. The stream shows them, and so does the other follower,
-        // where `noise` comes first with its two alerts.
+        // Three alerts of the rules `shell` and `noise`, with sequences 1 to 3, make two findings.
+        // The stream shows the first alert. The other follower lists both findings, and `noise`
+        // comes first with its two alerts.
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(
             agent.send(1, &["shell", "noise", "noise"]).await,
@@ -307,6 +319,8 @@ fn findings_and_streams_continue_on_another_member() {
             (&resolved["total"], &resolved["findings"][0]["owner"]),
             (&json!(1), &json!("ada"))
         );
+
+        // `next_event` waits for an event of this type, and also returns the last event ID.
         let id = loop {
             let (finding, id) = next_event(&mut stream, "finding").await;
             if finding["status"] == "resolved" {

@@ -69,6 +69,9 @@ impl Receiver for TestArchive {
 }
 
 impl Archive for TestArchive {
+    /// Counts the request, and how often each alert was stored. With `Fail` nothing is stored. With
+    /// `Hang` the alerts are stored, but no response comes. An empty list means that no alert was
+    /// rejected.
     fn store<'a>(
         &'a self,
         alerts: &'a [ArchiveAlert],
@@ -104,6 +107,8 @@ impl Archive for TestArchive {
     }
 }
 
+/// All members share one fake archive, which counts how often it has stored each alert. `send`
+/// takes the first sequence and the rule of each alert, and `Ack` has the last stored sequence.
 #[test]
 fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
     run(async {
@@ -143,6 +148,7 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
         assert_eq!(agent.send(31, &["write"; 10]).await, Answer::Ack(40));
 
         // Wait until the cursor of the archive, whose name is "audit", has passed all 40 alerts.
+        // None was missed, and only the 10 without a response may have been stored twice.
         let progress = wait_until("the cursor", || {
             let progress = bench
                 .node(next)
@@ -162,7 +168,8 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
 }
 
 /// The log keeps nothing after a snapshot, so each new member has only what it copies from the
-/// others.
+/// others. No alert may be lost on the way: when the archive is back, after all three original
+/// members are gone, it must still get every alert.
 #[test]
 fn all_members_are_replaced_under_load_while_the_archive_is_down() {
     run(async {
@@ -171,12 +178,16 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
             bytes: u64::MAX,
             bytes_kept: 0,
         });
+
+        // The fake archive fails all requests until it is set to `Store`.
         let archive = TestArchive::default();
         for id in bench.ids() {
             bench.start_with(id, archive.receivers()).await;
         }
 
-        // Each round replaces the oldest member while an agent sends batches of 20 alerts.
+        // Each round replaces the oldest member while an agent sends batches of 20 alerts. `acked`
+        // counts the acked alerts, so it is also the last sequence. `stats` describes the history
+        // of a member, in which each alert is one record.
         let (mut members, mut acked) = (vec![1, 2, 3], 0);
         let stats = |bench: &Bench, id| bench.node(id).history.as_ref().unwrap().stats();
         for _ in 0..3 {
@@ -247,6 +258,8 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
         // The history of each new member has the same alerts as the archive.
         for id in members {
             let history = bench.node(id).history.as_ref().unwrap().backend();
+
+            // Read the IDs of all alerts, page by page.
             let (mut query, mut found) = (
                 Query {
                     limit: 500,
@@ -285,8 +298,9 @@ fn last_member_with_the_whole_history_is_not_removed() {
         let node = bench.ids().into_iter().find(|id| *id != leader).unwrap();
         let received_at = tiercel_raft::wall_clock();
 
-        // Makes the history of a member skip the first `number` alerts, as a snapshot would. The
-        // log index is made up: it only has to grow with `number`.
+        // No alert is really sent. `lose` makes the history of a member skip the first `number`
+        // alerts, as a snapshot would, so the member counts them as missing. The log index is made
+        // up: it only has to grow with `number`.
         let lose = |id, number| {
             let latest = ArchiveCursor {
                 received_at,
@@ -297,7 +311,8 @@ fn last_member_with_the_whole_history_is_not_removed() {
             bench.node(id).history.as_ref().unwrap().skip_to(latest);
         };
 
-        // The other members lack 100 alerts. `node` must stay whether it has all of them or one.
+        // The other members lack alerts 1 to 100. The follower `node` must stay, both while it
+        // lacks none of these alerts and while it lacks all but the last.
         let remove = Operation::Remove { node, force: false };
         bench
             .ids()
@@ -319,6 +334,7 @@ fn last_member_with_the_whole_history_is_not_removed() {
                 "{error}"
             );
         }
+
         // Once `node` lacks these alerts too, it may be removed.
         lose(node, 100);
         bench.operate(leader, remove).await;

@@ -184,6 +184,8 @@ impl Bench {
 
     /// Starts a member with all its services, on a runtime of its own so that a test can kill it.
     async fn start_node(&mut self, id: NodeId, current: CurrentConfig) {
+        // A node has a history if the test asks for one, or if an archive needs it. The history is
+        // the sink that gets each accepted alert.
         let has_archive = current.get().receivers.archives().next().is_some();
         let history = (self.has_history || has_archive).then(|| {
             std::fs::create_dir_all(self.data(id)).unwrap();
@@ -216,7 +218,8 @@ impl Bench {
         };
         let cluster = cluster.await.unwrap();
 
-        // Serve the other members and the agents.
+        // Serve the other members and the agents. Ingest gets no history (`None`), so it never
+        // defers alerts because the history is behind.
         let submitter = ingest::start(cluster.clone(), Parser::new(current.clone()), None);
         let stop = CancellationToken::new();
         {
@@ -266,10 +269,11 @@ impl Bench {
         if let Some(history) = &history {
             let _entered = runtime.enter();
             let replica = history.replica(tiercel_aggregator::history::Peers(cluster.clone()));
+            let check_interval = Duration::from_secs(1);
             tiercel_aggregator::history::start(
                 cluster.clone(),
                 replica.clone(),
-                Duration::from_secs(1),
+                check_interval,
                 stop.clone(),
             );
             archives::start(cluster.clone(), replica, current.clone());
@@ -308,6 +312,9 @@ impl Bench {
             raft,
             ingest,
         };
+
+        // The operation, made by the test user ada, returns a join token. With this token the new
+        // node joins and prepares its data folder.
         let token = self
             .node(through)
             .cluster

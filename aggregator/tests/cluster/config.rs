@@ -69,6 +69,8 @@ async fn post(client: &Client, url: &str, text: &str, dry_run: bool) -> (StatusC
     (response.status(), response.json().await.unwrap())
 }
 
+/// Three members start with the same configuration file, which becomes version 1. Then the
+/// configuration is changed through files and through the API, and all members must follow.
 #[test]
 fn members_use_the_latest_change_of_a_file_or_user() {
     run(async {
@@ -84,7 +86,8 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         // The same edit on another member creates no further version.
         write(&bench, leader, "second");
 
-        // A faulty file, whose route names the receiver `zecond`, changes nothing and says why.
+        // A faulty file, whose route names the receiver `zecond`, changes nothing and says why. The
+        // name is in line 3, column 19.
         let faulty = std::fs::read_to_string(bench.config_file(follower))
             .unwrap()
             .replace("{receiver: s", "{receiver: z");
@@ -101,8 +104,9 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         assert_eq!(agreed(&bench, &all, "second").await, 2);
         write(&bench, follower, "second");
 
-        // Through the API, a faulty text is rejected, a dry run only lists the changes, and a valid
-        // text becomes version 3.
+        // `post` sends a text to the API as the file `new.yaml`. A text with a misspelt receiver is
+        // rejected. A dry run stays at version 2 and only lists the changes, which begin with the
+        // receiver that would be removed. The valid text then becomes version 3.
         let dry_run = true;
         let for_real = false;
         let directory = tempfile::tempdir().unwrap();
@@ -130,6 +134,7 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         assert_eq!(agreed(&bench, &all, "third").await, 3);
 
         // A member that was off and still has an earlier file adopts the version of the cluster.
+        // Its file is only marked as outdated.
         let late = all
             .iter()
             .copied()
@@ -163,7 +168,8 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         post(&admin, &url, second["text"].as_str().unwrap(), for_real).await;
         assert_eq!(agreed(&bench, &all, "second").await, 4);
 
-        // The versions are listed with their authors, the newest first.
+        // The versions are listed with their authors, the newest first. Versions 4 and 3 came from
+        // ada through the API, 2 from the follower's file, and 1 from the leader's.
         let versions = get("/api/v1/config/versions").await;
         let authors: Vec<_> = versions["versions"]
             .as_array()
@@ -182,19 +188,22 @@ fn members_use_the_latest_change_of_a_file_or_user() {
     });
 }
 
+/// The configuration changes while alerts arrive. Each alert must be notified exactly once, to the
+/// receiver of either the old or the new version.
 #[test]
 fn each_alert_is_notified_by_one_version() {
     /// Alerts in each batch.
     const BATCH: u64 = 10;
     run(async {
-        // All alerts go to the receiver `before`, until the edited file of a follower replaces it
-        // by the receiver `after`.
+        // Three members start with a configuration that sends all alerts to the receiver `before`.
+        // `write` edits the file of a follower, so that the receiver is `after` instead.
         let (bench, leader, follower) = started("before").await;
         write(&bench, follower, "after");
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
 
+        // Send alerts while the change spreads, and ten more batches once the leader uses it. Each
+        // alert has its own rule, so none is suppressed as a duplicate.
         let mut sent = 0;
-        // Send alerts while the change spreads, and ten more batches once the leader uses it.
         let mut batches_left = 10;
         while batches_left > 0 {
             let rules: Vec<String> = (0..BATCH)

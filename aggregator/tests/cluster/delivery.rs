@@ -25,6 +25,9 @@ async fn counters_when(
     counters
 }
 
+/// A single node, with the ID 1, notifies a fake receiver whose empty script makes it accept
+/// everything. `send` takes the first sequence and the rule of each alert, and `Ack` has the last
+/// stored sequence.
 #[test]
 fn notification_arrives_once_and_is_recorded() {
     run(async {
@@ -49,6 +52,8 @@ fn notification_arrives_once_and_is_recorded() {
             (2, 2, 1)
         );
 
+        // The notification about `shell` arrived at the first attempt, and already counts the
+        // duplicate, which was in the same batch. Each notification has its own key.
         let seen = receiver.seen();
         assert_eq!(seen.len(), 2);
         let Content::Finding(finding) = &seen[0].content else {
@@ -67,6 +72,8 @@ fn notification_arrives_once_and_is_recorded() {
     });
 }
 
+/// An agent sends one alert to a single node, whose ID is 1. The notification is retried until the
+/// fake receiver accepts it, and does not count as failed.
 #[test]
 fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
     run(async {
@@ -81,6 +88,9 @@ fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
         assert_eq!(agent.send(1, &["first"]).await, Answer::Ack(1));
         let counters = counters_when(&bench, 1, "the delivery", |sums| sums.delivered == 1).await;
         assert_eq!((counters.retries, counters.failed_total()), (2, 0));
+
+        // The receiver saw three attempts of the same notification. None is marked as a possible
+        // duplicate, because the earlier attempts are known to have failed.
         let seen: Vec<_> = receiver
             .seen()
             .iter()
@@ -119,12 +129,15 @@ fn notification_that_is_rejected_after_another_was_accepted_is_given_up() {
     });
 }
 
+/// An agent sends two alerts, of the rules `lost` and `slow`, to a single node whose ID is 1. Two
+/// attempts end with an unknown result, so the receiver may get these notifications twice.
 #[test]
 fn attempt_that_may_have_arrived_is_repeated_with_a_mark() {
     run(async {
         let mut bench = Bench::new(1);
 
-        // The response to the first attempt is lost, and the next attempt never gets one.
+        // The response to the first attempt is lost, and the next attempt never gets one. The fake
+        // receiver accepts all later attempts.
         let receiver = Receiver::new([Behaviour::Lose, Behaviour::Hang]);
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
@@ -138,7 +151,7 @@ fn attempt_that_may_have_arrived_is_repeated_with_a_mark() {
         .await;
 
         // Each notification is attempted twice. Only its second attempt is marked as a possible
-        // duplicate.
+        // duplicate. Sorting groups the attempts by notification.
         let mut marks: Vec<_> = receiver
             .seen()
             .iter()
@@ -176,6 +189,8 @@ fn rejections_in_a_row_slow_the_attempts_down() {
     });
 }
 
+/// An agent sends one alert. The fake receiver, which all members share, gets the first attempt but
+/// never responds to it (`Hang`). It accepts the second attempt.
 #[test]
 fn next_leader_repeats_what_may_have_arrived_and_says_so() {
     run(async {
@@ -204,6 +219,9 @@ fn next_leader_repeats_what_may_have_arrived_and_says_so() {
             killed_at.elapsed() >= Duration::from_millis(claim.valid_ms),
             "the claim was still valid"
         );
+
+        // The result of the first attempt is unknown, so the second is marked as a possible
+        // duplicate.
         assert_eq!((counters.result_unknown, counters.attempts), (1, 2));
         let seen = receiver.seen();
         assert_eq!(seen.len(), 2);

@@ -16,6 +16,9 @@ fn voters(bench: &Bench, node: NodeId) -> BTreeSet<NodeId> {
         .collect()
 }
 
+/// An agent sends two alerts before the leader is replaced, and one afterwards. The new node must
+/// know all three. `send` takes the first sequence and the rule of each alert, and `Ack` has the
+/// last stored sequence.
 #[test]
 fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
     run(async {
@@ -36,7 +39,8 @@ fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
             .collect();
         assert_eq!(names, ["aggregator-1", "aggregator-2", "aggregator-3"]);
 
-        // A new node joins, and takes over the vote of the leader.
+        // A new node joins, and takes over the vote of the leader. Both requests are sent to the
+        // follower, and `operate` returns the message for the operator.
         let new = bench.add(follower).await;
         assert_eq!(
             voters(&bench, leader),
@@ -79,7 +83,8 @@ fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
             "the new node has what came before it"
         );
 
-        // The audit log has each step, the newest first.
+        // The audit log has each step, the newest first. The leader had to transfer its leadership
+        // before it could be replaced.
         let audit_log: Vec<_> = bench.node(new).cluster.read(|state| {
             state
                 .audit_log()
@@ -98,6 +103,9 @@ fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
     });
 }
 
+/// A node without its disk has forgotten its votes and log entries, so it must not count towards a
+/// quorum again. `send` takes the first sequence and the rule of each alert, and `Ack` has the last
+/// stored sequence.
 #[test]
 fn node_that_lost_its_disk_must_not_come_back_under_its_id() {
     run(async {
@@ -108,7 +116,8 @@ fn node_that_lost_its_disk_must_not_come_back_under_its_id() {
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["a", "b"]).await, Answer::Ack(2));
 
-        // A follower restarts with an empty disk, and must stop by itself.
+        // A follower restarts with an empty disk, and must stop by itself. `failed` waits until it
+        // does, and returns the reason.
         bench.stop(wiped).await;
         bench.wipe(wiped).await;
         bench.start(wiped).await;
@@ -137,14 +146,16 @@ fn change_that_would_leave_no_quorum_is_rejected_with_the_reason() {
         bench.start_all().await;
         let leader = bench.leader().await;
         let others: Vec<_> = bench.ids().into_iter().filter(|id| *id != leader).collect();
+        let (dead, living) = (others[0], others[1]);
 
-        // One follower is dead. Removing the living follower would leave no quorum.
-        bench.kill(others[0]);
+        // One follower is dead. The operator ada asks to remove the living follower. That would
+        // leave the leader and the dead follower as voters, and both would be needed for a quorum.
+        bench.kill(dead);
         let remove = |node| Operation::Remove { node, force: false };
         let rejected = bench
             .node(leader)
             .cluster
-            .operate(&ada(), remove(others[1]))
+            .operate(&ada(), remove(living))
             .await
             .unwrap_err();
         let OperationError::Rejected { reason, .. } = rejected else {
@@ -154,15 +165,17 @@ fn change_that_would_leave_no_quorum_is_rejected_with_the_reason() {
         assert!(reason.starts_with(expected), "{reason}");
 
         // Removing the dead follower works, here through the living one.
-        bench.operate(others[1], remove(others[0])).await;
+        bench.operate(living, remove(dead)).await;
         assert_eq!(
             voters(&bench, leader),
-            [leader, others[1]].into(),
+            [leader, living].into(),
             "the dead one may go"
         );
     });
 }
 
+/// A follower moves while an agent keeps sending to the leader. `send` takes the first sequence and
+/// the rule of each alert, and `Ack` has the last stored sequence.
 #[test]
 fn member_moves_to_other_addresses_and_keeps_its_id() {
     run(async {
@@ -195,7 +208,8 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
             "{rejected}"
         );
 
-        // The member stops, and gets unused addresses.
+        // The member stops, and gets unused addresses. The cluster accepts them although nothing
+        // responds there yet, and its message to the operator says so.
         bench.stop(moving).await;
         let (raft, ingest) = bench.assign_new_addresses(moving);
         let done = bench
@@ -219,7 +233,8 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
             "the others go on"
         );
 
-        // It returns as the same voter, and the agent receives its new address.
+        // It returns as the same voter, and the agent receives its new address. The newest entry of
+        // the audit log is the change.
         bench.start(moving).await;
         bench.settle().await;
         bench.agreed_state().await;
@@ -241,7 +256,8 @@ fn lead_is_handed_over_in_good_order() {
         bench.start_all().await;
         let leader = bench.leader().await;
 
-        // An operator moves the leadership to another node.
+        // An operator moves the leadership to another node. `operate` sends the request to that
+        // node, and returns the message for the operator.
         let target = bench.ids().into_iter().rfind(|id| *id != leader).unwrap();
         let done = bench
             .operate(target, Operation::Transfer { to: Some(target) })
@@ -250,9 +266,12 @@ fn lead_is_handed_over_in_good_order() {
             done.starts_with("leadership transferred from node "),
             "{done}"
         );
+
         // On a busy machine, another node may win the election.
         let new_leader = bench.settle().await;
         assert_ne!(new_leader, leader);
+
+        // The former leader still gets the first alert of an agent acked, by forwarding it.
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(
             agent.send(1, &["a"]).await,

@@ -29,6 +29,9 @@ async fn send_until_quarantine(
     next
 }
 
+/// The members compare checksums of their state, and quarantine a member whose state differs.
+/// `send` takes the first sequence and the rule of each alert, and `Ack` has the last stored
+/// sequence.
 #[test]
 fn replica_that_differs_takes_no_part_until_it_is_replaced() {
     run(async {
@@ -40,13 +43,15 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
         assert_eq!(agent.send(1, &["a"]).await, Answer::Ack(1));
         bench.agreed_state().await;
 
-        // Make the state of one follower differ, by changing a name in its snapshot.
+        // Make the state of the follower `wrong` differ, by changing the name of the agent in its
+        // snapshot from web-1 to web-9.
         bench.node(wrong).cluster.snapshot().await.unwrap();
         bench.stop(wrong).await;
         bench.falsify_snapshot(wrong, b"web-1", b"web-9");
         bench.start(wrong).await;
 
-        // Only that follower is quarantined, and the leader warns about it.
+        // Checksums are compared only while the log grows, so the agent keeps sending. Only that
+        // follower is quarantined, and the leader warns about it.
         let first_sequence = 2;
         let next_sequence = send_until_quarantine(&bench, &mut agent, wrong, first_sequence).await;
         for id in bench.ids() {
@@ -66,8 +71,8 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
             found.warnings
         );
 
-        // The quarantine survives a restart. A quarantined member does not vote, so another loss
-        // leaves no quorum.
+        // The quarantine survives a restart. A quarantined member does not vote, so stopping the
+        // other follower leaves no quorum: `leads` then fails on both running nodes.
         bench.stop(wrong).await;
         bench.start(wrong).await;
         assert!(bench.node(wrong).cluster.quarantine_reason().is_some());
@@ -84,7 +89,8 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
         assert!(bench.node(wrong).cluster.leads().is_err());
         bench.start(bystander).await;
 
-        // A new member replaces the quarantined one.
+        // A new member replaces the quarantined one. Sequences start at 1, so the last sequence is
+        // also the number of alerts that the new member must know.
         let leader = bench.leader().await;
         let new = bench.add(leader).await;
         bench

@@ -10,6 +10,10 @@ use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run, wait_until};
 use crate::receiver::Receiver;
 
+/// A cluster goes through its whole life cycle, and must keep the four alerts that agents send
+/// along the way. `send` takes the first sequence and the rule of each alert, and `Ack` has the
+/// last stored sequence. The first argument of `add` and `operate` is the member that gets the
+/// request.
 #[test]
 fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates() {
     run(async {
@@ -54,8 +58,9 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
             "with the fourth, without the first"
         );
 
-        // Stop all members, and restore a backup as a new cluster of one. It has the three alerts,
-        // and holds their three notifications.
+        // Stop all members, and restore a backup as a new cluster of one. It has the three alerts.
+        // Their three notifications were never delivered, and are now held until an operator
+        // decides about them.
         bench.node(fourth).cluster.catch_up().await.unwrap();
         let backup = bench.node(fourth).cluster.backup().await.unwrap();
         let old_cluster = bench.node(fourth).cluster.status().cluster_id;
@@ -99,10 +104,13 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
         bench.stop(fifth).await;
         bench.start(fifth).await;
         bench.settle().await;
+
         // The agent and the node both present certificates of the new CA.
         let mut agent = Agent::connect(&bench, fifth, "web-2").await.unwrap();
         assert_eq!(agent.send(1, &["d"]).await, Answer::Ack(1));
         bench.agreed_state().await;
+
+        // An imbalance of 0 means that the counters of the state add up.
         for id in [fourth, fifth, sixth] {
             let cluster = &bench.node(id).cluster;
             assert_eq!(
@@ -115,20 +123,24 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
     });
 }
 
+/// A notification that was pending in a backup may have been delivered since. So a restore with
+/// `Hold` keeps it back, and marks it as a possible duplicate once it is released.
 #[test]
 fn what_was_owed_when_the_backup_was_made_is_not_sent_until_somebody_says_so() {
     run(async {
         let mut bench = Bench::new(1);
         bench.start_all().await;
 
-        // The backup contains a pending notification about `old`.
+        // An agent sends an alert of the rule `old` to the only node, whose ID is 1. The node has
+        // no receiver yet, so the notification is still pending in the backup.
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["old"]).await, Answer::Ack(1));
         let backup = bench.node(1).cluster.backup().await.unwrap();
         bench.stop(1).await;
         bench.restore(1, &backup, PendingPolicy::Hold).await;
 
-        // The restored cluster sends the notification about `new`, but holds the old one.
+        // The restored cluster has a receiver that accepts everything. It sends the notification
+        // about `new`, but holds the old one.
         let receiver = Receiver::new([]);
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
@@ -160,6 +172,9 @@ fn what_was_owed_when_the_backup_was_made_is_not_sent_until_somebody_says_so() {
     });
 }
 
+/// A cluster stores two alerts and stops, and one of its nodes is recovered as a new cluster.
+/// `send` takes the first sequence and the rule of each alert, and `Ack` has the last stored
+/// sequence.
 #[test]
 fn recovered_cluster_rejects_previous_members() {
     run(async {
@@ -177,7 +192,9 @@ fn recovered_cluster_rejects_previous_members() {
         bench.start(1).await;
         bench.leader().await;
         assert_eq!(bench.node(1).cluster.counters().accepted, 2);
-        // The other two were a quorum of the previous cluster, and must not continue it.
+
+        // The other two were a quorum of the previous cluster, and must not continue it. They stop
+        // by themselves, and `failed` returns the reason.
         for id in [2, 3] {
             bench.start(id).await;
         }
@@ -192,6 +209,8 @@ fn recovered_cluster_rejects_previous_members() {
                 "node {id} leads nobody"
             );
         }
+
+        // The agent continues with its next sequence.
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         assert_eq!(agent.send(3, &["c"]).await, Answer::Ack(3));
     });
@@ -235,6 +254,8 @@ async fn recovery_error(bench: &Bench, reason: &str) -> String {
     panic!("{error}");
 }
 
+/// A single node, whose ID is 1, loses its log and is recovered. `send` takes the first sequence
+/// and the rule of each alert, and `Ack` has the last stored sequence.
 #[test]
 fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
     run(async {
@@ -249,7 +270,8 @@ fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
         bench.stop(1).await;
         std::fs::remove_file(bench.snapshots(1).with_file_name("log.redb")).unwrap();
 
-        // Recovery fails unless the operator confirms that the log is lost.
+        // Recovery fails unless the operator confirms that the log is lost. `try_recover` takes the
+        // node, the other members that are confirmed as lost, and that confirmation.
         let is_log_lost = true;
         let error = bench
             .try_recover(1, &[], !is_log_lost)
@@ -258,8 +280,9 @@ fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
             .to_string();
         assert!(error.contains("log.redb is missing or empty"), "{error}");
 
-        // A node with another name is not node 1, even if it uses its ID. So the error asks the
-        // operator to declare node 1 as lost; the empty list says that no member is.
+        // With the certificate of aggregator-9, the recovering node is not the member aggregator-1,
+        // although it uses its ID. Member 1 then counts as another voter, and the error asks the
+        // operator to confirm that it is lost.
         let error = bench
             .try_recover_as("aggregator-9", 1, &[], is_log_lost)
             .await
@@ -267,7 +290,8 @@ fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
             .to_string();
         assert!(error.ends_with("--lost-members 1"), "{error}");
 
-        // The recovered node lacks `c`, so it asks the agent for sequence 3.
+        // The recovered node lacks `c`. So it does not ack sequence 4, and asks the agent for
+        // sequence 3.
         bench.try_recover(1, &[], is_log_lost).await.unwrap();
         bench.start(1).await;
         bench.leader().await;
@@ -282,7 +306,8 @@ fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
 }
 
 /// After a recovery, the other old members can still form a quorum unless the operator keeps them
-/// off. So agents must be able to tell the old cluster from the recovered one.
+/// off. So agents must be able to tell the old cluster from the recovered one. `send` takes the
+/// first sequence and the rule of each alert, and `Ack` has the last stored sequence.
 #[test]
 fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
     run(async {
@@ -305,7 +330,7 @@ fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
             "it takes what the new cluster never sees"
         );
 
-        // The old members stop as soon as they meet the new cluster.
+        // The old members stop as soon as they meet the new cluster. `failed` returns the reason.
         bench.start(1).await;
         for id in [2, 3] {
             let failure = bench.node(id).cluster.failed().await;
@@ -314,7 +339,9 @@ fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
             );
         }
 
-        // The new cluster names the old one as its ancestor, and asks for the alert that it lacks.
+        // In the list of members that each agent receives, the new cluster names the old one as its
+        // ancestor. It never saw sequence 1 of web-1, so it asks for that before it accepts
+        // sequence 2.
         let mut agent = Agent::connect(&bench, 1, "web-2").await.unwrap();
         assert_eq!(agent.send(1, &["b"]).await, Answer::Ack(1));
         assert_eq!(agent.members.ancestors, [old_agent.members.cluster_id]);

@@ -20,8 +20,8 @@ fn alerts_sent_to_any_node_are_counted_once_and_survive_the_leader() {
         bench.start_all().await;
         let leader = bench.leader().await;
 
-        // `send` takes the sequence of its first alert. Each agent sends three alerts, two of them
-        // twice.
+        // `send` takes the first sequence and the rule of each alert, and `Ack` has the last stored
+        // sequence. One agent at each node sends three alerts, two of them twice.
         for id in bench.ids() {
             let name = format!("web-{id}");
             let mut agent = Agent::connect(&bench, id, &name).await.unwrap();
@@ -48,7 +48,8 @@ fn alerts_sent_to_any_node_are_counted_once_and_survive_the_leader() {
             "what was acknowledged is known to the next leader"
         );
 
-        // That makes 3 * 3 + 1 accepted alerts, and 3 * 2 + 1 repeated ones.
+        // That makes 3 * 3 + 1 accepted alerts, and 3 * 2 + 1 repeated ones. An imbalance of 0
+        // means that the counters of the state add up.
         let follower = bench
             .ids()
             .into_iter()
@@ -67,11 +68,16 @@ fn alerts_sent_to_any_node_are_counted_once_and_survive_the_leader() {
     });
 }
 
+/// Alerts that do not come from an agent, such as those of the HTTP input, wait in a `MemorySpool`
+/// of the node. Its `store` returns once the cluster has stored them. Every call must succeed
+/// across two changes of the leader, and no alert may be counted twice.
 #[test]
 fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
     run(async {
         let mut bench = Bench::new(3);
         bench.start_all().await;
+
+        // `alert` makes a validated alert of this rule. Its route does not matter here.
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
         let alert = |rule: &str| {
             parser
@@ -133,6 +139,7 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
             );
         }
 
+        // Nothing waits any more, and the cluster has counted each alert of both phases once.
         assert_eq!(spool.pending_bytes(), 0);
         bench.agreed_state().await;
         assert_eq!(
@@ -162,6 +169,7 @@ fn node_that_comes_back_catches_up_from_its_disk_and_the_log() {
 #[test]
 fn node_that_was_away_too_long_gets_a_snapshot() {
     run(async {
+        // Nodes take a snapshot after 10 log entries, and keep no log behind it.
         let triggers = SnapshotTriggers {
             entries: 10,
             bytes: u64::MAX,
@@ -173,8 +181,8 @@ fn node_that_was_away_too_long_gets_a_snapshot() {
         let away = bench.ids().into_iter().find(|id| *id != leader).unwrap();
         bench.stop(away).await;
 
-        // While the follower is off, the leader takes a snapshot and purges the entries that the
-        // follower lacks.
+        // While the follower is off, an agent sends 30 alerts one by one. The leader takes a
+        // snapshot and purges the entries that the follower lacks.
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         for number in 1..=30 {
             assert_eq!(agent.send(number, &["a"]).await, Answer::Ack(number));
@@ -189,6 +197,8 @@ fn node_that_was_away_too_long_gets_a_snapshot() {
         })
         .await;
 
+        // The follower can catch up only through the snapshot. It then knows all alerts, and its
+        // folder has the snapshot and no other file.
         bench.start(away).await;
         bench.agreed_state().await;
         assert_eq!(bench.node(away).cluster.counters().accepted, 30);
@@ -198,6 +208,9 @@ fn node_that_was_away_too_long_gets_a_snapshot() {
     });
 }
 
+/// The only node, whose ID is 1, must rebuild its state byte for byte from its snapshot and its
+/// log. `send` takes the first sequence and the rule of each alert, and `Ack` has the last stored
+/// sequence.
 #[test]
 fn single_node_is_the_same_after_a_restart() {
     run(async {
@@ -208,7 +221,8 @@ fn single_node_is_the_same_after_a_restart() {
         });
         bench.start_all().await;
 
-        // Part of the state is in a snapshot, and the last alert is only in the log.
+        // A snapshot is taken after 8 log entries. So part of the state is in a snapshot, and the
+        // last alert is only in the log. `agreed_state` returns the encoded state.
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         for number in 1..=12 {
             assert_eq!(agent.send(number, &["a"]).await, Answer::Ack(number));
@@ -237,6 +251,8 @@ fn single_node_is_the_same_after_a_restart() {
     });
 }
 
+/// Both followers are killed. Once the leader has noticed that, so that `leads` fails, it must
+/// accept neither its own commands nor the alerts of an agent.
 #[test]
 fn leader_without_a_quorum_takes_nothing_in() {
     run(async {
@@ -251,7 +267,8 @@ fn leader_without_a_quorum_takes_nothing_in() {
         })
         .await;
 
-        // The node rejects its own proposals.
+        // The node rejects its own proposals; any command would do. The error depends on whether it
+        // has already stepped down.
         let tick = Command::Tick { at: UnixMillis(0) };
         let error = bench.node(leader).cluster.propose(tick).await.unwrap_err();
         assert!(
@@ -305,6 +322,8 @@ fn gap_and_foreign_spool_are_answered_with_what_to_do() {
     });
 }
 
+/// Invalid and skipped alerts must be acked like others. Otherwise the agent would send them for
+/// ever, and the later alerts of their lane would wait behind them.
 #[test]
 fn item_that_is_no_alert_does_not_wedge_the_lane() {
     run(async {
@@ -312,7 +331,9 @@ fn item_that_is_no_alert_does_not_wedge_the_lane() {
         bench.start_all().await;
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
 
-        // An invalid alert without a rule and five skipped alerts use up sequences 1 to 6.
+        // An invalid alert without a rule and five skipped alerts use up sequences 1 to 6. A
+        // skipped range stands for alerts that the agent has dropped. The batch begins at sequence
+        // 1.
         let nameless = v1::Alert {
             priority: 4,
             ..v1::Alert::default()
@@ -353,6 +374,8 @@ fn item_that_is_no_alert_does_not_wedge_the_lane() {
     });
 }
 
+/// The Raft port accepts the certificate of an aggregator, but not that of an agent. The agent may
+/// be rejected either in the TLS handshake or at its request.
 #[test]
 fn each_door_opens_only_for_its_role() {
     run(async {
@@ -374,6 +397,7 @@ fn each_door_opens_only_for_its_role() {
         };
         assert!(rejected, "an agent was accepted on the Raft port");
 
+        // The same empty vote from an aggregator gets as far as being decoded.
         let peer = ClientTls::new(&bench.credentials(Role::Aggregator, "aggregator-1"));
         let channel = peer.connect(bench.raft_address(1), None).await.unwrap();
         let status = RaftClient::new(channel)
@@ -398,7 +422,9 @@ fn stopped_node_answers_what_it_took_and_hands_leadership_on() {
         let leader = bench.leader().await;
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
 
-        // The leader stops while batches are on their way.
+        // The agent sends sequences 1 to 20 without waiting for responses, and the leader shuts
+        // down meanwhile. The agent then reads the acks that it has got, and keeps the last
+        // sequence, which is the number of acked alerts.
         for number in 1..=20 {
             agent.submit(number, &["x"]).await;
         }

@@ -23,6 +23,8 @@ async fn renew(bench: &Bench, node: u64, name: &str) -> Code {
         .map_or_else(|status| status.code(), |_| Code::Ok)
 }
 
+/// The certificate of the agent `stolen` is revoked while the member `away` is off. `renew` asks a
+/// member for a new certificate for an agent, and returns the gRPC status.
 #[test]
 fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
     run(async {
@@ -59,7 +61,8 @@ fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
         let backup = cluster.backup().await.unwrap();
         drop(cluster);
 
-        // The member that missed the revocation runs alone, and must not renew the certificate.
+        // The member that missed the revocation runs alone. Without a quorum it cannot know whether
+        // its list of revocations is current, so it must not renew the certificate.
         bench.stop(follower).await;
         bench.stop(leader).await;
         bench.start(away).await;
@@ -83,6 +86,8 @@ fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
     });
 }
 
+/// Each follower sees only one of the two machines. The leader checks the agents of all members, so
+/// it notices that the heartbeats of one agent alternate between two connections.
 #[test]
 fn one_certificate_on_two_machines_at_different_members_raises_an_alert() {
     run(async {

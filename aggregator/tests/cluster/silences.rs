@@ -22,6 +22,10 @@ fn silence(bench: &Bench, node: u64, matcher: &str) -> Silence {
     }
 }
 
+/// Once the cluster has confirmed a silence, it sends no matching notification, not even one that
+/// was already waiting for a retry. The fake receiver fails its first attempt and accepts all
+/// others. `send` takes the first sequence and the rule of each alert, and `Ack` has the last
+/// stored sequence.
 #[test]
 fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
     run(async {
@@ -41,7 +45,8 @@ fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
         })
         .await;
 
-        // A silence, set through a follower, cancels that notification.
+        // A silence, set through a follower, cancels that notification. The outer result is that of
+        // the replication, and the inner one that of the action itself.
         let silence = silence(&bench, follower, "rule = noise");
         let id = silence.id;
         let follower_cluster = &bench.node(follower).cluster;
@@ -56,7 +61,9 @@ fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
             "who answers shows it too"
         );
 
-        // The next `noise` is silenced, and only `shell` is delivered.
+        // The next `noise` is silenced, and only `shell` is delivered. Two notifications were
+        // created: the cancelled one, and that about `shell`. An imbalance of 0 means that the
+        // counters of the state add up.
         assert_eq!(agent.send(2, &["noise", "shell"]).await, Answer::Ack(3));
         wait_until("the other alert", || {
             (bench.node(leader).cluster.counters().delivered == 1).then_some(())
@@ -83,7 +90,8 @@ fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
             "the one attempt before, and what is not silenced"
         );
 
-        // The next leader knows the silence, and can end it once.
+        // The next leader knows the silence, and can end it. A second attempt finds it already
+        // over.
         bench.kill(leader);
         let next = bench.leader().await;
         bench

@@ -134,6 +134,7 @@ impl Agent {
 
     /// Runs one process of the agent, which produces and sends alerts until it is asked to restart.
     /// `generation` numbers the processes from 1, so process N ends with the Nth such request.
+    /// `lanes` is the simulated spool, which outlives the process.
     async fn run(&self, lanes: &mut [VecDeque<Stream>; 3], generation: u64) {
         let (sender, mut events) = mpsc::channel(64);
         let addresses = self.nodes.iter().map(ToString::to_string).collect();
@@ -149,12 +150,15 @@ impl Agent {
 
         let mut next_alert_at = Instant::now();
         while self.counts.restarts_asked.load(Ordering::Relaxed) < generation {
+            // Produce the alerts that are due, at random intervals, until `busy_until`.
             let now = Instant::now();
             while next_alert_at <= now && now < self.busy_until {
                 process.produce();
                 next_alert_at += up_to(ALERT_MS_MAX);
             }
 
+            // Let the uplink send, and publish the number of unacked alerts. After a batch, the
+            // next one may be ready at once.
             let has_sent = process.tick_uplink(now);
             self.counts
                 .waiting
@@ -260,6 +264,9 @@ impl Process<'_> {
     fn carry_out(&mut self, command: Command, now: Instant) {
         match command {
             Command::Connect { address } => {
+                // The events of a connection carry the number of its attempt, so that late events
+                // of earlier connections can be ignored. A simulated address is just the ID of a
+                // node.
                 self.attempt += 1;
                 let (requests, to_send) = mpsc::channel(64);
                 self.requests = Some(requests);
@@ -271,7 +278,8 @@ impl Process<'_> {
                 };
                 tokio::spawn(connection.run(to_send));
             }
-            // The connection reports its end itself.
+
+            // Dropping the sender closes the connection, which then reports its end itself.
             Command::Disconnect { .. } => self.requests = None,
             Command::Send(lane) => self.send(lane, now),
             Command::SendHeartbeat => {}
@@ -287,7 +295,8 @@ impl Process<'_> {
         }
     }
 
-    /// Sends the next batch of unsent alerts of the lane.
+    /// Sends the next batch of unsent alerts of the lane. A lane has one stream of alerts for each
+    /// generation of the agent, and the oldest stream goes first.
     fn send(&mut self, lane: Lane, now: Instant) {
         let Some(stream) = self.lanes[lane.index()]
             .iter_mut()
@@ -313,6 +322,7 @@ impl Process<'_> {
             items,
         };
 
+        // Tell the state machine what was sent. `end` is the first sequence after the batch.
         self.uplink.handle(
             Input::Sent {
                 stream: id,
@@ -320,6 +330,8 @@ impl Process<'_> {
             },
             now,
         );
+
+        // The simulated network carries parsed batches, so the aggregator's parser runs here.
         let batch = self.agent.parser.batch(&self.agent.name, message).unwrap();
         // If the connection is closed, its end is reported separately.
         drop(

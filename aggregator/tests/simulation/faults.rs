@@ -102,6 +102,7 @@ impl Simulation {
         let at = rand::rng().random_range(0..self.nodes.len());
         self.nodes[at].cut_power(&self.setup).await;
 
+        // Damage may lose alerts for good unless each of them is also in another history.
         let mut histories: Vec<_> = self
             .nodes
             .iter()
@@ -174,7 +175,9 @@ impl Simulation {
             ids.iter()
                 .flat_map(|from| ids.iter().map(move |to| (*from, *to)))
         };
-        // Faults affect the leader, because its loss has the greatest effect.
+
+        // Faults affect the leader, because its loss has the greatest effect. Without a leader,
+        // they affect the first node.
         let leader = self.nodes.iter().find(|node| {
             node.cluster()
                 .is_some_and(|cluster| cluster.leads().is_ok())

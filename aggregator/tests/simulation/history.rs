@@ -60,6 +60,8 @@ impl DrivenHistory {
             directory,
         });
 
+        // The writer has no thread of its own. This task lets it write its queue, after pauses of
+        // up to 400 ms.
         let driven = Arc::clone(&opened);
         tokio::spawn(power.clone().run_until_cancelled_owned(async move {
             loop {

@@ -124,7 +124,9 @@ impl Lan {
     }
 
     /// Runs a request on another node. The request keeps running after its caller has timed out, so
-    /// requests can overtake each other. If a message is lost, the response never arrives.
+    /// requests can overtake each other. If a message is lost, the response never arrives. `from`
+    /// is the calling node in its current run, that is, since its last start. `Refused` means that
+    /// the node `to` is off.
     pub(super) async fn ask<T, F>(
         &self,
         from: Run,
@@ -139,6 +141,8 @@ impl Lan {
 
         // The task returns `None` if the request or the response is lost.
         let journey = tokio::spawn(async move {
+            // `transmit` waits for the delay of the network, and returns whether the message
+            // arrives.
             if !lan.transmit(from, to).await {
                 return None;
             }

@@ -172,6 +172,9 @@ impl Simulation {
                 Member::at(format!("node-{id}:5051"), format!("node-{id}:5050")),
             )
         };
+
+        // Each receiver has a switch for its behaviour, which faults change, and a delivery
+        // guarantee.
         let receivers = [
             (
                 "pager",
@@ -243,7 +246,7 @@ impl Simulation {
     }
 
     /// Describes the remaining work: alerts in spools, entries to apply, alerts to copy or archive,
-    /// or pending notifications.
+    /// or pending notifications. Returns `None` if nothing remains.
     fn unfinished(&self) -> Option<String> {
         let waiting = self.sum(|counts| &counts.waiting);
         if waiting > 0 {
@@ -281,6 +284,9 @@ impl Simulation {
         if archived != accepted {
             return Some(format!("the archive has {archived} of {accepted} alerts"));
         }
+
+        // `notifications` lists the pending ones and then the dead letters. Its first item is
+        // remaining work only if the outbox, which has the pending ones, is not empty.
         self.nodes[0].cluster().unwrap().read(|state| {
             let first = state
                 .notifications()
@@ -316,6 +322,8 @@ impl Simulation {
     /// Checks the invariants that must hold at the end of a simulation, and returns its summary.
     fn check(&self) -> Summary {
         let checker = &self.setup.checker;
+
+        // After a violation the run was cut short, so the checks of the final state would mislead.
         if !checker.is_satisfied() {
             return checker.summary();
         }
@@ -434,7 +442,8 @@ async fn run_simulation(seed: u64) -> (Summary, Faults) {
 }
 
 /// Simulates one seed. It needs a fresh process and a fresh thread, so that every run starts in the
-/// same state.
+/// same state. The test `cluster_keeps_its_promises_whatever_the_seed` runs it in a child process,
+/// with the seed in an environment variable. Without that variable it does nothing.
 #[test]
 fn one_seed() {
     let Ok(seed) = env::var(SEED) else { return };
@@ -443,6 +452,7 @@ fn one_seed() {
         tracing_subscriber::fmt().with_ansi(false).init();
     }
     let thread = std::thread::spawn(move || {
+        // From here on, this thread has simulated time, and randomness that follows from the seed.
         tiercel_interpose::simulate(seed, BEGINNING);
         let runtime = || {
             tokio::runtime::Builder::new_current_thread()
@@ -469,6 +479,8 @@ fn one_seed() {
         "\nseed {seed}: {alerts} alerts, {entries} entries, {terms} terms, {messages} messages, {duplicates} repeats, story \
          {story:08x}, {faults:?}"
     );
+
+    // Repairs are counted among the faults, but a run with only repairs has tested nothing.
     let injected_faults: u32 = faults
         .iter()
         .filter(|(name, _)| !name.starts_with("repaired"))
@@ -500,7 +512,7 @@ fn run(seed: u64) -> Output {
 }
 
 /// Returns the line with the results of a seed.
-fn line(output: &Output) -> String {
+fn result_line(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout);
     text.lines()
         .find(|line| line.starts_with("seed "))
@@ -512,6 +524,8 @@ fn number_from_env(name: &str, default: u64) -> u64 {
     env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
+/// Simulates a range of seeds, which environment variables can choose. Each seed causes other
+/// faults, and its child process fails if an invariant is violated.
 #[test]
 fn cluster_keeps_its_promises_whatever_the_seed() {
     let first = number_from_env(FIRST, 1);
@@ -527,7 +541,7 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
                 break;
             }
             let output = run(seed);
-            println!("{}", line(&output));
+            println!("{}", result_line(&output));
             if !output.status.success() {
                 // The exit status is included, because it is the only sign of a child that the
                 // command `timeout` has killed: it is then 124.
@@ -573,10 +587,10 @@ fn same_seed_gives_the_same_story() {
     for seed in [1, 2] {
         let (once, again) = (run(seed), run(seed));
         assert!(
-            line(&once).starts_with("seed "),
+            result_line(&once).starts_with("seed "),
             "{}",
             String::from_utf8_lossy(&once.stderr)
         );
-        assert_eq!(line(&once), line(&again));
+        assert_eq!(result_line(&once), result_line(&again));
     }
 }

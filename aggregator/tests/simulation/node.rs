@@ -121,7 +121,8 @@ impl Node {
             checksum_interval: Duration::from_secs(300),
         };
 
-        // Open the storage, and start Raft on the simulated network.
+        // Open the storage, and start Raft on the simulated network. The `Driven` log and history
+        // are written by tasks of the simulation instead of by threads of their own.
         let log = DrivenLog::open(&self.disk, run);
         let snapshots = SnapshotFolder::open(self.snapshots.path()).unwrap();
 
@@ -138,6 +139,9 @@ impl Node {
         };
         let peers = Peers::new(local_node, ClientTls::new(&setup.credentials));
         let store = log.store.clone();
+
+        // `Wire` connects Raft to the simulated network, and `WatchedMachine` shows each applied
+        // entry to the invariant checker.
         let wire = Wire {
             lan: setup.lan.clone(),
             from: run,
@@ -196,10 +200,11 @@ impl Node {
             run,
             cluster: Some(cluster.clone()),
         });
+        let check_interval = Duration::from_secs(5);
         tiercel_aggregator::history::start(
             cluster.clone(),
             replica.clone(),
-            Duration::from_secs(5),
+            check_interval,
             power.clone(),
         );
         let archives = archives::start(cluster.clone(), replica, config.clone());

@@ -111,7 +111,8 @@ impl NotificationChecker {
     }
 
     /// Checks that the outcome of the last of these alerts is justified, or returns why it is not.
-    /// The alerts are those of one subject, in the order in which they were accepted.
+    /// The alerts are those of one subject, in the order in which they were accepted. `receivers`
+    /// are those that get every notification at least once.
     fn check(
         &self,
         subject: &Subject,
@@ -158,6 +159,8 @@ impl NotificationChecker {
             | AlertOutcome::Muted { .. }
             | AlertOutcome::Expected { .. }
             | AlertOutcome::NoRoute => Err("no rule says so".to_owned()),
+
+            // Each of `receivers` to which the routes lead must have learnt about the subject.
             AlertOutcome::Notified { .. }
             | AlertOutcome::Duplicate { .. }
             | AlertOutcome::RateLimited => {
@@ -198,6 +201,7 @@ impl NotificationChecker {
         };
         let is_named = arrivals()
             .any(|(at, content)| *at >= known_since && subject.is_in(content, alert.priority));
+
         // Summaries do not count duplicates, so any recent rate-limited alert of this subject will
         // do.
         let mut rate_limited = alerts

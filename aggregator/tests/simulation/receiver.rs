@@ -88,7 +88,8 @@ impl Receiver for SimulatedReceiver {
 
 impl Notifier for SimulatedReceiver {
     /// Simulates one attempt according to the current behaviour of the receiver, and reports its
-    /// arrival to the checker. `power` is cancelled when the sending node loses power.
+    /// arrival to the checker. `power` is cancelled when the sending node loses power. A `Silent`
+    /// receiver gets the notification but never responds. `up_to` is a random time in milliseconds.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,

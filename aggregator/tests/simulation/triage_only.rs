@@ -131,7 +131,8 @@ impl Triage {
 }
 
 /// Runs one random sequence of commands, and describes each alert about which a receiver should
-/// have been notified but was not.
+/// have been notified but was not. The commands go straight to one replicated state, without Raft
+/// or a network.
 fn find_unnotified(seed: u64) -> Vec<String> {
     tiercel_interpose::simulate(seed, BEGINNING);
     let parser = Parser::new(route());

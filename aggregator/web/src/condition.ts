@@ -85,8 +85,12 @@ export interface Completion {
   field: string;
 }
 
-/** Returns which kind of word belongs at the caret, and how much of the word is already typed. */
+/**
+ * Returns which kind of word belongs at the caret, and how much of the word is already typed.
+ * `from` is where that word begins, and `field` is the last field before it.
+ */
 export function completionAt(text: string, caret: number): Completion {
+  // The last token is the word being typed, unless it is a space or punctuation.
   const before = tokenize(text.slice(0, caret));
   const last = before.at(-1);
   const isWord = last !== undefined && last.kind !== "space" && !/^[(),=<>!]/.test(last.text);

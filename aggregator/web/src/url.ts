@@ -129,11 +129,13 @@ export function redirectOf(path: string, hash: string): string | null {
 
 /** Follows links within the UI without loading a page. */
 export function interceptLinks(): void {
+  // The Back and Forward buttons change the URL, from which the current page is read.
   addEventListener("popstate", () => {
     current.value = read();
   });
 
   document.addEventListener("click", (event) => {
+    // Only a plain left click is taken over. New tabs and downloads are left to the browser.
     const anchor = (event.target as Element).closest?.("a");
     const isPlain =
       event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;

@@ -281,6 +281,7 @@ impl Client {
         let is_rejected_by_server = matches!(error, HandshakeError::ByPeer(_));
 
         // Our own check of the client certificate gives a more precise reason than the server.
+        // `None` skips the check of the address, which only servers need.
         if is_rejected_by_server
             && let Some(credentials) = &self.credentials
             && let Err(reason) = credentials.verify(None)

@@ -168,7 +168,9 @@ async fn proxy_is_named_in_errors_and_not_used_for_loopback() {
         return;
     }
 
-    // A request to a loopback address succeeds, so it does not use the proxy.
+    // A request to a loopback address succeeds, so it does not use the proxy. `Installation` has
+    // the certificates for both sides, and `serve` starts a local server that always responds with
+    // 200.
     let installation = Installation::new();
     let server = installation.serve(OK).await;
     Client::new(&installation.connection(&server))
@@ -223,7 +225,8 @@ fn missing_options_are_named_with_their_environment_variable() {
     let installation = Installation::new();
     let good = installation.connection("https://127.0.0.1:2802");
 
-    // Each case spoils one part of a good connection, and gives a part of the expected error.
+    // Each case spoils one part of a good connection. `check_invalid` expects that creating a
+    // client fails, with an error that contains the given text.
     check_invalid(
         &Connection {
             server: "127.0.0.1:2802".into(),

@@ -236,6 +236,8 @@ fn components_in(agent: &Agent, state: ComponentState) -> Vec<String> {
         .collect()
 }
 
+/// Formats one agent as aligned lines of a label and a value, followed by the health of its
+/// components.
 fn details(agent: &Agent) -> Vec<String> {
     let mut table = Table::new(&[]);
     table.row(&["name", &agent.name]);

@@ -31,6 +31,7 @@ pub(crate) async fn log_in(
     connection: &Connection,
     arguments: &LoginArguments,
 ) -> anyhow::Result<()> {
+    // Each cluster has its own session file, which is found by the cluster's CA.
     let path = connection.ca.as_deref().and_then(session_file);
     let path = path.context("no folder for the session: set HOME or XDG_CONFIG_HOME")?;
 

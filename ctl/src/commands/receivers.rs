@@ -73,6 +73,7 @@ async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
         bail!("{node} failed to deliver the test notification after {duration_ms} ms: {error}");
     }
     if !output.is_data() {
+        // The reference is the receiver's own ID for the message, if it has returned one.
         let reference = reference
             .as_ref()
             .map(|reference| format!(", as {reference}"))

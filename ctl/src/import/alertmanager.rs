@@ -43,13 +43,18 @@ type ReceiverNames = BTreeMap<String, Vec<String>>;
 static TABLE: LazyLock<Value> =
     LazyLock::new(|| parse(include_str!("alertmanager.yaml")).expect("tests read it"));
 
-/// Converts alertmanager.yml, or the values of a Helm chart that contain it.
+/// Converts alertmanager.yml, or the values of a Helm chart that contain it. Returns the
+/// configuration for the aggregator.
 pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<Value> {
+    // Reject a file that has none of Alertmanager's keys. `CHARTS` lists the paths at which Helm
+    // values contain the configuration.
     let source = parse(text)?;
     let expected = ["route", "receivers", "global"].into_iter().chain(CHARTS);
     expect_one_of(&source, expected, "Alertmanager")?;
     let root = converter.unwrap_chart(Section::root(&source), &CHARTS);
 
+    // One receiver of Alertmanager can become several of ours. `names` records which, for the
+    // routes.
     let mut receivers = Vec::new();
     let mut names = ReceiverNames::new();
     for receiver in root.items("receivers") {
@@ -76,7 +81,8 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
 
     target["receivers"] = receivers.into();
 
-    // Every setting that was not read above is reported, with the reason for its top-level key.
+    // Every setting that was not read above is reported as not imported. The table of conversion
+    // rules has a reason for each top-level key.
     converter.leave_out_rest(&root, Reason::ByTopKey(&TABLE["left_out"]));
     Ok(target)
 }
@@ -85,8 +91,11 @@ fn receiver_name(receiver: &Value) -> String {
     receiver["name"].as_str().unwrap_or_default().to_owned()
 }
 
-/// Returns one receiver for each supported integration of a receiver of Alertmanager.
+/// Returns one receiver for each supported integration of a receiver of Alertmanager. If there are
+/// several, they are named `NAME-KIND-NUMBER`.
 fn convert_receiver(name: &str, receiver: &Section<'_>, converter: &mut Converter) -> Vec<Value> {
+    // The table has conversion rules for each type of integration, under keys such as
+    // `slack_configs`.
     let mut integrations = Vec::new();
     for (key, table) in rules(&TABLE["receivers"]) {
         for integration in receiver.items(key) {
@@ -94,6 +103,7 @@ fn convert_receiver(name: &str, receiver: &Section<'_>, converter: &mut Converte
         }
     }
 
+    // Routes may name this receiver, so it must exist even without an integration.
     if integrations.is_empty() {
         converter.leave_out(
             &receiver.path,
@@ -121,6 +131,8 @@ fn convert_integration<'t>(
     integration: &Section<'_>,
     converter: &mut Converter,
 ) -> Option<(&'t str, Value)> {
+    // For an unsupported integration, the table has only the reason. `mark` keeps its settings from
+    // being reported once more as unread.
     let Some(kind) = table["kind"].as_str() else {
         let reason = Rule::of(table).and_then(Rule::reason).unwrap_or_default();
         converter.mark(integration);
@@ -128,6 +140,8 @@ fn convert_integration<'t>(
         return None;
     };
 
+    // Apply the rules for this type, and then the common rules for the settings that it does not
+    // cover.
     let mut options = json!({});
     converter.apply(table, integration, &mut options);
     converter.apply_rest(&TABLE["common"], table, integration, &mut options);
@@ -140,6 +154,7 @@ fn convert_integration<'t>(
         converter.apply(&TABLE["http_config"], &http, &mut options);
     }
 
+    // A hint tells the user what is left to do, and is reported like a setting that was left out.
     if let Some(hint) = table["hint"].as_str() {
         converter.leave_out(&integration.path, hint);
     }
@@ -161,6 +176,8 @@ fn convert_route(
         route["matchers"] = matchers.into();
     }
 
+    // A route without a receiver inherits that of its parent. It names the first of the receivers
+    // that this one has become.
     let receiver = converter.take_text(source, "receiver");
     let receiver = receiver.as_deref().or(parent_receiver).unwrap_or_default();
     let receivers = names.get(receiver).cloned().unwrap_or_default();
@@ -184,7 +201,8 @@ fn convert_route(
     if receivers.len() > 1 {
         // A Tiercel route has only one receiver, so add a catch-all child for each receiver. These
         // children come last, so they get the alerts that would have gone to the route's own
-        // receiver.
+        // receiver. One difference is reported to the user: they also get an alert that has matched
+        // an earlier child with `continue`, which Alertmanager would not send there.
         if children.iter().any(|child| child["continue"] == true) {
             let reason = "its receivers also get alerts that only children with `continue` match";
             converter.leave_out(&source.path, reason);
@@ -309,8 +327,8 @@ fn convert_matchers(source: &Section<'_>, prefix: &str, converter: &mut Converte
         let key = format!("{prefix}{key}");
         converter.take(source, &key);
 
-        // The mapping is read directly because `take` skips empty values. In a matcher, an empty
-        // value means that the label must be missing.
+        // `take` has only marked the setting as read. The mapping is read directly because `take`
+        // skips empty values. In a matcher, an empty value means that the label must be missing.
         for (label, value) in source.value[&key].as_object().into_iter().flatten() {
             let quoted = Value::from(text(value)).to_string();
             let matcher = Matcher {
@@ -322,6 +340,7 @@ fn convert_matchers(source: &Section<'_>, prefix: &str, converter: &mut Converte
         }
     }
 
+    // `matchers` is one text or a list of texts, and each text can have several matchers.
     if let Some(setting) = converter.take(source, &format!("{prefix}matchers")) {
         let items = match setting.value.as_array() {
             Some(items) => items.as_slice(),

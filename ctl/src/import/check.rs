@@ -55,6 +55,7 @@ impl Check<'_> {
             }
 
             // Run the aggregator's check on the base configuration with only this section added.
+            // `None` means that the aggregator accepts it.
             let Some(error) = self.error(json!({&key: section}))? else {
                 continue;
             };

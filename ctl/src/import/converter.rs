@@ -139,7 +139,9 @@ impl Converter {
     }
 
     /// Applies one rule. `is_shared` marks a setting from outside the section, such as
-    /// `aws.region`. It is only a default, and never replaces an option that is already set.
+    /// `aws.region`. It is only a default, and never replaces an option that is already set. The
+    /// verb of the rule says how the value of the foreign `setting` becomes our `option` in
+    /// `target`.
     fn convert(
         &mut self,
         rule: Rule<'_>,
@@ -155,6 +157,9 @@ impl Converter {
         if is_shared && has(target, option) {
             return;
         }
+
+        // A Go template or a possible secret must not be copied as it is. It is reported or moved
+        // to a file instead.
         if verb.needs_plain_value() && self.divert_template_or_secret(option, verb, setting, target)
         {
             return;
@@ -167,11 +172,15 @@ impl Converter {
                 set(target, option, value.into());
             }
             Verb::List => set(target, option, setting.list().into()),
+
+            // Only the first item is set here. The other items get receivers of their own.
             Verb::Each => set(target, option, setting.list().into_iter().next().into()),
             Verb::Path | Verb::Port => self.append(option, verb, setting, target),
             Verb::Host | Verb::Hosts => self.set_hosts(option, verb, setting, target),
             Verb::Map => self.insert_entries(option, setting, target),
             Verb::Template => self.insert_templates(option, setting, target),
+
+            // The setting is a Go template, and `Dot` says what `.` stands for in it.
             Verb::Event => self.set_template(option, setting, Dot::Event, target),
             Verb::Notification => self.set_template(option, setting, Dot::Notification, target),
             Verb::Labels => {
@@ -240,6 +249,7 @@ impl Converter {
     }
 
     /// Sets an option to the hosts and ports of URLs. A scheme with TLS also sets the option `tls`.
+    /// With `Verb::Host` the option gets only the first host, and otherwise the list.
     fn set_hosts(
         &mut self,
         option: &str,
@@ -314,6 +324,7 @@ impl Converter {
                 let reason = format!("it is an environment variable; add its value to `{option}`");
                 self.leave_out(&path, &reason);
             } else if is_header && name == "authorization" && value.starts_with("Bearer ") {
+                // The token goes to a file. The text tells the user what to write into that file.
                 let header = Section {
                     path,
                     ..setting.clone()

@@ -60,7 +60,9 @@ pub(super) fn convert(
     }
 }
 
-/// Makes the user of falcosidekick-ui the first admin. Its variable overrides the Helm value.
+/// Makes the user of falcosidekick-ui the first admin. Its variable overrides the Helm value. Both
+/// have the form `NAME:PASSWORD`. A user that is configured but cannot be read in this form is
+/// reported as not imported.
 fn convert_user(
     values: &Section<'_>,
     ui_variables: Variables,

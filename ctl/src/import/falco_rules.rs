@@ -51,17 +51,20 @@ struct Action {
     plain_http: bool,
 }
 
-/// Sets `rules` and `agent.config.rules`.
+/// Sets `rules` and `agent.config.rules`. `values` are those of Falco's chart, and `target` gets
+/// those of our chart.
 pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
     convert_append_output(values, converter, target);
 
-    // `rules_file` is the older name of `rules_files`.
+    // Sort the rule files that Falco loads into those that falcoctl pulls from a registry and the
+    // local ones, which are mounted into the pod. `rules_file` is the older name of `rules_files`.
     let listed = converter.take_list(values, "falco.rules_files");
     let listed = listed.or(converter.take_list(values, "falco.rules_file"));
     report_falcoctl_variables(&target["agent"], converter);
     let mounts = mount_paths(&target["agent"], converter);
     let files = classify_files(values, listed.as_deref(), &mounts, converter);
 
+    // `pull` says which artifacts the agent pulls, and which of their files it loads.
     let mut pull = convert_falcoctl(values, &files.pulled, &mounts, converter);
     select_files(&mut pull, files.pulled, listed.is_some(), converter);
 
@@ -118,6 +121,7 @@ fn convert_falcoctl(
     mounts: &[String],
     converter: &mut Converter,
 ) -> Value {
+    // falcoctl pulls artifacts when the pod starts (`install`) and at intervals (`follow`).
     let install = take_action(values, "install", converter);
     let follow = take_action(values, "follow", converter);
     let every = converter.take_text(values, "falcoctl.config.artifact.follow.every");
@@ -131,6 +135,8 @@ fn convert_falcoctl(
     if install.plain_http || follow.plain_http {
         pull["plain_http"] = true.into();
     }
+
+    // The names of the plugins are needed to tell their artifacts from those with rules.
     let plugins = values
         .get("falco.load_plugins")
         .map(|plugins| plugins.list())
@@ -174,8 +180,10 @@ fn take_action(values: &Section<'_>, name: &str, converter: &mut Converter) -> A
 }
 
 /// Returns the artifacts to pull, in the order of loading. `files` are the names of the rule files
-/// that must be in them.
+/// that must be in them. `actions` are falcoctl's `install` and `follow`. Artifacts of `plugins`
+/// are left out.
 fn artifacts(actions: [&Action; 2], files: &[String], plugins: &[String]) -> Vec<String> {
+    // An action without references uses the defaults of Falco's chart.
     let mut references = Vec::new();
     let mut uses_defaults = false;
     for action in actions.into_iter().filter(|action| action.is_enabled) {
@@ -198,6 +206,7 @@ fn artifacts(actions: [&Action; 2], files: &[String], plugins: &[String]) -> Vec
         references.push(AUDIT_ARTIFACT.to_owned());
     }
 
+    // Keep only the first reference to each artifact, whatever its version.
     let mut artifacts: Vec<String> = Vec::new();
     for reference in references {
         if !artifacts.iter().any(|known| is_same(known, &reference)) {
@@ -318,7 +327,8 @@ fn mount_paths(agent: &Value, converter: &mut Converter) -> Vec<String> {
 }
 
 /// Finds out where each entry of `falco.rules_files` comes from. `listed` is `None` if the values
-/// do not have that setting.
+/// do not have that setting. A file is either pulled from an artifact or local, that is, in
+/// `customRules` or in one of the volume `mounts`.
 fn classify_files(
     values: &Section<'_>,
     listed: Option<&[String]>,
@@ -340,6 +350,8 @@ fn classify_files(
         files.add(entry, &custom_rules, mounts, converter);
     }
 
+    // Report custom rules that no entry loads. Their entries have the path in our chart,
+    // `CUSTOM_DIR`, by now.
     if !custom_rules.is_empty() && !files.local.iter().any(|path| path.starts_with(CUSTOM_DIR)) {
         let reason = format!("`falco.rules_files` lacks {FALCO_CUSTOM_DIR}");
         converter.leave_out("customRules", &reason);
@@ -353,7 +365,8 @@ fn classify_files(
 
 impl RuleFiles {
     /// Adds an entry of `falco.rules_files`. `custom_rules` are the names and texts of the files in
-    /// `customRules`, and `mounts` are the paths of the volume mounts.
+    /// `customRules`, and `mounts` are the paths of the volume mounts. The entry goes to `local` if
+    /// its file is mounted into the pod, and to `pulled` if falcoctl would install it.
     fn add(
         &mut self,
         entry: &str,

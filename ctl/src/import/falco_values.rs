@@ -49,19 +49,23 @@ pub(super) fn convert(
     variables: Option<Variables>,
     converter: &mut Converter,
 ) -> anyhow::Result<Value> {
+    // The table has the rules for values that need no code of their own.
     let table = parse(include_str!("falco_values.yaml"))?;
     let mut source = parse_values(text)?;
     remove_disabled_sidekick(&mut source, converter);
     remove_disabled_web_ui(&mut source, converter);
     let values = Section::root(&source);
 
+    // Each step adds to the values of our chart in `target`. The converter tracks what has been
+    // read, so that the rest can be reported at the end.
     let mut target = json!({});
     copy_object_values(&values, converter, &mut target)?;
     convert_web_ui(&values, converter, &mut target);
     converter.apply(&table, &values, &mut target);
     falco_rules::convert(&values, converter, &mut target);
     convert_outputs(&values, converter, &mut target);
-    convert_grpc(&values, variables.is_some(), converter, &mut target);
+    let is_in_pod = variables.is_some();
+    convert_grpc(&values, is_in_pod, converter, &mut target);
     convert_plugins(&values, converter, &mut target);
     convert_sockets(&values, converter, &mut target);
     falco_notifications::convert(&values, variables, converter, &mut target);
@@ -326,6 +330,7 @@ fn http_certificates(values: &Section<'_>, converter: &mut Converter) -> Value {
 
 /// Makes the gRPC output listen on the network if it did so in Falco. The port is always 5060,
 /// because our chart has certificates, a Service and a NetworkPolicy only for that port.
+/// `is_in_pod` is true when a pod of our chart runs the conversion.
 fn convert_grpc(
     values: &Section<'_>,
     is_in_pod: bool,

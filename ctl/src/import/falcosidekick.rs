@@ -250,6 +250,10 @@ fn is_on(section: &Section<'_>, name: &str) -> bool {
 fn convert_outputs(config: &Section<'_>, converter: &mut Converter, target: &mut Value) {
     let mut routing = Routing::default();
     let mut disabled = Vec::new();
+
+    // Go through all outputs that falcosidekick has, each with its table of conversion rules. An
+    // output without an address is disabled. `mark` keeps its settings from being reported as
+    // unread.
     for (name, table) in rules(&TABLE["outputs"]) {
         let Some(settings) = config.get(name) else {
             continue;
@@ -316,9 +320,14 @@ impl Output<'_> {
         http_input: &Value,
         converter: &mut Converter,
     ) -> Value {
+        // Apply the rules for this output, and then the common rules for the settings that it does
+        // not cover.
         let mut options = json!({});
         converter.apply(self.table, &self.settings, &mut options);
         converter.apply_rest(&TABLE["common"], self.table, &self.settings, &mut options);
+
+        // For these outputs, falcosidekick turns its custom fields into labels. Those fields are
+        // now options of the HTTP input.
         if ["alertmanager", "loki"].contains(&self.kind) {
             add_custom_labels(http_input, &mut options);
         }
@@ -335,6 +344,8 @@ impl Output<'_> {
             add_client_certificate(config, converter, &mut options);
         }
 
+        // A hint tells the user what is left to do, and is reported like a setting that was left
+        // out.
         if let Some(hint) = self.table["hint"].as_str() {
             converter.leave_out(self.name, hint);
         }
@@ -460,6 +471,7 @@ fn add_credentials(
 /// Returns the addresses of an output, or `None` if the output is disabled. The first setting in
 /// the table of an output is its address. Only the output for Alertmanager can have several.
 fn addresses(output: &Section<'_>, table: &Value) -> Option<Vec<String>> {
+    // For some outputs the first setting is a switch instead, which `false` turns off.
     let (name, entry) = rules(table).next()?;
     let setting = output.get(name).filter(|value| value.text() != "false")?;
 

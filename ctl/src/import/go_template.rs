@@ -30,7 +30,8 @@ struct Block {
 /// The error is the part of the template that cannot be converted.
 type Result<T> = std::result::Result<T, String>;
 
-/// Converts a Go template to Jinja. The error is the first part that cannot be converted.
+/// Converts a Go template to Jinja. The error is the first part that cannot be converted. `dot` is
+/// what `.` stands for in the template.
 pub(super) fn jinja(template: &str, dot: Dot) -> Result<String> {
     let mut converted = String::new();
     let mut open_blocks = Vec::new();
@@ -50,6 +51,7 @@ pub(super) fn jinja(template: &str, dot: Dot) -> Result<String> {
         let action = action.strip_prefix("- ").unwrap_or(action);
         let action = action.strip_suffix(" -").unwrap_or(action).trim();
 
+        // `literal` escapes plain text that Jinja would read as its own syntax.
         converted.push_str(&literal(before));
         converted.push_str(&convert_action(action, dot, &mut open_blocks)?);
     }
@@ -101,6 +103,9 @@ fn convert_action(action: &str, outer_dot: Dot, open_blocks: &mut Vec<Block>) ->
         "else" if rest.is_empty() => Ok("{% else %}".to_owned()),
         "range" => {
             let list = expression(rest, dot)?;
+
+            // Go binds each item to the dot, while Jinja needs a named variable. Only the alerts
+            // and the tags are known to be lists.
             let (variable, dot) = if rest.contains(".Alerts") {
                 ("alert", Dot::Alert)
             } else if list == "tags" {
@@ -145,6 +150,7 @@ fn expression(pipeline: &str, dot: Dot) -> Result<String> {
 }
 
 /// Splits at `|` and white space outside of quotes and parentheses. Each `|` is a word of its own.
+/// Returns the text as the error if a quote or a parenthesis is not matched.
 fn words(text: &str) -> Result<Vec<&str>> {
     let mut words = Vec::new();
     let mut word_start = 0;
@@ -182,7 +188,8 @@ fn words(text: &str) -> Result<Vec<&str>> {
 
 /// Converts the call of a function. The arguments are already converted.
 fn call(function: &str, arguments: &[String]) -> Result<String> {
-    // The priority is a number in falcosidekick, but a name in Tiercel.
+    // The priority is a number in falcosidekick, but a name in Tiercel, so a comparison with a
+    // number cannot be converted.
     let has_priority = arguments.iter().any(|argument| argument == "priority");
     let has_number = arguments
         .iter()
@@ -200,6 +207,8 @@ fn call(function: &str, arguments: &[String]) -> Result<String> {
         ("join", [separator, list]) => format!("{list} | join({separator})"),
         ("not", [value]) => format!("not {value}"),
         ("and" | "or", _) => arguments.join(&format!(" {function} ")),
+
+        // Go's `eq` is true if its first argument equals any of the others.
         ("eq", [value, others @ ..]) if others.len() > 1 => {
             format!("{value} in [{}]", others.join(", "))
         }
@@ -258,8 +267,9 @@ fn field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
 }
 
 /// Returns the Jinja expression for a field path such as `.Labels.rule`, split into `names`.
-/// Returns `None` if Tiercel has no equivalent.
-/// `dot` is the object at which the path starts.
+/// Returns `None` if Tiercel has no equivalent. `dot` is the object at which the path starts.
+/// `Fields`, `Event` and `Item` occur in templates of falcosidekick, and `Notification` and `Alert`
+/// in those of Alertmanager.
 fn variable(dot: Dot, names: &[&str]) -> Option<String> {
     Some(match (dot, names) {
         (Dot::Item, []) => "item".to_owned(),
@@ -272,6 +282,8 @@ fn variable(dot: Dot, names: &[&str]) -> Option<String> {
         ) => name.to_ascii_lowercase(),
         (Dot::Event, ["Priority", "String"]) => "priority".to_owned(),
 
+        // In our templates, `event` says why the notification is sent. All its alerts are either
+        // resolved or firing.
         (Dot::Notification | Dot::Alert, ["Status"]) => {
             r#"("resolved" if event == "resolved" else "firing")"#.to_owned()
         }
@@ -324,7 +336,10 @@ mod tests {
 
     #[test]
     fn fields_blocks_and_functions_are_converted() {
-        // Each case is what the dot stands for, a Go template, and the equivalent in Jinja.
+        // Each case is what the dot stands for, a Go template, and the equivalent in Jinja. In
+        // falcosidekick, the dot is either the output fields of an alert or the whole alert
+        // (`Event`). In the second case, the comment vanishes with the spaces around it, and the
+        // plain text `{%` must be escaped for Jinja.
         for (dot, go, expected) in [
             (
                 Dot::Fields,
@@ -354,7 +369,8 @@ mod tests {
 
     #[test]
     fn what_has_no_equivalent_is_named() {
-        // Each case is a Go template, and the part of it that the error names.
+        // Each case is a Go template of Alertmanager that is malformed or uses something that
+        // Tiercel lacks, and the part of it that the error names.
         for (go, expected) in [
             (r#"{{ template "slack.title" . }}"#, "template"),
             (r#"{{ .Status | reReplaceAll "a" "b" }}"#, "reReplaceAll"),
@@ -376,7 +392,8 @@ mod tests {
         }
 
         // The remaining templates are those of falcosidekick, where the dot is the fields or the
-        // event.
+        // event. The priority is a number there but a name in Tiercel, so it cannot be compared
+        // with 5.
         assert_eq!(jinja("{{ . }}", Dot::Fields).unwrap_err(), ".");
         assert_eq!(jinja("{{ .a | lower }}", Dot::Fields).unwrap_err(), "lower");
         assert_eq!(

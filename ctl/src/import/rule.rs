@@ -75,9 +75,12 @@ pub(super) enum RuleError {
 }
 
 impl<'a> Rule<'a> {
-    /// Parses the text of one rule.
+    /// Parses one rule of an import table, which says what becomes of a setting of another program.
+    /// For example, `list tags` puts the value of the setting into Tiercel's option `tags`, as a
+    /// list.
     pub(super) fn parse(text: &'a str) -> Result<Self, RuleError> {
-        // A rule is empty, `OPTION`, `OPTION=PATTERN`, `- REASON`, or `VERB OPTION`.
+        // A rule is empty, `OPTION`, `OPTION=PATTERN`, `- REASON`, or `VERB OPTION`. A verb says
+        // how the value is converted, and a reason tells the user why the setting is not imported.
         if text.is_empty() {
             return Ok(Self::Ignore);
         }

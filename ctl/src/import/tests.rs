@@ -31,8 +31,13 @@ fn check(source: ImportSource, text: &str, expected: Expect) {
 
 #[test]
 fn values_of_falco_become_those_of_tiercel() {
-    // The snapshot has the converted configuration, then `---`, then the report for the user. The
-    // input is Helm values of Falco's chart, with one misspelled value: `jsonOutput`.
+    // `check` imports these Helm values of Falco's chart. The snapshot has the values for our
+    // chart, then `---`, then the report for the user. What to look for in it:
+    // - The named CRI socket comes first, and Falco's four default sockets stay in use after it.
+    // - No rules are pulled, because `rules_files` names only the directory of `customRules`.
+    // - The password and the URL of Slack become files, and appear nowhere in the snapshot.
+    // - The name of the custom list only looks like a secret, so it is copied.
+    // - Only the misspelled `jsonOutput` is reported. Values such as `tty` need no conversion.
     check(
         FalcoValues,
         "
@@ -104,7 +109,9 @@ falcoctl: {artifact: {install: {enabled: false}}}
 #[test]
 fn values_of_falco_without_effect_are_listed() {
     // Three values have no effect: `rbac.create`, the misspelled `enabeld`, and the second host.
-    // The report after `---` names each of them.
+    // The report after `---` names each of them. Before `---` are the values for our chart. Their
+    // `agent` section is not in the input: an enabled falcosidekick implies JSON output, and `pull`
+    // has the defaults with which Falco's chart downloads its rules.
     check(
         FalcoValues,
         "
@@ -167,7 +174,9 @@ fn copy_of_the_defaults_of_falcosidekick_has_no_notes() {
 #[test]
 fn unknown_value_is_named_itself_also_in_place_of_a_section() {
     // Each text has a misspelled key, or a plain value where a section belongs. A line of the
-    // report must begin with the full path of that key.
+    // report must begin with the full path of that key. A case is the program whose configuration
+    // is imported, that configuration, and the start of the line, which the report indents by two
+    // spaces.
     for (source, text, expected) in [
         (
             FalcoValues,
@@ -200,7 +209,9 @@ fn unknown_value_is_named_itself_also_in_place_of_a_section() {
 fn minimum_priority_of_an_output_becomes_a_route() {
     // The snapshot has the converted configuration, then `---`, then the report for the user. The
     // minimum priority of Slack becomes the matcher of a route. Loki is an archive and has no
-    // route, so its minimum priority becomes a matcher of the receiver.
+    // route, so its minimum priority becomes a matcher of the receiver. The webhook is an archive
+    // too. The top route needs a receiver for the alerts that are too mild for Slack, so `discard`
+    // is added. Teams has no URL and is therefore disabled.
     check(
         Falcosidekick,
         "
@@ -252,7 +263,10 @@ webhook: {address: 'http://soar:8080/falco', customHeaders: {X-Team: security, X
 #[test]
 fn environment_and_helm_values_are_read_like_the_file() {
     // The settings of falcosidekick are given as environment variables. The snapshot has the
-    // converted configuration, then `---`, then the report for the user.
+    // converted configuration, then `---`, then the report for the user. Telegram gets only alerts
+    // of its minimum priority, and the added receiver `discard` gets the rest. CloudWatch is an
+    // archive, which needs no route. Elasticsearch has no address and is therefore disabled. Go
+    // templates become templates of Jinja.
     check(
         Falcosidekick,
         "
@@ -308,7 +322,9 @@ HOME=/root
         "#]],
     );
 
-    // The settings are given as Helm values. Only `falcosidekick.config` is converted.
+    // The settings are given as Helm values. Only `falcosidekick.config` is converted. Each of the
+    // two addresses of Alertmanager becomes a receiver, with the certificates from
+    // `mutualtlsfilespath`.
     check(
         Falcosidekick,
         "
@@ -373,6 +389,12 @@ fn alertmanager_receiver_with_several_integrations_becomes_several_receivers() {
     // The snapshot has the converted configuration, then `---`, then the report for the user. The
     // receiver `team` has three integrations. They become `team-slack-1`, `team-slack-2` and
     // `team-pagerduty-3`, and the route to `team` gets a child for each of them.
+    //
+    // Matchers on labels become matchers on our fields. Falcosidekick derives the label `severity`
+    // from the priority: `critical` stands for emergency to critical, `warning` for error and
+    // warning, and no alert has `page`. Every alert has `source="falco"`, so that matcher is
+    // dropped. `group_wait: 30s` is the default of Alertmanager. Receivers without a supported
+    // integration write to `/dev/null`.
     check(
         Alertmanager,
         r#"
@@ -576,8 +598,10 @@ fn configuration_is_found_in_the_files_that_contain_it() {
 
 #[test]
 fn settings_keep_their_meaning_or_are_named() {
-    // Each setting of these outputs must either be in the configuration, or be named in the report
-    // after `---`.
+    // `check` imports a configuration. Its snapshot has the converted configuration, then `---`,
+    // then the report for the user. Each setting of these outputs must be in one of the two, unless
+    // Tiercel behaves that way anyway. `summary` and `app_name` are options that the import always
+    // sets for these outputs.
     check(
         Falcosidekick,
         "
@@ -621,7 +645,10 @@ syslog: {host: siem, port: 514, protocol: tcp}
     );
 
     // Matchers on labels of Alertmanager become matchers on our fields. A matcher that no alert of
-    // Falco matches becomes `priority < emergency`, which is never true.
+    // Falco matches becomes `priority < emergency`, which is never true. The labels are those that
+    // falcosidekick sends. `source` is always `falco`, so a matcher that accepts this is dropped.
+    // `severity` is `critical` for emergency to critical, and never `error`. `priority` begins with
+    // a capital letter, so `priority=critical` matches no alert.
     check(
         Alertmanager,
         r##"
@@ -708,7 +735,8 @@ fn each_leaf_changes_the_result_or_is_named() {
         include_str!("falcosidekick.yaml"),
         include_str!("alertmanager.yaml"),
     ];
-    // A hint in the report is about a whole output, so it does not count as naming a setting.
+    // The import tables say what becomes of each setting. A line `hint: TEXT` in them is a remark
+    // that the report makes about a whole output, so it does not count as naming a setting.
     let hints: Vec<_> = tables
         .iter()
         .flat_map(|table| table.lines())
@@ -736,6 +764,9 @@ fn each_leaf_changes_the_result_or_is_named() {
             )
         };
         let file = super::parse(text).unwrap();
+
+        // A leaf is a plain value of the file. It comes with its name in reports, such as
+        // `receivers[team].url`, and with its JSON pointer.
         let all = leaves(&file, "", "");
         assert!(all.len() > 150, "found only {} leaves", all.len());
 
@@ -751,7 +782,7 @@ fn each_leaf_changes_the_result_or_is_named() {
                     .unwrap()
                     .retain(|key, _| is_needed(key));
             }
-            let (unchanged, report_before) = import(&changed);
+            let (result_before, report_before) = import(&changed);
 
             // Change the value of the leaf.
             let leaf = changed.pointer_mut(&pointer).unwrap();
@@ -787,7 +818,7 @@ fn each_leaf_changes_the_result_or_is_named() {
                 name.strip_prefix(reported)
                     .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
             });
-            if result == unchanged && !is_named {
+            if result == result_before && !is_named {
                 silent.push(name);
             }
         }
@@ -800,7 +831,9 @@ fn consumers_get_the_labels_and_formats_of_falcosidekick() {
     // The snapshot has the converted configuration, then `---`, then the report for the user.
     // Labels and message formats are carried over, so that the receiving systems see what they saw
     // before. Long names that only look like secrets (the cluster, the broker, the bucket) stay in
-    // the configuration.
+    // the configuration. Only outputs that notify people get routes: Loki, S3, Lambda and Kafka are
+    // archives. `summary`, `format` and `batch_size` are options that the import always sets for
+    // these outputs.
     check(
         Falcosidekick,
         "

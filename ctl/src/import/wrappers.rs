@@ -26,7 +26,8 @@ pub(super) fn unwrap(input: Input, converter: &mut Converter) -> anyhow::Result<
     }
 }
 
-/// Returns the YAML file in a Secret or ConfigMap. Without such a file, the keys are variables.
+/// Returns the YAML file in a Kubernetes Secret or ConfigMap. If no key is named like a YAML file,
+/// all entries are returned as environment variables.
 fn from_data(object: &Section<'_>) -> anyhow::Result<Input> {
     let mut entries = object
         .get("data")

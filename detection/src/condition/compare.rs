@@ -153,7 +153,9 @@ impl FromIterator<Box<[u8]>> for TextSet {
 
 impl Comparison {
     /// Adds patterns such that a value can only pass the comparison if it matches one of them.
-    /// Returns `None` if the comparison has no such patterns.
+    /// Returns `None` if the comparison has no such patterns. The index of rules uses the patterns
+    /// to skip rules that cannot match. Sets above `COPIED_ITEMS_MAX` are too large to be copied
+    /// into it.
     pub(crate) fn patterns<'a>(&'a self, patterns: &mut Vec<Pattern<'a>>) -> Option<()> {
         let Self::Text(test) = self else { return None };
         #[expect(
@@ -172,6 +174,7 @@ impl Comparison {
                 patterns.push(Pattern::Within(finder.needle()))
             }
             TextTest::Glob(glob) => patterns.push(glob.pattern()?),
+            // A path at or below `/etc/ssh` contains the last component, `ssh`.
             TextTest::PathMatch(paths) => {
                 let components = paths.last_components()?;
                 if components.len() > COPIED_ITEMS_MAX {
@@ -252,6 +255,8 @@ pub(crate) fn compare_values(operator: Operator, left: &Value<'_>, right: &Value
         return compare_bytes(operator, left, right);
     }
 
+    // If one side is a list, the other counts as a list too. `in` needs all left items on the right
+    // side, and `intersects` needs one.
     if matches!((left, right), (Value::List(_), _) | (_, Value::List(_))) {
         let left = items(left);
         let right = items(right);

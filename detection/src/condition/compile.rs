@@ -29,7 +29,8 @@ impl Type {
     };
 }
 
-/// Adds a condition to the plan.
+/// Adds a condition to the plan, which is the graph of the conditions of all rules, and returns its
+/// node. Macros must already be expanded, so a remaining name of a macro is an error.
 pub(crate) fn compile(expression: &Expression, plan: &mut Plan) -> Result<NodeId, CompileError> {
     Ok(match expression {
         Expression::And(parts) => {
@@ -55,6 +56,8 @@ pub(crate) fn compile(expression: &Expression, plan: &mut Plan) -> Result<NodeId
         }
         Expression::Check(check) => {
             let predicate = predicate(check)?;
+
+            // Tests with the same identity, which is their text, are shared between rules.
             plan.add_test(identity(check), predicate)
         }
     })
@@ -327,6 +330,7 @@ fn comparison_with_operand(
     let reject = |message: String| Err(CompileError::new(offset, message));
     let (right, right_kind) = self::source(right)?;
 
+    // `NO_RIGHT` marks a field that can be compared only with constants, on whichever side it is.
     if has_flag(source, FieldFlags::NO_RIGHT) || has_flag(&right, FieldFlags::NO_RIGHT) {
         return reject("filter error: this field cannot be compared with another field".to_owned());
     }

@@ -17,7 +17,8 @@ use crate::field::{FieldId, FieldType, port_names};
 /// Limit for the compiled size of a regular expression, so that a rule file cannot exhaust memory.
 const REGEX_BYTES_MAX: usize = 1 << 20;
 
-/// Returns the comparison of a value with constants.
+/// Parses the constants of a test as the type `kind` of its left side `source`, and returns the
+/// comparison with them.
 pub(crate) fn constants(
     source: &Source,
     kind: FieldType,
@@ -32,9 +33,12 @@ pub(crate) fn constants(
         return label::comparison(operator, literal);
     }
 
-    // The parser guarantees exactly one constant for an operator that takes no list.
+    // An operator such as `=` or `<` has exactly one constant and a relation. For an operator that
+    // takes a list, such as `in`, both variables are `None`, and the constants become a set.
     let single = literals.first().filter(|_| !operator.takes_list());
     let single_with_relation = single.zip(Relation::of(operator));
+
+    // Addresses and networks always become a list. With `!=`, the value must not be in it.
     let must_be_listed = operator != Operator::NotEqual;
 
     Ok(match kind {
@@ -145,9 +149,12 @@ fn text_test(
         Operator::BytesStartWith => TextTest::StartsWith(hexadecimal(literal)?.into()),
         Operator::StartsWith => TextTest::StartsWith(bytes()),
         Operator::EndsWith => TextTest::EndsWith(bytes()),
-        Operator::Glob => TextTest::Glob(Glob::new(&literal.bytes, false)),
-        Operator::IgnoreCaseGlob => TextTest::Glob(Glob::new(&literal.bytes, true)),
+        Operator::Glob | Operator::IgnoreCaseGlob => {
+            let fold_case = operator == Operator::IgnoreCaseGlob;
+            TextTest::Glob(Glob::new(&literal.bytes, fold_case))
+        }
         Operator::RegexContains => TextTest::Regex(perl_regex(literal)?),
+        // Only `Regex` and `RegexAcrossLines` remain.
         _ => TextTest::Regex(regex(literal, operator == Operator::RegexAcrossLines)?),
     })
 }

@@ -52,6 +52,7 @@ impl Cost {
         };
 
         // A test of `tolower(...)` usually comes from a Sigma rule, whose tests rarely match.
+        // `patterns` is `Some` for tests that look for certain texts, unlike `!=` or `exists`.
         if predicate.source.is_lower_case() && predicate.patterns().is_some() {
             probability /= SIGMA_RARITY;
         }

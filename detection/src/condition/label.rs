@@ -23,9 +23,11 @@ pub(crate) struct LabelTest {
 }
 
 impl LabelTest {
-    /// Compiles a test. `operator` is `=`, `regex`, or one of `<`, `<=`, `>` and `>=`, which
-    /// compare numbers.
+    /// Compiles the test of a matcher on one label of an alert. `operator` is `=`, `regex`, or one
+    /// of `<`, `<=`, `>` and `>=`, which compare numbers.
     pub(crate) fn new(label: &str, operator: Operator, value: &str) -> Result<Self, CompileError> {
+        // The test is also kept as syntax, as if a rule compared an internal field that has the
+        // label as its argument. There is no source text, so all offsets are 0.
         let id = if operator.orders() {
             FieldId::AlertLabelNumber
         } else {

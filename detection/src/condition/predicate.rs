@@ -34,13 +34,15 @@ pub(crate) struct Quantified {
 }
 
 impl Predicate {
-    /// Returns whether the event matches.
+    /// Returns whether the event passes this test. `self.source` is the left side of the test: a
+    /// field, or a transformer such as `tolower(proc.name)`, which is `Source::Apply`.
     #[inline]
     pub(crate) fn holds<F: Fields>(&self, fields: &F) -> bool {
         match &self.check {
             Check::Exists => self.source.any_value(fields, |_| true),
             Check::Single(quantified) => self.satisfies(fields, quantified),
-            // This arm applies the transformer only once for all constants.
+            // `Each` has one comparison for each constant. This arm is a shortcut for the next one:
+            // it applies the transformer only once for all constants.
             Check::Each(Modifier::AnyOf, list) if matches!(self.source, Source::Apply(_)) => {
                 self.source.any_value(fields, |value| {
                     list.iter()

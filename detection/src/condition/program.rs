@@ -152,7 +152,8 @@ impl Program {
     }
 
     /// Sorts the parts of each conjunction by the collected statistics, and resets the statistics.
-    /// The result of a condition does not change, because tests have no side effects.
+    /// The result of a condition does not change, because tests have no side effects. `memo.counts`
+    /// has the statistics: how often each step was evaluated, and how often it was true.
     pub(crate) fn reorder(&mut self, memo: &mut Memo) {
         // Steps come after their parts, so the estimates for the parts are already updated.
         for (index, step) in self.steps.iter().enumerate() {
@@ -165,12 +166,14 @@ impl Program {
             let mut cost = self.costs[index];
             if let Operation::All(first, end) = *step {
                 let costs = &self.costs;
-                let of = |link: &Link| costs[link.index()].negated_if(link.is_negated());
+                let cost_of = |link: &Link| costs[link.index()].negated_if(link.is_negated());
                 let parts = &mut self.parts[first as usize..end as usize];
 
                 // The lowest rank comes first: the part that is cheap and most likely to fail.
-                parts.sort_unstable_by(|left, right| of(left).rank().total_cmp(&of(right).rank()));
-                cost.nanoseconds = conjunction(parts.iter().map(of)).nanoseconds;
+                parts.sort_unstable_by(|left, right| {
+                    cost_of(left).rank().total_cmp(&cost_of(right).rank())
+                });
+                cost.nanoseconds = conjunction(parts.iter().map(cost_of)).nanoseconds;
             }
 
             // Blend the measured probability with the estimate, which counts as a few samples.

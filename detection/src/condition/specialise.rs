@@ -50,8 +50,8 @@ pub(crate) struct Compiler {
 }
 
 impl Compiler {
-    /// Starts a program. With `batches`, alternatives that test the same field are combined into
-    /// one operation.
+    /// Creates a compiler that translates the conditions in `plan` into one program. With
+    /// `batches`, alternatives that test the same field are combined into one operation.
     pub(crate) fn new(plan: Arc<Plan>, batches: bool) -> Self {
         let kind_tests = plan
             .tests()
@@ -74,11 +74,14 @@ impl Compiler {
         };
         Self {
             program,
+            // These three caches let conditions share the steps that have been compiled.
             known: FxHashMap::default(),
             known_tests: vec![None; tests],
             known_alternatives: FxHashMap::default(),
             batches,
             kind_tests,
+            // The kind of event that is being compiled for, and the result for each node of the
+            // plan. They are filled in later.
             kind: None,
             case: None,
             done: vec![None; nodes],
@@ -179,7 +182,8 @@ impl Compiler {
         links.sort_unstable();
         links.dedup();
         links.retain(|link| *link != Link::ALWAYS);
-        // A condition and its negation are adjacent in this order.
+
+        // `a and not a` is never true. Sorting has put a condition next to its negation.
         let contradiction = links.windows(2).any(|pair| pair[0].not() == pair[1]);
         if contradiction || links.contains(&Link::NEVER) {
             return Link::NEVER;
@@ -190,6 +194,7 @@ impl Compiler {
             [_, _, ..] => {}
         }
 
+        // Batching merges the negated tests of one field, which can leave a single part.
         if self.batches {
             self.batch(&mut links);
         }
@@ -217,6 +222,8 @@ impl Compiler {
     /// disjunction: `not a and not b` becomes `not (a or b)`, which reads the field only once.
     fn batch(&mut self, links: &mut Vec<Link>) {
         let plan = self.program.plan.clone();
+
+        // Group the negated tests by the field that they read.
         let mut fields: Vec<(&FieldRef, Vec<TestId>)> = Vec::new();
         for link in links.iter().filter(|link| link.is_negated()) {
             let Operation::Test(test) = self.program.operation(*link) else {
@@ -231,6 +238,7 @@ impl Compiler {
             }
         }
 
+        // Replace each group of several tests by its one combined test.
         for (_, mut tests) in fields.into_iter().filter(|(_, tests)| tests.len() > 1) {
             tests.sort_unstable();
             links.retain(|link| match self.program.operation(*link) {
@@ -262,8 +270,9 @@ impl Compiler {
         link
     }
 
-    /// Compiles a test. It becomes a constant if the current event kind, or a known field value of
-    /// the current `Case`, decides its result.
+    /// Compiles a test for the current kind of event. `self.case` can narrow these events to those
+    /// with known values of some fields, such as failed opens. If the kind or such a value decides
+    /// the result of the test, the test becomes a constant.
     fn test(&mut self, id: TestId) -> Link {
         let plan = self.program.plan.clone();
         let predicate = plan.test(id);

@@ -168,7 +168,8 @@ fn constant_that_looks_like_a_field_is_a_different_test() {
     assert_eq!(roots.map(|root| plan.holds(root, &fields)), [true, false]);
 }
 
-/// Evaluates the syntax tree directly, as reference for the plan.
+/// Evaluates the syntax tree directly, as a reference for the compiled condition. `fields` is the
+/// event: the name of each field, and its value unless it is missing.
 fn naive(expression: &Expression, fields: &[(&str, Option<&str>)]) -> bool {
     match expression {
         Expression::And(parts) => parts.iter().all(|part| naive(part, fields)),
@@ -182,6 +183,8 @@ fn naive(expression: &Expression, fields: &[(&str, Option<&str>)]) -> bool {
                 .iter()
                 .find(|(name, _)| *name == left)
                 .and_then(|(_, value)| *value);
+
+            // Every test of a missing field is false, even `!=`.
             let Some(value) = value else { return false };
             match &check.test {
                 ast::Test::Exists => true,

@@ -130,9 +130,10 @@ impl Correlator {
         *clock = time_ns.max(*clock);
     }
 
-    /// Processes the hits of one event, which must be sorted by rule and step. A file can have
-    /// several names, such as a link and its target. `names` has one view of the event per name,
-    /// and [`Hit::name`] is the index of the view that matched.
+    /// Processes the hits of one event, and returns the completed matches and the evictions to
+    /// report. A hit says that the event matches one step of a correlation; the hits must be sorted
+    /// by rule and step. A file can have several names, such as a link and its target. `names` has
+    /// one view of the event per name, and [`Hit::name`] is the index of the view that matched.
     pub(crate) fn correlate<F: Fields>(
         &mut self,
         hits: &[Hit],
@@ -186,6 +187,10 @@ impl Correlator {
         let excess = self.bytes().saturating_sub(self.bytes_max / 8 * 7);
 
         let mut evictions = Vec::new();
+
+        // `victims` picks entries of `excess` bytes in total, each as the index of its correlation
+        // and its place in the memory of that correlation. The evictions of one correlation are
+        // reported at most once in `EVICTION_REPORT_NS`.
         for (index, slot) in victims(self.states.iter().map(|state| &state.memory), excess) {
             let state = &mut self.states[index];
             let now = self.clocks[state.correlation.source as usize];
@@ -221,8 +226,10 @@ impl State {
         }
     }
 
-    /// Processes a hit of an ordered correlation, and returns the match if the hit completes one.
-    /// A partial match is stored in the slot of the step that it waits for.
+    /// Processes a hit of an ordered correlation, and returns the match if the hit completes one. A
+    /// partial match is stored in the slot of the step that it waits for. A slot is an address in
+    /// the memory, made of the step and of the key, which is a hash of the `by` fields that related
+    /// events share.
     fn add_ordered_hit<F: Fields>(&mut self, hit: Hit, fields: &F, now: u64) -> Option<Match> {
         // The first step starts a partial match. A later step continues the one that waits for it.
         let is_first = hit.step == 0;
@@ -232,6 +239,9 @@ impl State {
         let key = self.key(hit.step, fields, |state, key| {
             is_first || state.time_of(slot(key, hit.step), now).is_some()
         })?;
+
+        // `count_first_step` returns `None` as long as a first step with `count` has too few
+        // events.
         let (started_at, mut steps) = if is_first {
             (self.count_first_step(key, fields, now)?, Vec::new())
         } else {
@@ -266,6 +276,10 @@ impl State {
         let Some(count) = *count else {
             return Some(now);
         };
+
+        // `distinct` lists fields whose values must differ between the counted events, and `value`
+        // is the hash of these values. `ancestor` is only for `proc.akey`, which a first step
+        // cannot use.
         let is_distinct = !distinct.is_empty();
         let ancestor = None;
         let Some(value) = hash(distinct, fields, ancestor) else {
@@ -273,11 +287,14 @@ impl State {
             return None;
         };
 
+        // Take the entry with the earlier events of this key out of the memory, or start one. It is
+        // put back at the end. An entry that is `Quiet` counts no events.
         let mut entry = self.take(slot(key, 0), now).unwrap_or_else(|| Entry {
             at: now,
             owner: owner(fields),
             content: Content::Window(VecDeque::new()),
         });
+
         // The window keeps the recent events. With `distinct`, it keeps only the latest event of
         // each value.
         let mut started_at = None;
@@ -310,7 +327,9 @@ impl State {
         names: &[F],
         now: u64,
     ) -> Option<Match> {
-        // The closure of `key` chooses among ancestors, which only ordered correlations use.
+        // A key is a hash of the `by` fields that related events share, and a slot is the address
+        // in the memory for a key and a step. The closure chooses among ancestors, which only
+        // ordered correlations use.
         let mut keyed_hits: SmallVec<[_; 2]> = SmallVec::new();
         for hit in hits {
             if let Some(key) = self.key(hit.step, &names[hit.name], |_, _| true) {

@@ -271,6 +271,8 @@ fn flood_evicts_only_its_own_entries_and_says_so_once_a_minute() {
         ..LoadOptions::default()
     };
     let mut engine = engine_with(&correlation(&format!("within: 1h, {A_B}")), options);
+
+    // `send` evaluates one event and returns its alerts. The letter selects the step that matches.
     let mut send = |letter: &str, container: &str, pid: u64, second: u64| {
         let event = json!({"evt.type": "execve", "proc.args": letter, "container.id": container, "proc.pid": pid,
             "evt.rawtime": second * SECOND});
@@ -278,7 +280,8 @@ fn flood_evicts_only_its_own_entries_and_says_so_once_a_minute() {
     };
 
     // One process of a quiet container starts to wait. Then another container starts 100 processes
-    // a second for 90 seconds, which is long enough for two reports.
+    // a second for 90 seconds, which is long enough for two reports. These are alerts about the
+    // evictions: one when the memory is full after two seconds, and one a minute later.
     send("a", "quiet", 1, 0);
     let reports: Vec<_> = (2..9_000)
         .flat_map(|pid| send("a", "noisy", pid, pid / 100))
@@ -364,7 +367,9 @@ fn check_errors(texts: &[String], expected: &Expect) {
 
 #[test]
 fn mistakes_have_a_position_and_a_hint() {
-    // Each of these texts is the keys of a correlation with one mistake.
+    // Each of these texts is the keys of a correlation with one mistake. `correlation` makes a rule
+    // file of them, with the correlation `c` and with macros `a` and `b` that match an `execve`.
+    // `A_B` is a valid `by` with the two steps `a` and `b`.
     let keys = [
         "by: [], steps: []",
         "by: [], steps: [{condition: a}]",
@@ -391,6 +396,7 @@ fn mistakes_have_a_position_and_a_hint() {
         &format!("output: '%step3.proc.name', {A_B}"),
         &format!("examples: {{fires: [{{evt.type: execve}}]}}, {A_B}"),
     ];
+
     // Each of these items is wrong, and follows the valid correlation `c`.
     let changes = [
         "- {rule: c, condition: and a, override: {condition: append}}",
@@ -404,8 +410,8 @@ fn mistakes_have_a_position_and_a_hint() {
         .into_iter()
         .chain(changes.map(|change| correlation(A_B) + change));
 
-    // The snapshot has one line for each case, in the same order: the text at the reported position
-    // | the message | the hint.
+    // The snapshot has one line for each case, in the same order. Its three columns are the first
+    // 16 characters at the reported position, the message, and the hint (`-` for none).
     check_errors(
         &texts.collect::<Vec<_>>(),
         &expect![[r#"
@@ -456,7 +462,8 @@ fn sequences_have_the_alerts_of_eql() {
         let case: Value = serde_json::from_str(line).unwrap();
 
         // Write the case as a correlation. `x` becomes `proc.pid`, and `y` becomes `proc.ppid`. A
-        // count of 1 means that the first step does not count events.
+        // count of 1 means that the first step does not count events. The condition of a step is
+        // the macro named by its letter, which matches events that have this letter in `proc.args`.
         let steps = case["steps"].as_array().unwrap().iter().enumerate().map(|(index, step)| {
             let mut written =
                 json!({"condition": step[0], "by": [if step[1] == "x" { "proc.pid" } else { "proc.ppid" }]});

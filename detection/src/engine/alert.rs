@@ -23,6 +23,8 @@ pub(super) fn alert<F: Fields>(
     context: &OutputContext,
 ) -> Alert {
     let time = fields.time();
+
+    // The constants are fields with the same value in all alerts, such as the ID of a Sigma rule.
     values.extend_from_slice(&rule.constants);
     let rendered = rule
         .format()

@@ -61,6 +61,9 @@ fn check() -> impl Strategy<Value = String> {
         "contains oneof",
         "= allof",
     ]);
+
+    // `constant` generates the name of a text field, and one to four values that events can have
+    // for it. `single` are the operators for one value, and `several` those for a list.
     prop_oneof![
         6 => (constant(), single).prop_map(|((name, values), operator)| format!("{name} {operator} \"{}\"", values[0])),
         4 => (constant(), several).prop_map(|((name, values), operator)| {
@@ -95,7 +98,8 @@ fn rule() -> impl Strategy<Value = String> {
 }
 
 /// Generates a random event from the values that the conditions use. Most fields are sometimes
-/// missing.
+/// missing. `TEXTS` has each text field with its six possible values, and `KINDS` the event types.
+/// The weights are the probabilities that a field is present.
 fn event() -> impl Strategy<Value = FieldMap> {
     let text = |values: [&'static str; 6]| {
         prop::option::weighted(0.85, prop::sample::select(values.to_vec()))

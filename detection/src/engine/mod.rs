@@ -103,8 +103,8 @@ impl Engine {
         }
     }
 
-    /// Appends the alerts of rules, and returns the hits for [`Self::correlate`]. Events may come
-    /// in any order.
+    /// Appends the alerts of plain rules. Returns the hits for [`Self::correlate`], which are the
+    /// steps of correlations that the event matches. Events may come in any order.
     ///
     /// The event is evaluated with the path that the program passed, and then with each other name
     /// of the file. A rule causes at most one alert, which contains the name that matched. With
@@ -126,6 +126,8 @@ impl Engine {
             scratch,
             ..
         } = self;
+
+        // A round is the evaluation of one event. Its group has the rules for this kind of event.
         let view = EventView::new(event, context);
         let mut round = Round::new(rules, context, rules_by_event, counters, scratch, &view);
         let no_rule_applies = round.group.entries.is_empty();
@@ -305,6 +307,9 @@ impl Engine {
         } = &mut self.scratch;
         let mut correlator = correlate::correlator(&self.rules, |index| index == rule);
 
+        // `memo` caches the results of tests within one event. The entries of a group are the
+        // conditions for one kind of event, and its candidates are those that the index cannot rule
+        // out. A hit is a step of a correlation that the event matches.
         for event in example.events() {
             memo.begin(program);
             let mut hits = Vec::new();
@@ -380,7 +385,8 @@ impl<'a> Round<'a> {
     }
 
     /// Evaluates the event with one name of its file. `name` is 0 for the path that the program
-    /// passed. For an alias, only the conditions that read the name are tested again.
+    /// passed. For an alias, only the conditions that read the name are tested again. A matching
+    /// rule adds an alert, and a matching step of a correlation adds a hit to `self.scratch`.
     fn evaluate<F: Fields>(&mut self, fields: &F, name: usize, alerts: &mut Vec<Alert>) {
         let Scratch {
             memo,
@@ -388,6 +394,8 @@ impl<'a> Round<'a> {
             fired,
             hits,
         } = &mut *self.scratch;
+
+        // Forget the cached results of tests, which belong to another event or name.
         memo.begin(self.program);
 
         // With `Matching::First`, the first matching rule hides all later ones. Independent entries

@@ -243,7 +243,9 @@ fn all_rules_cause_alerts_with_matching_all() {
         append_output: false,
         ..LoadOptions::default()
     };
-    // Both rules of `ORDERED` match the event, so each raises an alert and counts one match.
+
+    // `ORDERED` has the rule `first` for opens below `/etc`, and `second` for `/etc/shadow`. Both
+    // match the event, so each raises an alert and counts one match.
     let mut engine = engine(ORDERED, &options);
     let mut alerts = Vec::new();
     engine.evaluate_fields(
@@ -342,16 +344,11 @@ fn match_of_a_harmless_name_does_not_hide_other_names() {
 
     // The program opens `/tmp/x`, which is another name of `/etc/shadow`. The first matching rule
     // raises an alert for each of the two names, so `any open` raises none.
+    let cat = process("cat", "/bin/cat", &[]);
+    let ancestors = [];
+    let other_names = ["/etc/shadow"];
     let mut alerts = Vec::new();
-    engine.evaluate(
-        &open(
-            process("cat", "/bin/cat", &[]),
-            &[],
-            "/tmp/x",
-            &["/etc/shadow"],
-        ),
-        &mut alerts,
-    );
+    engine.evaluate(&open(cat, &ancestors, "/tmp/x", &other_names), &mut alerts);
     expect![[r#"
         10:33:53.419063181: Debug temporary /tmp/x
         10:33:53.419063181: Critical shadow /etc/shadow arg=/etc/shadow
@@ -379,6 +376,9 @@ fn execve_output_contains_the_flags_of_the_executable() {
 
 #[test]
 fn output_for_a_packet_socket_in_a_container_is_identical_to_falco() {
+    // The engine has the official rules of Falco; the test is skipped without their files. One of
+    // them reports packet sockets in containers, and the snapshot is the line that Falco prints.
+    // The container has only an ID, so its other fields are `<NA>`.
     let Some(mut engine) = official(Matching::First) else {
         return;
     };
@@ -392,6 +392,7 @@ fn output_for_a_packet_socket_in_a_container_is_identical_to_falco() {
     };
 
     // The event is `socket(AF_PACKET, SOCK_RAW, htons(ETH_P_ALL))`, which returns descriptor 3.
+    // These three arguments are the numbers 17, 3 and 768. `actions.sh` is the parent process.
     let mut event = event(kinds::SOCKET, process, &["actions.sh"]);
     let fd = FileDescriptor {
         number: 3,
@@ -455,7 +456,8 @@ fn missing_descriptors_are_printed_as_in_falco() {
     );
 
     // Neither event has a descriptor. Falco prints `<NA>` for `rmdir` (first line), but the values
-    // of an unnamed descriptor for `unlinkat` (second line).
+    // of an unnamed descriptor for `unlinkat` (second line). The reason is that Falco counts
+    // `unlinkat` among the calls that normally have a descriptor.
     let mut alerts = Vec::new();
     for kind in [kinds::RMDIR, kinds::UNLINKAT] {
         let mut event = event(kind, process("rm", "/bin/rm", &[]), &[]);
@@ -550,7 +552,9 @@ fn ancestor_fields_without_index_test_all_ancestors_but_not_the_process() {
     let mut alerts = Vec::new();
     let cat = || process("cat", "/bin/cat", &[]);
 
-    // This event matches: `sshd` is an ancestor, and the name of the process itself does not count.
+    // The last argument of `event` names the ancestors, beginning with the parent. This event
+    // matches: `sshd` is an ancestor, and the name of the process itself does not count. All these
+    // processes share a session, so the oldest ancestor is its leader.
     engine.evaluate(
         &event(kinds::EXECVE, cat(), &["bash", "sshd", "systemd"]),
         &mut alerts,

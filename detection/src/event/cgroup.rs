@@ -269,12 +269,15 @@ mod tests {
             format!("/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod{POD}.slice");
         let best_effort =
             format!("/kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-pod{POD}.slice");
+
+        // kind runs a node of Kubernetes inside a container, so its pods are nested containers.
         let in_kind =
             format!("/kubelet.slice/kubelet-kubepods.slice/kubelet-kubepods-pod{POD}.slice");
         let user = "/user.slice/user-1000.slice/user@1000.service";
 
         // Each case is a cgroup, and the expected engine and container ID. `%` and `&` stand for
-        // two different IDs of 64 digits. With nested containers, the inner one counts.
+        // two different IDs of 64 digits. With nested containers, the inner one counts. An ID
+        // without a prefix belongs to containerd below `kubepods`, and to Docker elsewhere.
         for (cgroup, expected) in [
             ("/docker/%", "docker %"),
             ("/system.slice/docker-%.scope", "docker %"),
@@ -360,7 +363,9 @@ mod tests {
 
     #[test]
     fn engines_without_ids_are_recognised() {
-        // Each case is a cgroup, and the expected engine and name of the container.
+        // Each case is a cgroup, and the expected engine and name of the container. systemd writes
+        // a `-` in a name as `\x2d`. This is decoded for systemd-nspawn, but kept in the names of
+        // libvirt.
         for (cgroup, expected) in [
             ("/lxc/debian13", "lxc debian13"),
             ("/lxc/101/ns/system.slice/ssh.service", "lxc 101"),

@@ -135,8 +135,9 @@ impl Interpreter {
             .find(|interpreter| interpreter.names.contains(&name))
     }
 
-    /// Skips the options and returns the argument that names the script, or `-` for standard input.
-    /// Returns `None` if the interpreter runs no script file, as with `sh -c`.
+    /// Skips the options of this interpreter and returns the argument that names the script, or `-`
+    /// for standard input. Returns `None` if the interpreter runs no script file, because an option
+    /// such as `sh -c` or `--eval` has the program inline.
     fn script<'a>(&self, mut arguments: impl Iterator<Item = &'a str>) -> Option<&'a str> {
         let is_shell = self.names == SHELLS;
         while let Some(argument) = arguments.next() {
@@ -144,6 +145,9 @@ impl Interpreter {
                 .strip_prefix('-')
                 .or_else(|| argument.strip_prefix('+').filter(|_| is_shell));
             let long_option = argument.strip_prefix("--");
+
+            // `letters` is `None` if the argument is not an option. `takes_next` says whether the
+            // next argument is the value of this option, and so must be skipped too.
             let takes_next = match (long_option, letters) {
                 // `--` ends the options.
                 (Some(""), _) => return arguments.next().or(Some("-")),
@@ -226,8 +230,10 @@ mod tests {
 
     #[test]
     fn script_is_found_in_each_form() {
-        // A line has these words: the executable, the path passed to exec, the command line, the
-        // file on standard input (`-` for none), and the expected script (or `none`).
+        // `CASES` is a table, after an empty first line. A line has these words: the executable,
+        // the path passed to exec, the command line, the file on standard input (`-` for none), and
+        // the expected script (or `none`). An example is `bash /bin/bash bash - s - /dev/shm/d/s`:
+        // the script `s` is resolved against the working directory of the process.
         for case in CASES.lines().skip(1) {
             let words: Vec<&str> = case.split_whitespace().collect();
             let [program, executed, first, arguments @ .., input, expected] = &words[..] else {

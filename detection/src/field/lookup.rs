@@ -190,7 +190,8 @@ pub fn longest_prefix(text: &str) -> Option<(FieldRef, usize)> {
 }
 
 /// Checks that the field accepts the bracketed `argument`, such as the `2` in `proc.aname[2]`, and
-/// returns both as a reference. `argument` is `None` if there are no brackets.
+/// returns both as a reference. `argument` is `None` if there are no brackets. An argument is an
+/// index, a key such as `HOME` in `proc.env[HOME]`, or a pattern.
 fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldError> {
     let row = id.field();
     match (row.argument, argument) {
@@ -202,6 +203,7 @@ fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldE
         }
         (ArgumentRule::Required, None) => Err(FieldError::ArgumentMissing(row.name.to_owned())),
         (_, None) => Ok(FieldRef::plain(id)),
+        // These fields accept only an index.
         (_, Some(argument)) if INDEXED.contains(&id) || takes_audit_index(row) => {
             let index = argument.parse().ok().filter(|index| *index <= INDEX_MAX);
             let wrong = || FieldError::ArgumentNotNumber(row.name.to_owned(), argument.to_owned());

@@ -139,7 +139,8 @@ impl KernelTest {
         }
     }
 
-    /// Returns a test that is equivalent to the disjunction, if there is one.
+    /// Returns one test that an event passes exactly if it passes `self` or `other`, if there is
+    /// such a test. Both must examine the same value. `any` is a mask of which one bit must be set.
     pub(super) fn or(&self, other: &Self) -> Option<Self> {
         if !self.is_about_the_same_as(other) {
             return None;
@@ -189,7 +190,8 @@ impl KernelTest {
     }
 }
 
-/// Returns the value that a quantity has for an event; `None` if it is unknown.
+/// Returns the number that a BPF program would test for this event, or `None` if it is unknown.
+/// Types of descriptors and protocols are numbered by their index in a table, and true is 1.
 fn number(event: &Event, quantity: Quantity) -> Option<i64> {
     let kind = || event.fd.as_ref().and_then(|fd| fd.kind);
     let index_as_number = |at: Option<usize>| at.and_then(|at| i64::try_from(at).ok());
@@ -305,6 +307,9 @@ fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
     match subject {
         PathSubject::Descriptor => {
             let fd = fd?;
+
+            // `is_clean` means absolute and normalised. `raw_name` is the path that the program
+            // passed.
             let is_name_known = match event.kind {
                 kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT => {
                     is_clean(&fd.raw_name) && fd.raw_name == fd.name
@@ -316,6 +321,7 @@ fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
             let are_all_known = is_name_known && aliases.iter().all(|alias| is_clean(alias));
             are_all_known.then_some((&fd.name, aliases))
         }
+        // The path as the program passed it has no other names.
         PathSubject::Given => fd.map(|fd| (&fd.raw_name, &[][..])),
         #[expect(
             clippy::wildcard_enum_match_arm,

@@ -23,7 +23,9 @@ impl Term {
         &self.0
     }
 
-    /// Adds a test to the conjunction, unless the test is redundant or the term is full.
+    /// Adds a test to this term, which is a conjunction of at most `TESTS_MAX` kernel tests, unless
+    /// the test is redundant or the term is full. Omitting a test is safe: it only lets more events
+    /// pass to the rules.
     fn add(&mut self, test: KernelTest) {
         if self.0.iter().any(|known| known.implies(&test)) {
             return;

@@ -162,6 +162,10 @@ fn check() -> impl Strategy<Value = String> {
         "endswith allof",
     ]);
     let relation = pick(&["=", "!=", "<", "<=", ">", ">="]);
+
+    // `PARTS` are paths and parts of paths, and `FLAG_NAMES` are names such as `O_CREAT`. `pick`
+    // chooses one item, and `list` several, quoted and with commas. `one` are the operators for one
+    // constant, and `some` those for a list.
     prop_oneof![
         4 => (path_field.clone(), one.clone(), pick(&PARTS)).prop_map(|(field, operator, text)| format!("{field} {operator} \"{text}\"")),
         3 => (path_field, some, list(&PARTS)).prop_map(|(field, operator, texts)| format!("{field} {operator} ({texts})")),
@@ -242,7 +246,9 @@ impl Dice {
         }
     }
 
-    /// Returns parameters for the kind: mostly as in real events, rarely with other types.
+    /// Returns random parameters for an event of this kind: mostly as in real events, rarely with
+    /// other types. `row` picks a value from a table of names, `bits` combines several of them, and
+    /// `chance` is true in that percentage of calls.
     fn parameters(&mut self, kind: EventKind, result: i64) -> Parameters {
         let res = ("res", ParameterValue::Errno(result));
         let octal = (
@@ -437,7 +443,9 @@ fn filter_of(kind: &str, condition: &str) -> String {
 
 #[test]
 fn filter_contains_the_necessary_tests() {
-    // The kernel can test the path and the write flag, but not the name of the process.
+    // Each event type has a filter. A filter is a list of terms, and lets an event pass if all
+    // tests of one term are true. The kernel can test the path and the write flag, but not the name
+    // of the process.
     let wanted = "evt.type in (open, openat) and evt.is_open_write = true and fd.name startswith /etc and proc.name = x";
     let filters = load(&[wanted.to_owned()]).value_filters();
     let [term] = filters.of(kinds::OPENAT).terms() else {
@@ -457,10 +465,12 @@ fn filter_contains_the_necessary_tests() {
         }
     );
 
-    // The rule is not about `creat`, so that filter has no term and lets no event pass.
+    // `filter_of` prints the terms for an event type and a condition. The rule is not about
+    // `creat`, so that filter has no term and lets no event pass.
     assert_eq!(filter_of("creat", wanted), "[]");
 
     // Of this condition, only the test of the descriptor is left for the kernel.
+    // `evt.is_open_write` is false for every `creat`, so its negation needs no test.
     assert_eq!(
         filter_of(
             "creat",

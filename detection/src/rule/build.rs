@@ -86,8 +86,10 @@ impl Builder {
 
         let mut rules = Vec::new();
         for item in &items {
-            // A more severe priority is a smaller one, so `<=` means "at least as severe". `min`
-            // lets an override that raises the priority of a Sigma rule also raise its level.
+            // A rule is wanted if it is severe enough. A more severe priority is a smaller one, so
+            // `<=` means "at least as severe". A Sigma rule must also reach the minimum level for
+            // Sigma. Its level counts as the more severe (`min`) of the level in its file and its
+            // priority, which an override may have raised.
             let sigma_level = item
                 .sigma
                 .as_ref()
@@ -116,7 +118,9 @@ impl Builder {
         rules
     }
 
-    /// Returns the macros and lists, for `describe`.
+    /// Returns the macros and lists, each as written and as resolved, for the description of a rule
+    /// set. `self.written_macros` and `self.lists` have the same order as the items in
+    /// `self.merged`.
     pub(crate) fn definitions(&self) -> Definitions {
         let mut macros = Vec::new();
         for (item, condition) in self.merged.macros.iter().zip(&self.written_macros) {
@@ -192,6 +196,7 @@ impl Builder {
             }
         };
 
+        // Lints parse a condition again, which is too slow for one that contains a threat feed.
         for ((_, text), (written, has_exceptions)) in conditions.iter().zip(written) {
             let is_short_enough = text.text().len() <= LINTED_BYTES_MAX;
             if self.lints && rule.enabled && is_short_enough {
@@ -229,6 +234,8 @@ impl Builder {
         let kinds = required_kinds(&expression)?.intersection(source.kinds());
         let root = compile(&expression, &mut self.plan)?;
 
+        // If the condition reads a field with the name of a file, it is later tested again with
+        // each other name of that file.
         let mut fields = Vec::new();
         self.plan
             .visit_fields(root, &mut |field| fields.push(field.clone()));
@@ -252,6 +259,7 @@ impl Builder {
         conditions: &[(Resolved, SourceText)],
         options: &LoadOptions,
     ) -> Result<Rule, Problem> {
+        // `added` are the fields that the option `append_output` adds to the alerts of this rule.
         let (output, format) = self.output(item, source, options)?;
         let added = added_fields(item, source, options)?;
 
@@ -327,6 +335,8 @@ impl Builder {
             }),
             examples: item.examples.clone(),
             position: item.name.position(),
+            // An independent rule fires even if an earlier rule has matched, and hides no later
+            // rule.
             is_independent: correlation.is_some() || item.sigma.is_some(),
             correlation: correlation.map(Arc::new),
             conditions,
@@ -386,6 +396,8 @@ impl Builder {
             self.report_output(item, Problem::new(Code::DeprecatedItem, 0, message), None);
         }
 
+        // Append the fields that identify the container and the pod, then the texts that the
+        // configuration adds to this rule, and the author of a Sigma rule.
         if options.append_output && source == EventSource::Syscall {
             text.push_str(SUGGESTED_OUTPUT);
         }

@@ -145,7 +145,9 @@ impl Builder {
             .report(&file, place, code, message, hint, locations);
     }
 
-    /// Reports a problem in the output of a rule.
+    /// Reports a problem in the output of a rule. `deprecated_field` is the name of the field if
+    /// the problem is that it is deprecated. The locations lead from the whole file to the place of
+    /// the problem.
     pub(super) fn report_output(
         &mut self,
         item: &RuleItem,

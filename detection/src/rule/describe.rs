@@ -68,6 +68,8 @@ impl RuleSet {
     fn rule_json(&self, rule: &Rule) -> Value {
         let written = &rule.written;
         let conditions = written.conditions.iter().map(String::as_str);
+
+        // The parts are the macros, fields, operators and constants that the conditions name.
         let parts = Parts::of(conditions.clone());
 
         // A correlation is described by its steps. A plain rule has exactly one condition.
@@ -83,6 +85,8 @@ impl RuleSet {
             .collect();
         let exceptions = &written.exceptions;
         let tests = || exceptions.iter().flat_map(|exception| &exception.tests);
+        let exception_fields: BTreeSet<_> = tests().map(|(field, _)| field).collect();
+        let exception_operators: BTreeSet<_> = tests().map(|(_, operator)| operator).collect();
         let fields = parts.fields.iter().chain(&output_fields);
 
         json!({
@@ -106,8 +110,8 @@ impl RuleSet {
                 "output_fields": output_fields,
                 "exceptions": exceptions.iter().map(WrittenException::to_json).collect::<Vec<_>>(),
                 "exception_names": exceptions.iter().map(|exception| &exception.name).collect::<BTreeSet<_>>(),
-                "exception_fields": tests().map(|test| &test.0).collect::<BTreeSet<_>>(),
-                "exception_operators": tests().map(|test| &test.1).collect::<BTreeSet<_>>(),
+                "exception_fields": exception_fields,
+                "exception_operators": exception_operators,
                 "events": rule.kinds.iter().map(EventKind::name).collect::<Vec<_>>(),
                 "condition_compiled": rule.condition,
                 "output_compiled": rule.output,
@@ -221,6 +225,7 @@ impl Parts {
         }
     }
 
+    /// Records the fields, the operator and the constants that one test of a condition uses.
     fn add_check(&mut self, check: &Check) {
         match &check.left {
             Operand::Field(field) => self.add_field(field),

@@ -80,12 +80,14 @@ impl Index {
     /// tests, and the rule can match only if at least one of them is true. A rule with `None`
     /// cannot be indexed, and is evaluated for every event.
     pub(crate) fn new(program: &Program, necessary: Vec<Option<Rc<NecessaryTests>>>) -> Self {
+        // A lookup pays off only if enough rules use it, so the other rules become `None` too.
         let indexed = worthwhile(program, necessary);
         let mut always = Vec::new();
         let mut builders: Vec<LookupBuilder<'_>> = Vec::new();
 
         // `place` is the index of a rule. There is one builder for each field, which maps each text
-        // to the places of the rules that look for it.
+        // to the places of the rules that look for it. These maps are the postings, one for each
+        // `mode`: the text is the whole value, a prefix, or a part of it.
         for (place, necessary) in (0..).zip(&indexed) {
             let Some(necessary) = necessary else {
                 always.push(place);
@@ -256,9 +258,11 @@ fn patterns<'a>(
         .flatten()
 }
 
-/// Removes the rules whose lookup is not worth its cost, by setting their item to `None`. A lookup
-/// is worthwhile only if enough rules use it. Removing a rule can leave another lookup with too few
-/// rules, so this repeats until nothing changes.
+/// Takes rules out of the index whose lookup is not worth its cost. `necessary` has the indexed
+/// tests of each rule, and `None` for a rule that is evaluated for every event. A lookup searches
+/// one field in one mode (exact, prefix or part), and is worthwhile only if enough rules use it.
+/// Taking a rule out can leave another lookup with too few rules, so this repeats until nothing
+/// changes.
 fn worthwhile(
     program: &Program,
     mut necessary: Vec<Option<Rc<NecessaryTests>>>,

@@ -48,8 +48,9 @@ fn shadowed_rule_is_reported() {
     let narrow = |condition| format!("{wide}{}", rule("narrow", condition));
     let shadowed = "6:9 LINT_SHADOWED the rule never causes an alert: all its events also match the earlier rule 'wide'";
 
-    // The earlier rule matches every event that these two rules match. `6:9` is the line and the
-    // column of the name `narrow`.
+    // `narrow` returns a file with the rule `wide` and a later rule with this condition, and
+    // `check` compares the lints of a file; `""` means none. `wide` matches every event that these
+    // two conditions match. `6:9` is the line and the column of the name `narrow`.
     check(
         &narrow("evt.type = openat and fd.name startswith /etc and proc.name = cat"),
         shadowed,
@@ -119,7 +120,9 @@ fn rule_with_file_name_is_not_shadowed_by_one_without() {
 #[test]
 fn conditions_that_always_or_never_match_are_reported() {
     // A lint is written as `LINE:COLUMN CODE MESSAGE`. If two tests of a text field exclude each
-    // other, the lint names them and points at one of them.
+    // other, the lint names them and points at one of them. `rule` returns a file with the name of
+    // the rule in line 1 and its condition in line 3, and `check` compares the lints of that file;
+    // `""` means none.
     check(
         &rule(
             "r",
@@ -210,6 +213,7 @@ fn appended_or_and_impossible_event_type_are_reported() {
 
 #[test]
 fn one_official_rule_is_shadowed_and_one_is_unfiltered() {
+    // These are the official rule files of Falco. The test is skipped if they are not installed.
     let Some(folder) = directory("rules") else {
         return;
     };
@@ -224,7 +228,9 @@ fn one_official_rule_is_shadowed_and_one_is_unfiltered() {
     });
     let lints = RuleSet::lint(&files, &LoadOptions::default());
 
-    // The rule about NPM is shadowed by the rule for network tools in any container.
+    // The rule about NPM is shadowed by the rule for network tools in any container. The rule about
+    // exfiltration tests opens for reading without a path, so the kernel must pass all of them to
+    // the agent.
     let found: Vec<_> = lints.iter().map(|lint| (lint.code, lint.rule())).collect();
     assert_eq!(
         found,
@@ -297,7 +303,9 @@ fn check_live(yaml: &str, recorded: &[&str], expected: &[&str]) {
 
 #[test]
 fn unavailable_event_types_and_fields_are_reported() {
-    // In all cases the source captures only `open`. A rule that asks for another type is reported.
+    // The arguments of `check_live` are a rule file, the event types that the agent captures, and
+    // the expected lints as `LINE:COLUMN CODE MESSAGE`. Here it captures only `open`, so a rule
+    // that asks for another type is reported.
     check_live(
         &rule("r", "evt.type in (open, sendmmsg) and proc.name = cat"),
         &["open"],

@@ -218,6 +218,7 @@ impl Diagnostic {
 }
 
 impl std::fmt::Display for Diagnostic {
+    /// Writes the nested locations, the snippet of the file, and the message with its hint.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (depth, location) in self.locations.iter().enumerate() {
             let Position {

@@ -218,7 +218,8 @@ impl Builder {
     }
 
     /// Returns the expanded condition of a macro that is named at `offset`. Each macro is expanded
-    /// only once, and an error in it is reported only once.
+    /// only once, and an error in it is reported only once. `visibility` is the position, among all
+    /// items of the files, of the item that names the macro.
     fn resolve_macro(
         &mut self,
         name: &Arc<str>,
@@ -229,7 +230,9 @@ impl Builder {
         let order = self.find_macro(name).map(|item| item.order);
         let state = self.macros.get(name).cloned();
 
-        // A macro can be used only if its position in the files is before `visibility`.
+        // A macro can be used only if its position in the files is before `visibility`. A macro is
+        // `Resolving` while its own condition is expanded, so meeting it in this state means that
+        // it refers to itself.
         match (state, order) {
             (Some(MacroState::Resolved(body, size)), Some(order)) if order.index < visibility => {
                 Ok((body, size))

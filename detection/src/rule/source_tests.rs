@@ -131,7 +131,9 @@ fn rule_requires_only_events_of_its_source() {
 
 #[test]
 fn comparison_of_audit_fields_with_na_is_unsafe() {
-    // Each of these conditions causes a warning, in a rule with the output `x`.
+    // A missing field has no value, so a rule that compares an audit field with the text `<NA>`
+    // gets a warning. The arguments of `check` are the condition, the source and the output of a
+    // rule, and a part of the expected message.
     for unsafe_one in [
         "ka.verb = <NA>",
         "ka.verb == <NA>",

@@ -116,7 +116,9 @@ fn lists_and_macros_can_be_appended_to_after_use() {
 
 #[test]
 fn rules_can_be_overridden_key_by_key() {
-    // Each expected line shows the loaded rule as `name [priority]: condition`. Warnings follow it.
+    // `close` is a file with the rule `test_rule`, whose priority is INFO. `check_load` loads a
+    // file and compares the result, which shows the rule as `name [priority]: condition`. Warnings
+    // follow it.
     let close = rule("evt.type = close");
 
     // One override appends to the condition and replaces the priority.
@@ -184,6 +186,10 @@ fn redefinition_keeps_the_position_of_the_first_definition() {
 fn errors_in_overrides_have_the_messages_of_falco() {
     let close = rule("evt.type = close");
     let item = |keys: &str| format!("{close}- rule: test_rule\n{keys}");
+
+    // `rule` returns the valid rule `test_rule` with this condition, and `item` adds a second item
+    // that changes it with these keys. Each case is an invalid file, and the start of its error
+    // message. `load` returns one line `CODE: MESSAGE` for each error.
     for (yaml, message) in [
         (item("  priority: DEBUG\n  override: {priority: append}\n"), "Key 'priority' cannot be appended to, use 'replace' instead"),
         (item("  condition: x\n  append: true\n  override: {condition: append}\n"), "Keys 'override' and 'append: true' cannot be used together."),
@@ -271,6 +277,8 @@ fn exceptions_are_added_to_the_condition() {
 
 #[test]
 fn exceptions_can_be_appended_to() {
+    // `base` has the rule `test_rule`, whose exception `ex` exempts the process `a`. `load` returns
+    // the loaded rule as `name [priority]: condition`, followed by the errors and warnings.
     let base = format!(
         "{}  exceptions:\n    - {{name: ex, fields: [proc.name], values: [[a]]}}\n",
         rule("evt.type = open")
@@ -344,6 +352,9 @@ fn exceptions_of_an_unknown_source_are_not_checked() {
 
 #[test]
 fn errors_in_exceptions_have_the_messages_of_falco() {
+    // Each case is the keys of an invalid exception of an otherwise valid rule, and a part of the
+    // error from loading it. `comps` has the comparison operator for each of the `fields`. A
+    // modifier such as `oneof` must follow an operator for one text, such as `startswith`.
     for (exception, message) in [
         (
             "fields: [proc.name], comps: [frobulate oneof], values: [[a]]",
@@ -399,7 +410,9 @@ fn lists_expand_one_level_and_keep_their_quotes() {
 
 #[test]
 fn items_with_warnings_are_loaded() {
-    // Each file causes its warning, and no error.
+    // Each file causes its warning, and no error: only the codes of errors begin with `LOAD_ERR`.
+    // `rule` returns a valid rule with this condition and the output `user=%user.name`. `load`
+    // returns the messages as lines of `CODE: MESSAGE`.
     for (yaml, warning) in [
         (
             format!("{}  typo_field: x\n", rule("evt.type = close")),

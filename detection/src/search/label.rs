@@ -97,6 +97,8 @@ mod tests {
 
     #[test]
     fn hint_names_the_label_that_was_meant() {
+        // Each case is a label that no alert has, and the label that its author has meant. The name
+        // is misspelled, or is the one that Alertmanager or Kubernetes uses.
         for (name, label) in [
             ("severity", "priority"),
             ("Priority", "priority"),
@@ -132,6 +134,9 @@ mod tests {
 
     #[test]
     fn labels_of_alerts_have_no_hint() {
+        // `hint` warns about a label in a matcher that is probably a mistake. Alerts can have all
+        // of these labels: properties of every alert, fields of events, and unknown names with a
+        // dot that resemble no known field.
         for name in [
             "rule",
             "tags",

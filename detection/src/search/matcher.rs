@@ -316,7 +316,9 @@ mod tests {
     fn matchers_select_alerts_by_their_properties() {
         // The alert is a warning of the rule "Read sensitive file untrusted" on web-1, with the
         // tags `T1555` and `host`. Its only fields with a value are `proc.name` (cat) and
-        // `user.uid` (0).
+        // `user.uid` (0). These matchers select it. A more severe priority is a smaller one, `=~`
+        // and `!~` match a regular expression against the whole value, and a missing field counts
+        // as the empty text.
         let holds = |text: &str| matches(text, &alert());
         for text in [
             "priority <= warning",
@@ -385,6 +387,7 @@ mod tests {
 
     #[test]
     fn text_chosen_by_a_program_does_not_escape_from_a_pattern() {
+        // `holds` returns whether a matcher selects an alert that has this command line.
         let holds = |text: &str, value: &str| {
             let fields = vec![("proc.cmdline".into(), FieldValue::Text(value.into()))];
             matches(text, &Alert { fields, ..alert() })

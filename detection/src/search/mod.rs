@@ -205,9 +205,11 @@ impl SearchField {
             .filter(|value| *value != Value::List(Vec::new()))
     }
 
-    /// Returns the value that an alert has for this field, before [`Self::convert`].
+    /// Returns the value that an alert has for this field of a search, before [`Self::convert`]
+    /// gives it the type of the field.
     fn value_of<'a>(&self, alert: &'a Alert) -> Option<Value<'a>> {
-        // A search for free text has a value only if the text occurs somewhere in the alert.
+        // `self.text` is the pattern of a search for free text. Such a field has a value only if
+        // the text occurs somewhere in the alert.
         if let Some(text) = &self.text {
             let properties = [alert.message(), &alert.rule, &alert.hostname];
             let mut texts = properties
@@ -220,6 +222,8 @@ impl SearchField {
         }
 
         match self.name() {
+            // `label_of` reads a property of every alert, such as `rule`, or else an output field.
+            // The labels of matchers go there even if they are named `output` or `tactic`.
             name if self.is_label() || label::COMMON.contains(&name) => label_of(alert, name),
             "output" => Some(Value::text(alert.message())),
             "tactic" => Some(Value::List(alert.tactics().map(Value::text).collect())),
@@ -416,6 +420,8 @@ fn is_plain_words(text: &str) -> bool {
 
 /// Describes a field of a compiled condition for the caller, who has to provide its values.
 fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
+    // The `Alert*` fields are internal. Their argument is what the user has written: the name of a
+    // property or label, or the free text.
     let name = match (&reference.id, &reference.argument) {
         (
             FieldId::AlertContains
@@ -569,7 +575,9 @@ fn resolve(expression: &mut Expression) -> Result<(), SearchError> {
 }
 
 /// Adapts one comparison to alerts: resolves its fields and the names of priorities, and lets
-/// regular expressions match across line breaks.
+/// regular expressions match across line breaks. Resolving rewrites the syntax so that the compiler
+/// for rules accepts it: a property such as `rule` becomes an internal field, and the name of a
+/// priority becomes its number.
 fn resolve_check(check: &mut Check) -> Result<(), SearchError> {
     let is_priority = matches!(&check.left, Operand::Field(name) if name.name == "priority");
     let as_number = matches!(&check.test, Test::Compare { operator, .. } if operator.orders());

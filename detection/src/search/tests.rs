@@ -103,7 +103,8 @@ fn searches_test_properties_of_alerts_and_text() {
 #[test]
 fn errors_in_searches_have_kind_position_and_suggestion() {
     // `error` returns the kind of the error, its byte offset in the search, and the suggested
-    // field.
+    // field. `loud` is no priority, `x` is no number, and an address does not support `contains`.
+    // `rule` is a known field, so it needs an operator and is not searched as text.
     let error = |text: &str| {
         let error = SearchCondition::parse(text).unwrap_err();
         (error.kind, error.offset, error.suggestion)

@@ -12,8 +12,9 @@ const DEPTH_MAX: usize = 64;
 /// Limit for the translated condition, which repeats a selection each time it is named.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Returns a condition that is true for the events of the category that `detection` matches. `text`
-/// is the whole file.
+/// Translates the `detection` of a Sigma rule into the text of a condition in our language. The
+/// condition also requires the events of the category, such as `process_creation`. `text` is the
+/// whole file.
 pub(crate) fn translate(
     detection: &Node,
     category: Category,
@@ -31,6 +32,8 @@ pub(crate) fn translate(
             category,
             condition,
             text,
+            // `rest` is the text that is still to be read, and `bytes` is the size translated so
+            // far.
             rest: condition
                 .scalar()
                 .ok_or_else(|| missing_condition(detection))?,
@@ -137,9 +140,10 @@ impl<'a> Parser<'a> {
         None
     }
 
-    /// Reads the name of a selection and translates that selection. After a quantifier such as `1
-    /// of`, `keyword` is `or` or `and`. The name is then a pattern or `them`, and all matching
-    /// selections are joined with `keyword`. `is_negated` says whether they are below `not`.
+    /// Reads the name of a selection and translates that selection. `keyword` is `None` for a plain
+    /// name, `or` after `1 of`, and `and` after `all of`. After such a quantifier, the name is a
+    /// pattern or `them`, and all matching selections are joined with `keyword`. `is_negated` says
+    /// whether they are below `not`.
     fn selections(
         &mut self,
         keyword: Option<&str>,

@@ -110,7 +110,9 @@ fn check(selection: &str, field: &str, matching: &[&str], others: &[&str]) {
 #[test]
 fn texts_ignore_case_and_have_wildcards() {
     // Each case has the modifiers and the value of a selection on `CommandLine`, then command lines
-    // that match, and then command lines that do not. The `User` of each event is "ann".
+    // that match, and then command lines that do not. The `User` of each event is "ann". Sigma
+    // ignores case unless the modifier is `cased` or `re`. `*` and `?` are wildcards, and `i`, `m`
+    // and `s` are flags of a regular expression.
     let check = |selection, matching, others| {
         check(
             &format!("CommandLine{selection}"),
@@ -176,7 +178,9 @@ fn long_repetitions_of_classes_load() {
 
 #[test]
 fn no_rule_is_lost_to_another_with_its_title_or_name() {
-    // Three rules with the same title and no ID all fire, under numbered names.
+    // `selecting` returns a Sigma rule with this title and selection, and `names` returns the rules
+    // that fire for an event. Three rules with the same title and no ID all fire, under numbered
+    // names.
     let rule = selecting("a", "User: ann").replace("id: id-a\n", "");
     let mut engine = engine(&[&rule, &rule, &rule]);
     assert_eq!(
@@ -184,8 +188,9 @@ fn no_rule_is_lost_to_another_with_its_title_or_name() {
         ["a", "a (2)", "a (3)"]
     );
 
-    // `correlation` adds its own rule named `a`. A second rule with that name is an error, and so
-    // is a misspelt key of the correlation.
+    // `correlation` returns a file with a correlation that has these keys, and with its own rule
+    // named `a`. A second rule with that name makes the reference ambiguous, which is an error. So
+    // is the key `group_by`, which Sigma spells `group-by`.
     let count = "type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}";
     for (texts, expected) in [
         (
@@ -343,6 +348,7 @@ fn alert_names_the_author_whatever_overrides_say() {
 
 #[test]
 fn report_says_what_has_become_of_each_rule() {
+    // `selecting` returns a Sigma rule with this title and selection, and with the ID `id-TITLE`.
     let low = |name| selecting(name, "User: a") + "level: low\n";
 
     // Each text is a file, named by its index. Both rules `same` are loaded, and so is `raised`,
@@ -426,6 +432,8 @@ fn rules_of_a_correlation_are_quiet_unless_it_generates_them() {
 #[test]
 fn mistakes_have_a_position_and_a_hint() {
     // Each entry of these three lists has one mistake, and is loaded as a file of its own.
+    // `selecting` and `rule` wrap a selection or a detection in a rule for `process_creation`.
+    // `correlation` wraps the keys of a correlation, and adds the rules `a`, `b` and `c`.
     let selections = [
         "Imag: a",
         "TargetFilename: a",
@@ -538,6 +546,8 @@ fn texts_below(directory: &Path) -> Vec<String> {
 
 #[test]
 fn rules_of_sigmahq_have_the_matches_of_pysigma() {
+    // The test data has the public rules of SigmaHQ, and the recorded results of pySigma, the
+    // reference implementation. The test is skipped without it.
     let Some(directory) = directory("correlation") else {
         return;
     };
@@ -595,6 +605,8 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
 
 #[test]
 fn correlations_have_the_first_alerts_of_pysigma() {
+    // The test data has the recorded results of pySigma, the reference implementation. The test is
+    // skipped without it.
     let Some(directory) = directory("correlation") else {
         return;
     };
@@ -616,8 +628,9 @@ fn correlations_have_the_first_alerts_of_pysigma() {
             case["within"]
         ))]);
 
-        // An event is `[second, command line, PID, parent PID]`. The correlation is named
-        // "together".
+        // An event is `[second, command line, PID, parent PID]`. The rules `a`, `b` and `c` match
+        // the command line that is their name, and the correlation is named "together". `names`
+        // returns the rules that fire for an event.
         let mut first = BTreeMap::new();
         for event in case["events"].as_array().unwrap() {
             let time = event[0].as_u64().unwrap() * 1_000_000_000;

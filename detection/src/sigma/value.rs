@@ -167,6 +167,8 @@ impl<'a> Field<'a> {
         let (name, kind) = category.field(words.next().unwrap_or_default(), key)?;
         let modifiers: Vec<_> = words.collect();
 
+        // A modifier is a comparison such as `contains`, or an option such as `all`. `UNSUPPORTED`
+        // has the other modifiers of Sigma, which get another message than a misspelled one.
         let supported = [&COMPARISONS[..], &OPTIONS].concat();
         if let Some(word) = modifiers.iter().find(|word| !supported.contains(word)) {
             return Err(SigmaError::unknown(
@@ -244,7 +246,9 @@ impl<'a> Field<'a> {
         })
     }
 
-    /// Translates one value. The value matches if any of the returned comparisons is true.
+    /// Translates one value of this Sigma field. The value matches if any of the returned
+    /// comparisons is true. `self.comparison` is the modifier that selects the comparison, and is
+    /// empty for equality. With the modifier `fieldref`, the value names another field.
     fn alternatives(&self, node: &Node) -> Result<Vec<Comparison>, SigmaError> {
         let value = match &node.value {
             NodeValue::Scalar(value) => value,
@@ -351,7 +355,9 @@ impl<'a> Field<'a> {
         ))
     }
 
-    /// Translates a text that may contain wildcards.
+    /// Translates a text value of this Sigma field, which may contain wildcards, into comparisons
+    /// of which one must be true. Both sides are put in lower case unless the modifier `cased` is
+    /// set.
     fn text_alternatives(&self, value: &str) -> Vec<Comparison> {
         let left = self.lowercase_unless_cased(as_text(self.name, self.kind));
         let glob = if self.has("cased") {

@@ -41,7 +41,10 @@ pub(crate) fn without_mocks(condition: &str) -> String {
     text
 }
 
-/// Returns the event that the test cases refer to by this name, such as `E4`.
+/// Returns the event that the test cases refer to by this name, such as `E4`. The names are
+/// arbitrary labels from the files of cases. The arguments of `execve` are the name of the process
+/// and its ancestors, and those of `open` are the returned descriptor and the path. U+FFFD stands
+/// for a byte that is not UTF-8; `given` supplies the fields with the real bytes.
 pub(crate) fn named(name: &str) -> Option<Context> {
     let event = match name {
         "E0" | "E17" => events::execve("myexe", &["bash", "init"]),

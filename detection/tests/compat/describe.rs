@@ -49,6 +49,10 @@ const RULES: &str = "
 
 #[test]
 fn compat_description_of_rules() {
+    // `described` loads a rule file and returns its description in the JSON format of Falco.
+    // `RULES` has two required versions and two rules. The first rule uses the macro
+    // `spawned_process` and the list `known_procs`, and has an exception `e`. It needs the plugin
+    // `container` for the field `container.id`.
     let all = described(RULES);
     assert_eq!(all["required_engine_version"], "0.26.0");
     assert_eq!(
@@ -98,6 +102,7 @@ fn compat_description_of_rules() {
 
 #[test]
 fn compat_description_of_macros_and_lists() {
+    // `described` loads a rule file and returns its description in the JSON format of Falco.
     // `RULES` defines one macro and two lists. `info` repeats each as written. `details` has what
     // it uses, and its content with the lists put in.
     let all = described(RULES);

@@ -55,11 +55,14 @@ fn compat_constants_are_parsed_by_field_type() {
     // Each condition is paired with its result for `EVENT`, which connects 192.168.0.7:50000 with
     // the server 10.1.2.3:443. `fd.ip`, `fd.net` and `fd.port` have the values of both ends. The
     // result of the call is -2, the user ID is 2^32 - 1, and the buffer has the bytes `00 ff 10`.
+    // All other fields have the value that their first condition compares them with, or one just
+    // above it for `>`.
     check(&[
         ("fd.num = -1", true),
         ("evt.rawres < 0", true),
         ("evt.rawres in (-1, -2)", true),
         ("user.uid = 4294967295", true),
+        // A user ID has 32 bits, so -1 is the same as 2^32 - 1.
         ("user.uid = -1", true),
         ("user.loginuid = -1", true),
         ("proc.tty = 0", true),
@@ -69,6 +72,7 @@ fn compat_constants_are_parsed_by_field_type() {
         ("evt.is_open_read in (false, true)", true),
         ("fd.sport = https", true),
         ("fd.sport in (http, 443)", true),
+        // `=` needs one end that matches, and `!=` needs both ends to differ.
         ("fd.port = 50000", true),
         ("fd.port != 443", false),
         ("fd.port != 1", true),
@@ -90,6 +94,7 @@ fn compat_constants_are_parsed_by_field_type() {
         ("evt.buffer bcontains ff10", true),
         ("evt.buffer bstartswith 00FF", true),
         ("evt.buffer startswith \"\\x00\"", true),
+        // The escapes are the letters `m` and `y` of `myexe`.
         ("proc.name = \"\\x6d\\x79exe\"", true),
         ("thread.cpu > 11", true),
     ]);
@@ -161,8 +166,9 @@ fn compat_operators_depend_on_the_type() {
         ("fd.types pmatch (file)", list),
     ]);
 
-    // These conditions compile. In `EVENT`, `fd.types` is `[file, ipv4]` and `proc.name` is
-    // `myexe`.
+    // These conditions compile, and each is paired with its result for `EVENT`. There, `fd.types`
+    // is `[file, ipv4]` and `proc.name` is `myexe`. For a list, `in` needs all of its items among
+    // the values, and `intersects` needs one.
     check(&[
         ("fd.types in (file, ipv4, ipv6)", true),
         ("fd.types in (file)", false),
@@ -179,7 +185,8 @@ fn compat_operators_depend_on_the_type() {
 #[test]
 fn compat_text_operators_compare_bytes() {
     // Each condition is paired with its result for `EVENT`. Its `proc.name` is `myexe`, its
-    // `fd.name` is `/var/run/docker.sock`, and its `proc.cmdline` has two lines.
+    // `fd.name` is `/var/run/docker.sock`, and its `proc.cmdline` has the two lines `myexe -a b`
+    // and `second line`. `glob` and `regex` must match the whole text.
     check(&[
         ("proc.name == myexe", true),
         ("proc.name = MYEXE", false),
@@ -210,6 +217,7 @@ fn compat_text_operators_compare_bytes() {
         ("proc.name in ()", false),
         ("not proc.name in ()", true),
         ("proc.name intersects (a, myexe)", true),
+        // `pmatch` matches a path by its leading names, which must be complete and can be globs.
         ("fd.name pmatch (/var/run)", true),
         ("fd.name pmatch (/var/run/)", true),
         ("fd.name pmatch (/var/ru)", false),
@@ -277,7 +285,9 @@ fn compat_missing_values_match_nothing() {
 #[test]
 fn compat_transformers_return_the_values_of_falco() {
     // Each condition is paired with its result for `EVENT`. Its `proc.name` is `myexe`, its
-    // `proc.exepath` ends with a slash, and its `PATH` is `/bin/sh` in Base64.
+    // `proc.pname` is `MyExe`, its `proc.pid` is 42, its `proc.exepath` ends with a slash, and its
+    // `PATH` is `/bin/sh` in Base64. `fd.name` is `/var/run/docker.sock`, `fd.types` is `[file,
+    // ipv4]`, and `evt.buffer` has three bytes. `val` stands for the value of a field.
     check(&[
         ("toupper(proc.name) = MYEXE", true),
         ("tolower(proc.pname) = val(proc.name)", true),
@@ -372,6 +382,9 @@ fn compat_names_are_resolved_as_in_falco() {
     ]);
 }
 
+/// Each case has a condition as written, and as displayed after parsing. Each `and` and `or` gets
+/// parentheses, and a value gets double quotes only if it needs them. The parser does not look up
+/// fields, so made-up names such as `a.b` are valid.
 #[test]
 fn compat_conditions_are_displayed_as_in_falco() {
     for (text, printed) in [

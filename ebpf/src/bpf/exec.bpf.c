@@ -144,7 +144,11 @@ static __always_inline void fill_command_line(struct exec_record *record, struct
 			span_of(append_user_bytes(environment, environment_end - environment));
 }
 
-/* Records a successful exec of the current task. */
+/*
+ * Records a successful exec of the current task. A record is built in the `scratch` memory of the
+ * CPU. Each `append_*` function adds data after its fixed part, and `span_of` gives the offset and
+ * the length of that data.
+ */
 static __always_inline int record_exec(struct linux_binprm *binprm)
 {
 	struct scratch *scratch = scratch_of_cpu();
@@ -156,7 +160,7 @@ static __always_inline int record_exec(struct linux_binprm *binprm)
 		return 0;
 
 	record = START_RECORD(exec_record, scratch);
-	fill_header(&record->header, RECORD_EXEC, CLASS_CRITICAL, EXECVE, 0);
+	fill_header(&record->header, RECORD_EXEC, CLASS_CRITICAL, EXECVE, /* result */ 0);
 	fill_task(&record->task, task);
 	record->filename = span_of(append_kernel_text((u64)BPF_CORE_READ(binprm, filename)));
 	fill_command_line(record, task);
@@ -167,6 +171,8 @@ static __always_inline int record_exec(struct linux_binprm *binprm)
 
 	record->cwd = span_of(
 		append_path((u64)BPF_CORE_READ(fs, pwd.dentry), (u64)BPF_CORE_READ(fs, pwd.mnt)));
+
+	/* `inherited` has the types of the open descriptors above the standard streams. */
 	record->inherited = span_of(append_inherited());
 	fill_descriptors(&record->descriptors);
 	emit(sizeof(*record), CLASS_CRITICAL);

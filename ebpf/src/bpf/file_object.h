@@ -101,8 +101,12 @@ static __always_inline void fill_file(struct file_object *out, const struct path
 	out->filesystem_magic = magic;
 
 	out->path = span_of(append_path((u64)BPF_CORE_READ(path, dentry), (u64)scratch->mount));
+
+	/* For a file of an overlay, the identity of the real file in its layer is added. */
 	if (magic == OVERLAYFS_MAGIC)
 		out->layer = span_of(append_layer((u64)inode, only_writes(file)));
+
+	/* The `append_*` functions have left their flags about the file in `path_flags`. */
 	out->flags = FILE_PRESENT | scratch->path_flags;
 	scratch->super = super;
 }

@@ -169,6 +169,7 @@ static __always_inline void fill_submission(struct scratch *scratch, struct io_k
 static __always_inline bool store_request(struct scratch *scratch, struct io_kiocb *request,
 					  u64 address)
 {
+	/* `kept` is a buffer in which the entry is built, before it is copied into `requests`. */
 	u32 zero = 0, tail_bytes = scratch->call.submission.tail_bytes;
 	struct request *kept = bpf_map_lookup_elem(&request_scratch, &zero);
 	struct request_name name = {};
@@ -225,6 +226,11 @@ static __always_inline int record_submission(u64 *ctx)
 	u64 address;
 
 	bpf_probe_read_kernel(&request, sizeof(request), &ctx[0]);
+
+	/*
+	 * The previous request of this ring is recorded first if it has already completed, because
+	 * this request might close its file.
+	 */
 	record_previous_of_batch(BPF_CORE_READ(request, ctx));
 
 	/* The row is that of the equivalent system call, and is missing if that is not captured. */
@@ -241,7 +247,7 @@ static __always_inline int record_submission(u64 *ctx)
 	 * The kernel reuses the memory of requests. If an older request is still stored under this
 	 * address, its completion was never reported, so record it now.
 	 */
-	finish(address, 0, OUTCOME_UNKNOWN);
+	finish(address, /* result */ 0, OUTCOME_UNKNOWN);
 
 	scratch->call.plan = row->plan;
 	/*
@@ -252,6 +258,8 @@ static __always_inline int record_submission(u64 *ctx)
 	scratch->call.result = 0;
 	scratch->call.connecting = 0;
 	scratch->call.header_flags = HEADER_IO_URING;
+
+	/* The request's arguments are stored as if they were those of the system call. */
 	read_request(address);
 	fill_submission(scratch, request);
 

@@ -94,7 +94,7 @@ static __always_inline int record_fork(u64 *ctx)
 		return 0;
 
 	record = START_RECORD(fork_record, scratch);
-	fill_header(&record->header, RECORD_FORK, CLASS_PROCESS, 0, 0);
+	fill_header(&record->header, RECORD_FORK, CLASS_PROCESS, /* number */ 0, /* result */ 0);
 	fill_forking_call(&record->header);
 	fill_task(&record->child, child);
 	record->child_started_boot_ns = BPF_CORE_READ(child, group_leader, start_boottime);
@@ -169,8 +169,9 @@ static __always_inline int record_exit(void)
 		return 0;
 
 	record = START_RECORD(exit_record, scratch);
-	fill_header(&record->header, RECORD_EXIT, CLASS_PROCESS, 0, 0);
+	fill_header(&record->header, RECORD_EXIT, CLASS_PROCESS, /* number */ 0, /* result */ 0);
 	record->code = BPF_CORE_READ(task, exit_code);
+	/* The reaper is the process that adopts the children. */
 	record->reaper_pid = reaper_of((u64)task);
 	/*
 	 * The kernel has just decremented the number of live threads. If two threads exit at the
@@ -186,6 +187,8 @@ static __always_inline int record_exit(void)
 		bpf_map_update_elem(&scope_exited, &pid, &record->header.started_boot_ns, BPF_ANY);
 		bpf_map_delete_elem(&scope_tree, &pid);
 	}
+
+	/* A process that has left a container for the host has a mark, which ends with it. */
 	if (record->last_thread)
 		unmark_joined_host(pid);
 

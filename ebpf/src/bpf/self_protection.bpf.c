@@ -276,13 +276,13 @@ static __always_inline enum watched_call native_call(u32 number)
 	case 257: /* openat */
 		return CALL_OPEN;
 	case 101: /* ptrace */
-	case 521: /* x32 */
+	case 521: /* ptrace in the x32 ABI */
 		return CALL_TRACE;
 	case 310: /* process_vm_readv */
-	case 539: /* x32 */
+	case 539: /* process_vm_readv in the x32 ABI */
 		return CALL_READ_MEMORY;
 	case 311: /* process_vm_writev */
-	case 540: /* x32 */
+	case 540: /* process_vm_writev in the x32 ABI */
 		return CALL_WRITE_MEMORY;
 	case 321: /* bpf */
 		return CALL_BPF;
@@ -407,7 +407,7 @@ static __always_inline int store_memory_operations(s64 result)
 /*
  * Reports an open of a file in /proc/<agent>, if the file is `mem` or is opened for writing.
  * Reading the other files is harmless; ps does it. `is_read_only` is true if the flags of the call
- * prove that it only reads.
+ * prove that it only reads. `result` is the file descriptor that the open has returned.
  */
 static __always_inline int check_open(s64 result, bool is_read_only)
 {
@@ -577,6 +577,7 @@ int BPF_PROG(on_call, struct pt_regs *regs, long result)
 	u64 arguments[6];
 	bool compat;
 
+	/* Most numbers are watched neither for 64-bit nor for 32-bit (`compat`) programs. */
 	if (!is_watched_somewhere(number))
 		return 0;
 

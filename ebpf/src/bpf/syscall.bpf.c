@@ -111,6 +111,10 @@ static __always_inline int record_call(struct pt_regs *regs, long result)
 	if (!row || !row->plan.handler)
 		return 0;
 
+	/*
+	 * The plan says how the call is filtered and recorded. For a call that connects,
+	 * `connecting` is the socket, which was noted while the call was running.
+	 */
 	scratch->call.plan = row->plan;
 	scratch->call.result = result;
 	scratch->call.connecting = row->plan.flags & PLAN_CONNECTS ? take_connecting() : 0;

@@ -156,18 +156,21 @@ impl FieldName {
         Some(meaning)
     }
 
-    /// Guesses the meaning from the words of the name, mostly from the last two.
+    /// Guesses the meaning of a field from the words of its name, mostly from the last two.
+    /// `is_number` says whether the field's value is a number.
     fn meaning_of_words(&self, is_number: bool) -> Meaning {
         // The words of a name are in lower case, and separated by dots.
         let mut words = self.0.rsplit('.').skip_while(|word| is_index_or_unit(word));
         let last = words.next().unwrap_or_default();
         let second_last = words.next().unwrap_or_default();
 
+        // Times change at every repetition, and so does the ID of one occurrence: `request.id`.
         if is_time(last) || self.0.contains("duration") || is_occurrence(second_last, last) {
             return Meaning::Changing;
         }
 
-        // A first word `n` marks a counter, as in `n_drops`.
+        // `NUMBERS` has words for counts, sizes and process IDs. A first word `n` also marks a
+        // counter, as in `n_drops`.
         if is_number && (NUMBERS.contains(last) || self.0.starts_with("n.")) {
             return Meaning::Changing;
         }

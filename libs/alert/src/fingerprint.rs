@@ -89,7 +89,8 @@ impl Alert {
             description.activity.push(text);
         }
         for (name, value) in &self.fields {
-            description.add(name, value, 0);
+            let depth = 0;
+            description.add(name, value, depth);
         }
         description.add_unnamed_words();
 
@@ -123,8 +124,9 @@ struct Description<'a> {
 }
 
 impl Description<'_> {
-    /// Adds a field. The members of JSON objects are fields of their own, and `depth` is the number
-    /// of lists and objects around the value.
+    /// Adds a field to `activity`, the input of the hash that says what happened. The members of
+    /// JSON objects are fields of their own, and `depth` is the number of lists and objects around
+    /// the value.
     fn add(&mut self, key: &str, value: &FieldValue, depth: usize) {
         let name = FieldName::new(key);
         let number = number(value);
@@ -196,8 +198,9 @@ impl Description<'_> {
         }
     }
 
-    /// Adds a connection, without the port of the client and without the address of the resource
-    /// itself.
+    /// Adds a connection to the input of the fingerprint, without the port of the client and
+    /// without the address of the resource (the host, container or workload of the alert). `client`
+    /// and `server` are the two sides of `ADDRESS:PORT->ADDRESS:PORT`.
     fn add_connection(&mut self, client: &str, server: &str) {
         // A Unix socket is written as two kernel addresses and a path. Only the path is stable.
         if let Some((_, path)) = server.split_once(' ') {
@@ -218,15 +221,16 @@ impl Description<'_> {
         };
 
         match (is_server_port("fd.lport"), is_server_port("fd.rport")) {
-            // The resource is the server.
+            // The port of the server is the local one, so the alert is from the server.
             (true, false) => {
                 self.activity.push(client);
                 self.activity.push(port);
             }
-            // The resource is the client.
+            // The port of the server is the remote one, so the alert is from the client.
             (false, true) => self.activity.push(server),
-            // It is unknown which end the resource is. A private client address may belong to the
-            // resource itself, so it counts as where the alert happened, not as what happened.
+            // It is unknown which end the alert is from. A private client address may be that of
+            // the host or pod itself. So it goes to `place`, the part of the fingerprint that says
+            // where the alert happened, and not to `activity`, which says what happened.
             (true, true) | (false, false) => {
                 self.activity.push(server);
                 if is_private(client) {
@@ -271,11 +275,13 @@ impl Description<'_> {
     }
 }
 
-/// Returns the part of a field's text that belongs to the identity of the alert.
+/// Returns the part of a field's text that belongs to the identity of the alert. `normalise`
+/// removes the most: all times, process IDs, generated names and numbers without a meaning.
 fn essence(meaning: Meaning, text: &str) -> Cow<'_, str> {
     match meaning {
         Meaning::Identifier => text.into(),
-        // Docker names the containers of Kubernetes `k8s_CONTAINER_POD_NAMESPACE_UID_ATTEMPT`.
+        // Docker names the containers of Kubernetes `k8s_CONTAINER_POD_NAMESPACE_UID_ATTEMPT`. Only
+        // `CONTAINER` is kept.
         Meaning::Container => text
             .strip_prefix("k8s_")
             .and_then(|rest| rest.split('_').next())
@@ -399,7 +405,10 @@ mod tests {
 
     #[test]
     fn what_changes_by_itself_does_not_change_the_finding() {
-        // Each pair is the output fields of two alerts, which must have the same fingerprint.
+        // Each pair is the output fields of two alerts, which must have the same fingerprint. They
+        // differ only in what is new at each repetition: PIDs, times, ports of clients, IDs of
+        // single events or requests, generated names of containers and pods, tags of images, and
+        // bare numbers in arguments or names of pipes.
         for (left, right) in [
             (
                 r#"{"proc.pid":7,"evt.time":1,"fd.name":"/proc/12/environ"}"#,
@@ -451,6 +460,8 @@ mod tests {
     #[test]
     fn what_a_person_would_tell_apart_are_two_findings() {
         // Each pair is the output fields of two alerts, which must have different fingerprints.
+        // They differ in who acted, from where, or on what, even if only by one digit. Event IDs as
+        // small as 4624 count too, because on Windows they name kinds of events.
         for (left, right) in [
             (
                 r#"{"ct.user":"anna","ct.srcip":"192.0.2.10"}"#,
@@ -562,6 +573,7 @@ mod tests {
 
     #[test]
     fn replicas_are_one_resource_and_hosts_are_several() {
+        // `identities` takes two alerts of one rule, each as its host name and its output fields.
         // Two pods of one workload have the same identity, even on different nodes.
         let pod = |name: &str| {
             format!(
@@ -583,7 +595,8 @@ mod tests {
             ("shop/report-2", second.fingerprint)
         );
 
-        // The same activity on two hosts is two findings with one spread key.
+        // The same activity on two hosts is two findings. They have one spread key, which is the
+        // fingerprint without the resource.
         let fields = r#"{"proc.name":"sh","fd.name":"10.0.0.1:4000->1.1.1.1:443"}"#;
         let [first, second] = identities(("web-1", fields), ("web-2", fields));
         assert_ne!(first.fingerprint, second.fingerprint);

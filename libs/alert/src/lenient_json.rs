@@ -261,7 +261,8 @@ fn corrected_value(token: &str) -> Cow<'_, str> {
         });
     }
 
-    // An integer above 64 bits would lose digits as a float, so it becomes a string.
+    // An integer above 64 bits would lose digits as a float, so it becomes a string. So does a
+    // token that is not JSON at all, such as `NaN`.
     let is_integer = token
         .bytes()
         .all(|byte| byte.is_ascii_digit() || byte == b'-');
@@ -283,7 +284,7 @@ mod tests {
     #[test]
     fn invalid_values_become_texts() {
         // Each case has the input, the corrected JSON, and the names of the members that were
-        // corrected.
+        // corrected, separated by spaces.
         for (written, expected, members) in [
             (
                 r#"{"a":1,"b":[true,null,-1.5e3,"x\n\u00e4"]}"#,
@@ -302,16 +303,19 @@ mod tests {
                 r#"{"a":"None","b":"0x1f","c":"007","d":"1e999"}"#,
                 "a b c d",
             ),
+            // `a` is the largest integer of 64 bits. `b` and `c` are just outside of that range.
             (
                 r#"{"a":18446744073709551615,"b":18446744073709551616,"c":-9223372036854775809}"#,
                 r#"{"a":18446744073709551615,"b":"18446744073709551616","c":"-9223372036854775809"}"#,
                 "b c",
             ),
+            // Trailing commas are removed, and count for the member before them.
             (
                 r#"{"a":[1,2, ],"b":{"c":",]",},}"#,
                 r#"{"a":[1,2 ],"b":{"c":",]"}}"#,
                 "a c",
             ),
+            // A name that repeats within one object gets a suffix, also if it is escaped.
             (
                 r#"{"a":1,"a":2,"b":{"a":3}}"#,
                 r#"{"a":1,"a (duplicate)":2,"b":{"a":3}}"#,
@@ -325,6 +329,8 @@ mod tests {
                 r#"{"a":"C:\\windows\\x \" \\"}"#,
                 "a",
             ),
+            // Half of a surrogate pair becomes U+FFFD. A whole pair stays, and so does text after
+            // an escaped backslash.
             (r#"{"a":"\udcff"}"#, r#"{"a":"\ufffd"}"#, "a"),
             (
                 r#"{"a":"\uD83D\uD83D\uDE00"}"#,

@@ -338,6 +338,8 @@ mod tests {
 
     use super::*;
 
+    /// Each pair is one activity at two different times, so both texts must normalise to the same.
+    /// They differ only in numbers without a meaning, times, ports of clients, or generated names.
     #[test]
     fn parts_that_change_are_removed() {
         for (left, right) in [
@@ -416,6 +418,9 @@ mod tests {
         }
     }
 
+    /// Each pair is two different activities, so the texts must still differ after normalising.
+    /// Here the digits name something: a user, a host, a port of a server, a mode, an object or a
+    /// payload.
     #[test]
     fn names_and_addresses_stay() {
         for (left, right) in [

@@ -100,7 +100,8 @@ impl Alert {
         sender: &str,
         process: Option<&ProcessSummary>,
     ) -> Option<Scope> {
-        // `kind` and `id` identify a scope, while `name` and `pod` are only shown.
+        // `scope` takes a `kind` and an `id`, which identify the scope, and then a `name` and a
+        // `pod`, which are only shown. `pod` is empty outside of Kubernetes workloads.
         let scope = |kind: &str, id: &str, name: &str, pod: &str| {
             let identity = [sender_kind, kind, id].join("\0");
             let key = xxh3_128_with_seed(identity.as_bytes(), KEY_SEED);
@@ -142,6 +143,8 @@ impl Alert {
 
         // Outside of containers, each login and each service of a host has its own scope.
         let host = self.host(sender);
+
+        // `tree` is the key of the process tree, which tells two logins of one user apart.
         let origin =
             process.and_then(|process| process.tree.as_ref().zip(process.origin.as_deref()));
         let (id, name) = match origin {
@@ -244,7 +247,9 @@ mod tests {
 
     #[test]
     fn audit_event_about_a_pod_has_the_scope_of_its_workload() {
-        // A system call in a pod has the scope of the workload `shop/cart`.
+        // `scope` returns the scope of an alert with this kind of sender, source, output fields and
+        // process. `POD` has the fields of a pod of the workload `shop/cart`, so a system call in
+        // that pod has the scope of this workload.
         let in_pod = scope("agent", "syscall", POD, None).unwrap();
         assert_eq!(
             (&*in_pod.name, &*in_pod.pod),

@@ -161,6 +161,8 @@ async fn only_a_server_that_was_reached_may_have_received_the_request() {
 async fn credentials_are_read_for_each_request() {
     let directory = tempfile::tempdir().unwrap();
     let secret = directory.path().join("secret");
+
+    // The server responds to three requests, and passes the text of each to `requests`.
     let (port, requests) = serve(&[OK, OK, OK]);
     let mut options = options(format!("http://127.0.0.1:{port}/"));
 
@@ -274,7 +276,9 @@ fn openssl(directory: &Path, arguments: &str) {
     );
 }
 
-/// Serves over TLS, with the certificate and the key in `server.crt` and `server.key`.
+/// Serves over TLS, with the certificate and the key in `server.crt` and `server.key`. Each of the
+/// `responses` goes to one connection. Returns the port, and a channel that gets the text of each
+/// request, or the error of its handshake.
 fn serve_tls(
     directory: &Path,
     version: &'static SupportedProtocolVersion,
@@ -306,6 +310,7 @@ fn serve_tls(
     })
 }
 
+/// `ca_file` can contain the server's own self-signed certificate instead of a CA, as with curl.
 #[tokio::test]
 async fn a_server_certificate_in_ca_file_is_accepted() {
     if !tiercel_skip::has_program("openssl") {
@@ -313,9 +318,12 @@ async fn a_server_certificate_in_ca_file_is_accepted() {
     }
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
+
+    // These are arguments for `openssl`.
     let request = "-newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key";
     let self_signed =
         format!("req -x509 {request} -addext subjectAltName=DNS:localhost -out server.crt");
+
     // Signing this request gives a certificate without alternative names. OpenSSL before 3.2 writes
     // such a certificate as X.509 version 1.
     let without_extensions = format!("req {request} -out server.csr");
@@ -360,7 +368,8 @@ async fn a_server_certificate_in_ca_file_is_accepted() {
                 "{error}"
             );
 
-            // The server is rejected if `ca_file` has another certificate.
+            // The server is rejected if `ca_file` has another certificate. The error advises to add
+            // "the certificate itself" to that file.
             let other_file = HttpOptions {
                 ca_file: Some(directory.join("other.crt")),
                 ..options
@@ -400,6 +409,8 @@ async fn a_copy_of_a_listed_certificate_is_useless_without_its_key() {
 async fn a_renewed_client_certificate_is_used() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| -> PathBuf { directory.path().join(name) };
+
+    // `create` writes a new self-signed certificate and its key, and returns the certificate.
     let create = |cert: &str, key: &str| {
         let pair = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         fs::write(path(cert), pair.cert.pem()).unwrap();
@@ -433,6 +444,8 @@ async fn a_renewed_client_certificate_is_used() {
             .contains("peer rejected our certificate or protocol"),
         "{error}"
     );
+
+    // The handshake has failed before the request was read, so a retry cannot cause a duplicate.
     assert_eq!((error.retryable, error.may_have_arrived), (true, false));
 
     // After the files are replaced, the same client is accepted.
@@ -441,6 +454,8 @@ async fn a_renewed_client_certificate_is_used() {
     client.send(client.post().body("alert")).await.unwrap();
 }
 
+/// Each case has options with one mistake, and the start of the error, which names the option. The
+/// client is built for a caller that sets the header `X-Attempt` itself.
 #[test]
 fn an_unusable_option_is_named() {
     #[track_caller]

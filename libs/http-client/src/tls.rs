@@ -187,8 +187,9 @@ impl ServerCertVerifier for Trust {
             now,
         );
         verified.map_err(|error| {
-            // The errors of webpki for self-signed certificates and for version 1 do not help an
-            // operator, so they are replaced.
+            // The errors of webpki for self-signed certificates and for X.509 version 1 have no
+            // variant of their own, and do not help an operator. `NOT_LISTED` replaces them with
+            // the advice to add the certificate to `ca_file`.
             let is_unclear = matches!(HandshakeError::of_tls(&error), HandshakeError::Other(_));
             if is_unclear {
                 HandshakeError::Other(NOT_LISTED.to_owned()).into_tls_error()
@@ -300,6 +301,8 @@ fn verify_listed(
 mod tests {
     use super::*;
 
+    /// The client trusts the self-signed certificate of the server directly. Its dates and its name
+    /// must be checked all the same.
     #[test]
     fn a_listed_certificate_must_be_valid_now_and_for_the_name() {
         let server = rcgen::generate_simple_self_signed(["receiver.example".to_owned()]).unwrap();

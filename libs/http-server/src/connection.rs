@@ -218,6 +218,7 @@ impl Shared {
             mut credential,
         } = established;
 
+        // The ledger limits connections and their memory. The account is the share of this one.
         let (account, evicted) = credential.open_account(&self.ledger, address);
         let account = Arc::new(account);
         // Anonymous HTTP/2 clients are charged for every byte they send: see `ReceivedBytes`.
@@ -268,6 +269,8 @@ async fn establish_tls(
     let (_, tls) = stream.get_mut();
     tls.set_buffer_limit(Some(TLS_SEND_BYTES_MAX));
 
+    // `pending` counts the connection towards the limit for anonymous ones, until it is
+    // authenticated. A verified certificate without an identity of Tiercel is `Foreign`.
     let credential = match tls.peer_certificates().and_then(<[_]>::first) {
         None => Credential::None(pending),
         Some(certificate) => {
@@ -424,6 +427,7 @@ impl Connection {
                 account: self.account.clone(),
                 // With this cap, a response above the memory limit can still be sent.
                 charge_max: limits.buffered_bytes_max / 4,
+                // The head of the request stays charged until the response is dropped.
                 _request: head_charge,
             }))
         }

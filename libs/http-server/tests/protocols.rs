@@ -147,6 +147,7 @@ fn send(server: SocketAddr, bytes: &[u8]) -> (SocketAddr, Vec<u8>) {
 
 #[tokio::test]
 async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
+    // The log of the process is collected in `log`.
     let log = Log::default();
     let writer = log.clone();
     tracing_subscriber::fmt()
@@ -154,6 +155,7 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
         .with_ansi(false)
         .init();
 
+    // The listener with TLS needs a certificate.
     let folder = tempfile::tempdir().unwrap();
     let validity = Validity::days(SystemTime::now(), 1);
     let request = Request {
@@ -182,6 +184,9 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
     ] {
         let is_plaintext = tls.is_none();
         let address = TestServer::start(LIMITS, tls).address;
+
+        // `client` is the address from which the bytes were sent. The log line about it must have
+        // the reason, and `listen.test`, the name of the test's listener.
         let (client, response) = spawn_blocking(move || send(address, wrong)).await.unwrap();
         assert!(!response.starts_with(b"HTTP"), "{response:?}");
         let line = log.wait_for(&client.to_string()).await;

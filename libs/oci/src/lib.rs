@@ -364,7 +364,8 @@ mod tests {
     #[test]
     fn references_have_a_repository_and_a_tag_or_digest() {
         // The expected text is the URL of the repository and the version. It is empty if the
-        // reference is invalid.
+        // reference is invalid. A name without a host must end with `-rules`, and is short for a
+        // repository of the Falco project. A digest takes precedence over a tag.
         for (text, expected) in [
             (
                 "falco-rules:5",
@@ -399,8 +400,10 @@ mod tests {
             ("example.org/", ""),
             ("https://example.org/a:1", ""),
         ] {
-            let found = Reference::parse(text, None)
-                .map(|it| format!("{} {}", it.repository(false).unwrap(), it.version));
+            let mirror = None;
+            let plain_http = false;
+            let found = Reference::parse(text, mirror)
+                .map(|it| format!("{} {}", it.repository(plain_http).unwrap(), it.version));
             assert_eq!(found.unwrap_or_default(), expected);
         }
     }

@@ -111,6 +111,7 @@ impl HandshakeError {
         }
     }
 
+    /// Translates an error of rustls about a certificate into a reason that an operator can act on.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the library's errors are open enums"

@@ -61,6 +61,8 @@ impl Handshakes {
     }
 
     /// Performs the TLS handshake with a new connection, which counts as a pending peer meanwhile.
+    /// `first_step` and `step` wait for the peer, and fail after a timeout or if the peer is
+    /// evicted to make room for a new connection.
     async fn shake_hands(
         &self,
         mut socket: TcpStream,

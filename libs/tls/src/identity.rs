@@ -332,6 +332,8 @@ mod tests {
         assert_eq!(uri.parse::<Identity>().unwrap_err().to_string(), expected);
     }
 
+    /// Each case has an invalid identity and its whole error message. A client needs one more part
+    /// than the other roles: `spiffe://<trust domain>/client/<client role>/<name>`.
     #[test]
     fn invalid_uri_is_rejected_with_reason() {
         let expected = "expected spiffe://<trust domain>/<role>/<name>";

@@ -149,8 +149,9 @@ impl Table {
     /// A network is known if its last peer has authenticated. A connection is protected for a
     /// short time while its handshake is under way.
     fn victim(&self, newcomer: IpAddr, now: Instant) -> Option<(IpAddr, u64)> {
-        // Unspared networks rank above spared ones, and then more connections rank higher. The
-        // highest rank loses a connection. In a tie, the network with the oldest connection loses.
+        // The network with the highest rank loses a connection. All networks that are not spared
+        // rank above the spared ones, and within each group, more connections rank higher. In a
+        // tie, the network with the oldest connection, which has the lowest ID, loses.
         let rank = |network: &IpAddr, count: usize| {
             // A known network is spared only up to an eighth of all connections. Otherwise it could
             // push out all unknown networks.

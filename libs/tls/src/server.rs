@@ -74,7 +74,8 @@ impl ServerTls {
     }
 }
 
-/// Checks trust domain and role of a peer whose certificate chain is already verified.
+/// Checks trust domain and role of a peer whose certificate chain is already verified. `ours` is
+/// our own identity, if we have one, and the peer must be in its trust domain.
 pub(super) fn check_peer(
     certificate: &[u8],
     intermediates: &[CertificateDer<'_>],

@@ -241,6 +241,8 @@ async fn wrong_role_is_rejected() {
 
 #[tokio::test]
 async fn ca_for_agents_cannot_issue_other_certificates() {
+    // `pki` has the root CA, which issues the real certificates. `ca` is an intermediate CA below
+    // it that is limited to agents.
     let pki = Pki::new("tiercel");
     let validity = Validity::days(SystemTime::now(), 1);
     let ca = Ca::read(
@@ -275,7 +277,8 @@ async fn ca_for_agents_cannot_issue_other_certificates() {
         Credentials::load(files, role).unwrap()
     };
 
-    // A certificate for an agent is valid, and a real aggregator admits the agent.
+    // A certificate for an agent is valid, and a real aggregator admits the agent. It counts as
+    // renewable because aggregators issue certificates with such a CA.
     let agent = credentials(Role::Agent);
     assert!(agent.are_renewable() && agent.verify(None).is_ok());
     {
@@ -292,7 +295,8 @@ async fn ca_for_agents_cannot_issue_other_certificates() {
         assert!(line.contains("peer rejected our certificate"), "{line}");
     }
 
-    // A real aggregator rejects a client whose certificate is from that CA.
+    // A real aggregator rejects a client whose certificate is from that CA, and logs this reason
+    // with the kind `no_identity`.
     let reason = "certificate of spiffe://tiercel/client/viewer/x was issued by a CA that is limited to role agent";
     check_rejected(
         &pki,
@@ -511,7 +515,8 @@ fn invalid_files_are_named_with_reason() {
         ..good.clone()
     };
 
-    // Each case gives an agent one wrong certificate, key or CA, and names a part of the error.
+    // Each case loads the files of an agent with one wrong certificate, key or CA, and names a part
+    // of the error. `good` has valid files of an agent, and `other` has those of a client.
     check_files(
         with_certificate(Path::new("/nonexistent.pem")),
         "failed to read certificate /nonexistent.pem: No such",
@@ -647,9 +652,10 @@ fn certificates_of_openssl_are_accepted() {
 
 #[test]
 fn certificates_that_peers_reject_are_explained() {
-    // Each case is a shell script that makes bad files for an aggregator, and a part of the error.
-    // `authority` creates a new CA, and `issue` signs `cert.pem` for `key.pem`, with the
-    // alternative names in `names` and the extensions in `more`.
+    // Each case is a shell script that makes bad files for an aggregator at `localhost`, and a part
+    // of the error. A script starts with a valid CA in `ca.pem` and a valid key in `key.pem`. The
+    // shell function `authority` replaces the CA with one of the given key type. `issue` signs
+    // `cert.pem` for `key.pem`, with the alternative names in `names` and the extensions in `more`.
     for (script, expected) in [
         (
             "openssl ecparam -name secp521r1 -genkey -out key.pem; issue",
@@ -729,6 +735,10 @@ async fn clients_of_falco_need_a_certificate_of_the_ca() {
     // The script makes a certificate and a key for each case. `named` and `version-1` are from the
     // trusted CA, and `authority` is that CA itself. `foreign` is from a second CA with the same
     // name, and `stolen` is a valid certificate with a wrong key. The pause lets `expired` expire.
+    //
+    // `run_openssl` first creates a CA and defines two shell functions: `issue` signs `cert.pem`
+    // for `key.pem`, which the server uses too, and `authority` replaces the CA. `client` signs
+    // without extensions, which gives X.509 version 1.
     const CLIENTS: &str = "
         client() {
             name=$1; shift
@@ -769,6 +779,8 @@ async fn clients_of_falco_need_a_certificate_of_the_ca() {
         ("stolen", false),
         ("authority", false),
     ] {
+        // `files` only makes the client trust the server. The certificate of the case is set by
+        // hand, so that the client presents it without checking it first.
         let key = read_private_key(&path(&format!("{name}.key"))).unwrap();
         let signer = rustls::crypto::ring::default_provider()
             .key_provider
@@ -818,6 +830,9 @@ fn certificate_that_peers_reject_does_not_replace_a_valid_one() {
     let credentials = pki.credentials(Role::Agent, "web-1");
     let files = pki.files(Role::Agent, "web-1");
     let now = SystemTime::now();
+
+    // There are three bad certificates: one expired two days ago, one becomes valid in 15 minutes,
+    // and one is from another CA.
     let expired = pki.issue(Role::Agent, "old", Validity::ended(now, 2));
     let later = Validity {
         not_before: now + Duration::from_secs(900),

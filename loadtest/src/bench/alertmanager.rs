@@ -84,8 +84,9 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
             let alerts: Vec<Value> = (taken..taken + BATCH)
                 .map(|number| alert(producer, number))
                 .collect();
+            let accepting_nodes = alertmanagers.post(&alerts).await;
             anyhow::ensure!(
-                alertmanagers.post(&alerts).await == hosts.len(),
+                accepting_nodes == hosts.len(),
                 "an Alertmanager rejected alerts"
             );
             taken += BATCH;

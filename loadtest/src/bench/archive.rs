@@ -59,7 +59,8 @@ pub(super) fn measure(
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
     let mut cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
 
-    // The load begins before the outage and ends after it.
+    // The load begins before the outage and ends after it. The number of alerts is rounded up, so
+    // that each agent sends the same number.
     let duration = outage + MARGIN * 2;
     let sent = (rate * duration.as_secs()).next_multiple_of(load::AGENTS);
     let amount = Amount {
@@ -68,13 +69,14 @@ pub(super) fn measure(
         duration: duration + TIME_LIMIT,
     };
     let load = load::start("outage", &cluster, &pki, amount)?;
-    let seen = run_outage(&mut cluster, &mut servers, &load, outage)?;
+    let observed = run_outage(&mut cluster, &mut servers, &load, outage)?;
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == sent, "{acked} of {sent} alerts were acked");
 
-    // A timeout is ignored, because the results show how many alerts are missing.
+    // `restarted` is the former leader, which was killed during the outage. A timeout is ignored,
+    // because the results show how many alerts are missing.
     wait_for("all alerts in the archives", 3 * TIME_LIMIT, || {
-        let metrics = cluster.metrics(seen.restarted).ok()?;
+        let metrics = cluster.metrics(observed.restarted).ok()?;
         let lag = metric_sum(&metrics, "tiercel_aggregator_archive_lag_alerts");
         (lag == 0).then_some(())
     })
@@ -92,7 +94,7 @@ pub(super) fn measure(
     );
     report_stored(&servers, acked, report)?;
     let what = "growth of the largest node in the last 3/4 of the outage";
-    report.result(what, seen.growth_mib, "MiB", Goal::AtMost(64.0));
+    report.result(what, observed.growth_mib, "MiB", Goal::AtMost(64.0));
 
     throughput(&cluster, receivers, &servers.postgresql, directory, report)
 }
@@ -105,7 +107,8 @@ struct Outage {
     growth_mib: f64,
 }
 
-/// Takes the servers down for the time `outage`, and kills the leader in the middle of it.
+/// Takes the servers down for the time `outage`, and kills the leader in the middle of it. Returns
+/// which member was killed, and how much memory the largest member has gained.
 fn run_outage(
     cluster: &mut Cluster,
     servers: &mut ArchiveServers<'_>,
@@ -115,6 +118,8 @@ fn run_outage(
     wait_for("the first archived alert", TIME_LIMIT, || {
         servers.kafka.messages().ok().filter(|count| *count > 0)
     })?;
+
+    // The outage begins when the load has run for the time `MARGIN`.
     sleep(MARGIN.saturating_sub(load.started_at().elapsed()));
 
     servers.begin_outage()?;
@@ -172,6 +177,8 @@ fn throughput(
     directory: &Path,
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
+    // An earlier archive has put all alerts of the cluster into `falco_alerts`. A new archive gets
+    // the same alerts from the history, and `fill_rate` measures how fast its count rises.
     let alerts = count_rows(database, "falco_alerts").context("the database has no alerts")?;
     let mut add_archive = |kind: &str, options: Value| {
         receivers.push(json!({ "name": kind, (kind): options }));
@@ -184,6 +191,8 @@ fn throughput(
     add_archive("postgresql", options)?;
     let rate = fill_rate(alerts, || count_rows(database, "batches"))?;
     report.result("postgresql in batches", rate, "alerts/s", Goal::None);
+
+    // For the comparison, `SINGLE` alerts are sent one by one, as falcosidekick would do.
     let what = format!("with one request per alert, {CONNECTIONS} connections");
     report.result(
         &format!("postgresql {what}"),

@@ -113,13 +113,14 @@ impl<'a> ArchiveServers<'a> {
         ]
     }
 
-    /// Counts the alerts in each server.
+    /// Counts the alerts of the load in each server. The names of their rules begin with `Storm`.
     pub(super) fn stored(&self) -> anyhow::Result<[(&'static str, Stored); 4]> {
         let count = |what| {
             let sql = format!("SELECT count({what}) FROM falco_alerts WHERE rule LIKE 'Storm%'");
             anyhow::Ok(self.postgresql.query(&sql)?.parse()?)
         };
 
+        // OpenSearch counts new documents only after a refresh.
         wait_for("a refresh", TIME_LIMIT, || {
             get(self.opensearch.address, "/_refresh").ok()
         })?;

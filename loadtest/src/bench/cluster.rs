@@ -202,9 +202,12 @@ impl Stage<'_> {
         self.steady("low", &format!("{LOW_RATE} alerts/s"), LOW_RATE, Goal::None)
     }
 
-    /// Sends alerts as fast as possible, and waits until the members have processed them.
+    /// Sends alerts as fast as possible, and waits until the members have processed them. The load
+    /// ends after `alerts` alerts or after `duration`. Returns what the cluster has acked.
     fn flood(&self, name: &str, alerts: u64, duration: Duration) -> anyhow::Result<Taken> {
         self.wait_ready()?;
+
+        // `highest` returns the largest value of a metric among the members.
         let term_before = self.highest(TERM)?;
         let dropped_before = self.highest(HISTORY_DROPPED)?;
 
@@ -239,7 +242,8 @@ impl Stage<'_> {
         Ok(taken)
     }
 
-    /// Measures the latency of acks and of log writes at a constant rate.
+    /// Measures the latency of acks and of log writes at a constant rate. `name` is the name of the
+    /// load, and `what` describes its rate in the report.
     fn steady(&self, name: &str, what: &str, rate: u64, p99_goal: Goal) -> anyhow::Result<()> {
         let amount = Amount {
             alerts: rate * STEADY.as_secs(),
@@ -247,15 +251,16 @@ impl Stage<'_> {
             duration: STEADY * 2,
         };
         let taken = load::start(name, &self.cluster, &self.pki, amount)?.finish()?;
-        for (name, fraction, goal) in [("p50", 0.5, Goal::None), ("p99", 0.99, p99_goal)] {
+        for (label, fraction, goal) in [("p50", 0.5, Goal::None), ("p99", 0.99, p99_goal)] {
             self.report.result(
-                &format!("ack latency at {what}, {name}"),
+                &format!("ack latency at {what}, {label}"),
                 latency_ms(&taken.waits, fraction),
                 "ms",
                 goal,
             );
         }
 
+        // The latency of log writes is taken from the first member only.
         let health = self.cluster.get(0, "/api/v1/cluster/doctor")?;
         let write_us = health["nodes"][0]["log_write_p99_us"]
             .as_f64()

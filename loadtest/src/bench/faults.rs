@@ -117,6 +117,8 @@ fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> 
     let network = Network::create(3, directory)?;
     let receiver = WebhookReceiver::start_at((Network::router(), 0).into())?;
     let pki = Pki::create(&directory.join("pki"))?;
+
+    // The rate limit is never reached, so each alert causes a notification.
     let setup = ClusterSetup {
         members: 3,
         webhook: receiver.url(),
@@ -145,6 +147,8 @@ fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> 
         "{} of {ALERTS} alerts were acked",
         taken.acked
     );
+
+    // The counters come from a member that has not suffered the fault.
     let all_delivered = || {
         let counters = cluster.get(follower, "/api/v1/counters").ok()?;
         let is_over = counters["accepted"].as_u64() >= Some(ALERTS)
@@ -152,6 +156,8 @@ fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> 
         is_over.then_some(())
     };
     wait_for("all notifications", TIME_LIMIT, all_delivered)?;
+
+    // Lost and duplicate notifications are counted by the alert ID in each body.
     Ok(Notifications::new(&receiver.deliveries(), |body| {
         vec![body["tiercel"]["alert_id"].clone()]
     }))
@@ -191,6 +197,8 @@ fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notificati
     sleep((FAULT_AFTER + CUT).saturating_sub(started_at.elapsed()));
     network.restore()?;
     sleep(OVER_AFTER.saturating_sub(started_at.elapsed()));
+
+    // Lost and duplicate notifications are counted by the label `number` of each alert.
     Ok(Notifications::new(&receiver.deliveries(), |body| {
         let alerts = body["alerts"].as_array().into_iter().flatten();
         alerts

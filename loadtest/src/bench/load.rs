@@ -80,7 +80,8 @@ pub(super) fn start(
     start_from(SENDERS, name, cluster, pki, amount)
 }
 
-/// Like [`start`], with another number of agents and rules.
+/// Starts a load like [`start`], with the number of agents and rules in `senders`. Each simulated
+/// agent (a `Storm`) runs on its own thread.
 pub(super) fn start_from(
     senders: Senders,
     name: &str,
@@ -104,6 +105,9 @@ pub(super) fn start_from(
             .enable_all()
             .build()?;
         let traffic = traffic_of_agent(senders, amount);
+
+        // `number` selects the member to which the agent connects first. `below` puts the files in
+        // its alerts into a directory of that name, so that it has findings of its own.
         let storm = Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&name);
 
         let mut stopped = stop.subscribe();

@@ -36,6 +36,8 @@ pub fn run(arguments: &BenchArguments) -> anyhow::Result<()> {
     let scratch = Scratch::new("bench")?;
     let report = Report::begin(scratch.path())?;
     let wants = |part| arguments.only.is_empty() || arguments.only.contains(&part);
+
+    // These benchmarks share one cluster. Each of the `others` starts its own servers.
     cluster::measure(&scratch.join("cluster"), arguments, &wants, &report)?;
 
     let outage = Duration::from_secs(arguments.outage);

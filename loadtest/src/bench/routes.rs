@@ -62,7 +62,10 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
         sleep(PAUSE);
         cluster.apply_config(&json!({ "route": { "receiver": receiver } }))?;
     }
+
+    // While the load still runs, an invalid change is tried too.
     check_invalid_route(&cluster, report)?;
+
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == alerts, "{acked} of {alerts} alerts were acked");
 
@@ -75,6 +78,7 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
     // If an alert were notified twice, its second notification would arrive within this pause.
     sleep(PAUSE);
 
+    // These are the sets of alerts that each receiver was notified about.
     let [first, second] = webhooks.map(|webhook| notified(&webhook));
     let lost = alerts as f64 - first.union(&second).count() as f64;
     let both = first.intersection(&second).count() as f64;

@@ -77,7 +77,8 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == alerts, "{acked} of {alerts} alerts were acked");
 
-    // A timeout is ignored, because the results show how many alerts are missing.
+    // `storm_counts` has the number of alerts in each notification about the storm. A timeout is
+    // ignored, because the results show how many alerts are missing.
     wait_for("notifications about all alerts", TIME_LIMIT, || {
         (storm_counts(&pager).iter().sum::<u64>() >= alerts).then_some(())
     })

@@ -164,6 +164,7 @@ mod tests {
 
     #[test]
     fn alerts_are_counted_by_rule_program_and_workload() {
+        // Two workloads start one minute apart. The second is skipped.
         let mut report = Report::default();
         report.add_workload(
             "build",
@@ -187,6 +188,8 @@ mod tests {
             ]
             .map(alert),
         );
+
+        // The report has a line `COUNT x RULE: PROGRAM, during WORKLOAD` for each group.
         let text = report.to_string();
         assert!(
             text.contains("1 x A: cc, during build") && text.contains("2 x A: cc, during backup"),

@@ -82,6 +82,8 @@ impl Workload {
         command
             .args(["-c", &format!("{PRELUDE}\n. \"$0\" > \"$T/output\" 2>&1")])
             .arg(&self.script);
+
+        // The workload gets another `HOME`, but must still find the Rust tools of the real one.
         keep_rust_tools(&mut command);
         command
             .env("T", work_directory.path())

@@ -61,6 +61,9 @@ impl Fleet<'_> {
         let random = &mut StdRng::seed_from_u64(seed);
         let mut new_spool = || SpoolId(random.random());
         let timeout = self.duration + self.grace_period;
+
+        // `original` is the spool ID of the first agent, which the last agent copies. A `steady`
+        // agent sends at the full rate from the start.
         let original = new_spool();
         let steady = |tls, spool| Sender {
             tls,

@@ -70,7 +70,8 @@ pub(super) struct Counts {
 }
 
 impl Evidence {
-    /// Returns all failed checks.
+    /// Returns all failed checks. Each check calls `note` with its number of errors, and zero means
+    /// that it has passed.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         let mut note = |count: u64, what: String| {
@@ -87,6 +88,7 @@ impl Evidence {
             self.check_member(member, &mut note);
         }
 
+        // `ids` returns the IDs of the first alerts of each agent, here as many as were acked.
         let unarchived = self
             .ids(|agent| agent.acked)
             .difference(&self.archived)
@@ -100,6 +102,7 @@ impl Evidence {
         self.check_claims(&mut note);
         self.check_silence(&mut note);
 
+        // The observer has read and written through the API during the faults.
         let Observations {
             reads,
             writes,
@@ -130,6 +133,8 @@ impl Evidence {
             .map(|arrival| &arrival.id)
             .collect::<BTreeSet<_>>()
             .len() as u64;
+
+        // `lost` has, for each member, the number of acked alerts that its history lacks.
         let acked = self.ids(|agent| agent.acked);
         let lost = self.members.iter().map(|member| {
             let known = member.ids();
@@ -171,6 +176,7 @@ impl Evidence {
             format!("difference between counters and history of {name}"),
         );
         note(
+            // A member reports as `imbalance` the difference between sums that must be equal.
             number(&counters["imbalance"]),
             format!("imbalance of the counters of {name}"),
         );
@@ -488,6 +494,9 @@ mod tests {
             alert_id,
             alerts: 1,
         };
+
+        // The receiver got two requests: the notification about alert 1, and the summary, which has
+        // no alert ID.
         let arrivals = vec![
             arrival("notification", Some(alert_id(spool, 1))),
             arrival("summary", None),
@@ -503,6 +512,8 @@ mod tests {
             longest_gap_ms: 0,
             elapsed_ms: 0,
         };
+
+        // The agent with the copied spool must get no ack.
         let copy = Counters {
             acked: 0,
             ..agent.clone()
@@ -562,8 +573,9 @@ mod tests {
 
     #[test]
     fn lost_or_changed_alerts_are_detected() {
-        // Each case damages consistent evidence in one way, and names a part of the expected
-        // finding.
+        // `check` starts from the evidence of a run without failures, in which one agent has sent
+        // three alerts, and the members `one` and `two` have stored them. Each case damages that
+        // evidence in one way, and names a part of the expected finding.
         check("never acked", |evidence| evidence.agents[0].acked = 1);
         check("two exited", |evidence| {
             evidence.members[1].is_running = false
@@ -586,7 +598,8 @@ mod tests {
                 .push(json!({"id": "0-0-1-1", "source": "internal", "output_fields": fields}));
         });
 
-        // So does an alert that a history differs, unless the run has corrupted a state.
+        // An internal alert that reports a differing history counts as never sent too, because this
+        // run has not corrupted the state of any member.
         check("never sent", |evidence| {
             let (fields, output) = (
                 json!({"component.name": "history_replica"}),
@@ -599,6 +612,8 @@ mod tests {
             let alert = evidence.members[0].alerts[0].clone();
             evidence.members[0].alerts.push(alert);
         });
+
+        // The output must end with the sequence number of its alert, which is 3 for this one.
         check("changed content", |evidence| {
             evidence.members[0].alerts[0]["output"] = json!("number=1")
         });
@@ -608,6 +623,8 @@ mod tests {
         check("dropped by agents", |evidence| {
             evidence.members[0].counters["dropped"] = json!({ "over_quota": 1 })
         });
+
+        // `replica` is the log index and the checksum of the state. The other member has `"sum"`.
         check("different states", |evidence| {
             evidence.members[1].replica = json!([7, "other"])
         });

@@ -121,6 +121,9 @@ impl Nemesis<'_> {
     /// Ends the fault, and returns whether it had an effect.
     pub(super) fn recover(&mut self) -> anyhow::Result<bool> {
         let fault = std::mem::replace(&mut self.permanent_fault, PermanentFault::None);
+
+        // First, the faults that need a repair of their own. All others end below, when processes
+        // are restarted or resumed and the network is restored.
         let mut had_effect = match fault {
             PermanentFault::None => false,
             PermanentFault::MembershipChange => true,

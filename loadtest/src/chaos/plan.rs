@@ -150,6 +150,8 @@ pub(super) fn draw(seed: u64, duration: Duration, capabilities: Capabilities) ->
     let first = usize::try_from(seed % faults.len() as u64).unwrap_or_default();
     faults.swap(0, first);
     faults[1..].shuffle(random);
+
+    // During each fault, the receiver of notifications also fails, in one of these modes.
     let mut modes = ResponseMode::FAILING.to_vec();
     modes.shuffle(random);
 

@@ -71,7 +71,8 @@ pub(super) struct Setting<'a> {
     pub(super) duration: Duration,
 }
 
-/// Runs one seed.
+/// Runs one seed: starts a cluster and agents, injects the faults that the seed selects, and checks
+/// that no alert or notification was lost.
 ///
 /// # Errors
 /// Fails if the run could not be completed.
@@ -90,11 +91,15 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         None => IpAddr::from([127, 0, 0, 1]),
     };
     let receiver = Receiver::start(receiver_address)?;
+
+    // The small disk for the fault `FullDisk` exists only in runs with a virtual network.
     let disk = setting
         .network
         .map(|_| SmallDisk::mount(&setting.directory.join("disk"), DISK_BYTES))
         .transpose()?;
     let mut cluster = start_cluster(setting, disk.as_ref(), &pki, &receiver)?;
+
+    // The observer reads and writes through the API all the time, and notes contradictions.
     let observer = Observer::start(
         Api::new(pki.issue(Role::Client, "observer")?)?,
         cluster.api_addresses(),
@@ -111,13 +116,15 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         wait_for("the first alerts of an agent", RECOVERY_LIMIT, is_known)
     })?;
 
-    // Faults start only after alerts were accepted.
+    // Faults start only after the first member has accepted as many alerts as an agent sends in one
+    // second.
     wait_for("the first alerts to be counted", RECOVERY_LIMIT, || {
         let accepted = counters(&cluster, 0)?["accepted"].as_u64()?;
         (accepted >= RATE).then_some(())
     })?;
 
-    // The planned faults are injected one after the other, while the agents keep sending.
+    // The planned faults are injected one after the other by a `Nemesis`, while the agents keep
+    // sending.
     let mut faults = Vec::new();
     let mut findings = Vec::new();
     let mut recovery = Duration::ZERO;
@@ -199,6 +206,8 @@ fn collect_end_state(
     findings: &mut Vec<Finding>,
 ) -> anyhow::Result<EndState> {
     loop {
+        // The cluster's count of accepted alerts can exceed `acked`, because it includes the
+        // cluster's own alerts.
         let accepted_before = accepted(cluster);
         let time_left = DELIVERY_LIMIT.saturating_sub(recovered_at.elapsed());
         let replicas = wait_for_delivery(cluster, acked.max(accepted_before), time_left);
@@ -278,6 +287,8 @@ fn start_cluster(
     let mut hosts = setting
         .network
         .map_or_else(loopback, |network| network.hosts().to_vec());
+
+    // `SMALL_DISK` is the position of the member that gets the disk.
     hosts[SMALL_DISK].disk = disk.map(|disk| disk.path().to_owned());
     Cluster::start_on(&hosts, setting.directory, pki, &setup, &settings)
 }

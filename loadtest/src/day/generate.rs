@@ -184,6 +184,7 @@ impl Activity {
     /// Returns the alerts of one occurrence of the activity, on a random host at a random time in
     /// the day before `end_ms`. `attack` is the number of the attack, if the activity is one.
     fn happen(&self, random: &mut StdRng, end_ms: u64, attack: Option<usize>) -> Vec<DayAlert> {
+        // `FLEET` has each kind of host with its number of hosts.
         let kinds: Vec<_> = FLEET
             .iter()
             .filter(|(kind, _)| self.hosts.contains(kind))
@@ -207,8 +208,12 @@ impl Activity {
         let mut alerts = Vec::new();
         for (number, step) in (0..).zip(steps) {
             at_ms += random.random_range(200..3_500);
+
+            // In a step, `{n}` stands for a random number, and `{time}` for the start time.
             let step = step.replace("{n}", &random.random_range(10_000..99_999).to_string());
             let step = step.replace("{time}", &format_time(start_ms, "%Y-%m-%dT%H:%M:%S"));
+
+            // The workers of a service take turns to run the steps.
             let worker = number % self.workers.unwrap_or(1);
             let ancestors = self.ancestors(login, pid + 100 * worker, start_ms);
 
@@ -234,7 +239,9 @@ impl Activity {
         alerts
     }
 
-    /// Returns the processes above a command. The root of their tree has the ID `pid`.
+    /// Returns the processes above a command: systemd, a service, and a tree of processes whose
+    /// root has the ID `pid`. The service is sshd if `login` names a user, or else that of the
+    /// activity, or else a container runtime.
     fn ancestors(&self, login: Option<&String>, pid: u32, start_ms: u64) -> Ancestors {
         let user = self.user.as_deref().unwrap_or("root");
         let (service, root_command) = match (login, &self.service) {
@@ -276,7 +283,8 @@ impl Activity {
         }
     }
 
-    /// Returns the alert about a step that the process `pid` runs on the host with this number.
+    /// Returns the alert about a step that the process `pid` runs on the host with this number. The
+    /// caller fills in the host name.
     fn alert(
         &self,
         step: &Step<'_>,

@@ -216,6 +216,7 @@ impl Storm {
     }
 
     /// Opens a stream and sends alerts on it, until all are acked or the connection is lost.
+    /// `announce` is called with the number of acked alerts, to show progress.
     async fn use_connection(
         &mut self,
         mut client: IngestClient<tonic::transport::Channel>,
@@ -236,6 +237,8 @@ impl Storm {
 
         let mut responses = response.into_inner();
         self.last_response_at = Instant::now();
+
+        // These count batches that still wait for a response, and a new stream has none.
         self.unanswered = 0;
         self.outdated = 0;
 

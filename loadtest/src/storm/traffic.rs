@@ -48,6 +48,8 @@ fn letters(number: u64) -> String {
 
 /// Returns the alert with this sequence. The same arguments always give the same alert.
 pub(super) fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
+    // Consecutive alerts cycle through the rules, and each cycle has the next file. Each pair of a
+    // rule and a file is one finding.
     let rule = sequence % traffic.rules.max(1);
     let file = (sequence / traffic.rules.max(1)) % traffic.files.max(1);
     let path = format!("/{directory}/{}", letters(file));

@@ -33,9 +33,12 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
     let started = Instant::now();
     shutdown::abort_on_panic();
     memory::configure_allocator();
+
+    // `watches` are the file watches of self-protection, which need all privileges to be opened.
     let watches = drop_privileges(config, &*config_source)?;
 
     System::with_tokio_rt(runtime).block_on(async {
+        // A stage reports a fatal error through `failure`, which ends `signals.wait` below.
         let (mut signals, failure) = ShutdownSignal::new().context("failed to register signal handlers")?;
         let hangup = signal(SignalKind::hangup()).context("failed to register a handler for SIGHUP")?;
 

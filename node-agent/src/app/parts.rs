@@ -80,6 +80,9 @@ impl Parts {
             time_format: config.time_format,
             ..context
         };
+
+        // The kernel maps each ring buffer twice, which doubles its reported memory. The copies
+        // must be unmapped now, before capture moves to its own thread.
         memory::unmap_ring_copies();
         status::publish_identity(&config.node_name, engine_name, boot_ns);
 

@@ -98,6 +98,9 @@ impl Running {
             bundles,
             pulled,
         } = rule_sources;
+
+        // The reloader sends new rules and its own alerts to detection. `writers` is its channel to
+        // self-protection, which knows the processes that have written the rule files.
         let reloader = Reloader {
             config_source,
             loader,
@@ -136,7 +139,8 @@ impl Running {
             audit.stop().await;
         }
         if let Some(actor) = self.self_protection {
-            // This step precedes the grace period, so the constant is only a timeout here.
+            // `shutdown::step` waits for a step until its deadline. This step precedes the grace
+            // period, and only borrows the length of `AFTER_DETECT` as its timeout.
             shutdown::step(
                 "self_protection",
                 Instant::now() + AFTER_DETECT,

@@ -90,10 +90,14 @@ impl Supervision {
             uplink,
             ..
         } = self;
+
+        // Each probe updates the health of one component. `watch` runs them all at intervals, and
+        // sets `is_stuck` if only a restart can help.
         let probe = Arc::new(move || probes.iter().for_each(|probe| probe()));
         let is_stuck = Arc::new(AtomicBool::new(false));
         actix_rt::spawn(watch(probe.clone(), Arc::clone(&is_stuck)));
 
+        // The status server calls `refresh` before each scrape of the metrics.
         let uplink = uplink.map(|uplink| (uplink, UplinkMetrics::default()));
         let refresh = Box::new(move || {
             if let Some((uplink, metrics)) = &uplink {
@@ -112,8 +116,9 @@ impl Supervision {
     }
 }
 
-/// Logs and publishes each change of a state, and tells the service manager whether the agent is
-/// alive.
+/// Runs `probe` at intervals to update the health of all components, and logs and publishes each
+/// change. If a stage stays stalled for too many rounds, sets `is_stuck` and asks systemd for a
+/// restart.
 async fn watch(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
     let mut previous_states = BTreeMap::new();
     let mut stalled_rounds = 0;

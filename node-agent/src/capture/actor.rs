@@ -191,6 +191,7 @@ impl CaptureActor {
 
             match self.read_batch() {
                 Progress::More => {}
+                // The source has no more events for now. A last batch is sent before the pause.
                 Progress::CaughtUp if self.pending.is_none() => {
                     return Some(self.source.poll_interval());
                 }
@@ -362,6 +363,7 @@ impl Handler<StopCapture> for CaptureActor {
     /// Reads the remaining events up to a limit, forwards them with the drop counts, and stops the
     /// actor.
     fn handle(&mut self, _: StopCapture, _: &mut Self::Context) -> Self::Result {
+        // `read_batch` leaves its batch in `pending`, which may also hold an unsent one now.
         let mut last_batches: Vec<KernelEventBatch> = self.pending.take().into_iter().collect();
         while !self.finished && last_batches.len() < LAST_BATCHES_MAX {
             let progress = self.read_batch();

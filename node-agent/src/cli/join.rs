@@ -57,6 +57,9 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         .config
         .as_deref()
         .unwrap_or(Path::new(DEFAULT_PATH));
+
+    // An existing file is never extended, so it must already have an `uplink`. Without a file, the
+    // certificate and its key get default paths.
     let uplink = config.uplink.as_ref();
     ensure!(
         uplink.is_some() || !file.exists(),

@@ -107,6 +107,7 @@ pub(crate) fn main() -> ExitCode {
         eprintln!("warning: failed to disable core dumps: {error}");
     }
 
+    // A command returns `Ok(false)` if it has failed and has already said why.
     let result = match cli.command {
         Command::Run(arguments) => run::run(&arguments),
         Command::Check(arguments) => check::check(&arguments),

@@ -144,6 +144,7 @@ impl Profiler {
 
     /// Measures the collected events and removes them.
     fn measure(&mut self) {
+        // First all rules are measured together, as the agent evaluates them.
         let mut alerts = Vec::new();
         let started = Instant::now();
         for event in &self.chunk {
@@ -154,8 +155,8 @@ impl Profiler {
         self.all_rules.matches += alerts.len() as u64;
 
         // Each rule is measured only with the events of the kinds that it can match.
-        for (rule, cost) in self.costs.iter_mut().enumerate() {
-            let kinds = self.engine.rules().rules()[rule].kinds;
+        for (rule_index, cost) in self.costs.iter_mut().enumerate() {
+            let kinds = self.engine.rules().rules()[rule_index].kinds;
             let events: Vec<&Event> = self
                 .chunk
                 .iter()
@@ -164,7 +165,7 @@ impl Profiler {
             let started = Instant::now();
             let matches = events
                 .iter()
-                .filter(|event| self.engine.would_fire(rule, event))
+                .filter(|event| self.engine.would_fire(rule_index, event))
                 .count();
             cost.time += started.elapsed();
             cost.matches += matches as u64;

@@ -52,7 +52,7 @@ impl Arguments {
     }
 }
 
-/// Records until a limit is reached or a signal arrives.
+/// Records until a limit is reached or a signal arrives. `Ok(true)` stands for the exit code 0.
 pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
     let config = Config::load(arguments.config.as_deref())?;
     let ring_buffer_size = match config.capture.source {
@@ -77,8 +77,8 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
         .map(|seconds| Instant::now() + Duration::from_secs(seconds));
     let mut has_started = false;
     let summary = recorder.record(&arguments.file, || {
-        // The first call of this closure means that the hooks are attached. Scripts wait for this
-        // message.
+        // The recorder calls this closure before each read, to ask whether it must stop. The first
+        // call means that the hooks are attached, and scripts wait for this message.
         if !std::mem::replace(&mut has_started, true) {
             eprintln!("recording to {}", arguments.file.display());
         }

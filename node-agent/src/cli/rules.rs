@@ -139,6 +139,8 @@ fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
     Ok(report.is_ok())
 }
 
+/// Prints the priority, name, description and tags of each rule. Returns false if a rule is
+/// invalid.
 fn list_rules(files: &[PathBuf]) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let (set, report) = RuleSet::load(&files_or_builtin(files)?, &LoadOptions::default());
@@ -253,7 +255,8 @@ fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
     Ok(report.is_ok() && failures.is_empty())
 }
 
-/// Prints the alerts for the events in a file. Returns false if a rule or an event is invalid.
+/// Prints the alerts for the events in a file. Returns false if a rule or an event is invalid. With
+/// `all`, an event causes an alert for each rule that it matches, instead of only for the first.
 fn eval(files: &[PathBuf], events: &Path, all: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let matching = if all { Matching::All } else { Matching::First };

@@ -73,6 +73,9 @@ pub(super) fn fallback(
     let after = document
         .in_range(after, FALLBACK_AFTER, FALLBACK_AFTER_DEFAULT)
         .0;
+
+    // The outputs are checked in the same way as the section `outputs`. gRPC cannot be the
+    // fallback.
     let raw = RawOutputs {
         stdout,
         file,

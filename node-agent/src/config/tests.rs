@@ -200,6 +200,8 @@ outputs:
   http: {enabled: true, url: 'http://127.0.0.1:2801/', timeout: 2s, format: text}
   grpc: {enabled: true, socket: /run/second.sock}
 ";
+
+    // Every expected value that the text above does not set is a default.
     let outputs = parse(text).unwrap().outputs;
     let timeout = Duration::from_secs(5);
     let command = "logger -t alerts".to_owned();
@@ -375,7 +377,8 @@ containers:
     );
     assert_eq!(containers.sockets.cri, [PathBuf::from("/x.sock")]);
 
-    // The Kubernetes API is by default that of the pod's service account, and the node is the host.
+    // By default, the agent reaches the Kubernetes API from inside the cluster, with the token of
+    // its service account. The node is named after the host, which `parse` calls `web-1`.
     let server = containers.kubernetes_api.unwrap();
     assert_eq!(
         (server.url.as_str(), &*server.node),

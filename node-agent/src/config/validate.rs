@@ -61,6 +61,8 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
         reads_old_events: false,
     };
 
+    // The Kubernetes API has two uses: metadata of containers, and the labels of the node, which
+    // select rule bundles.
     let uses_api = raw.containers.kubernetes_api.enabled || raw.node.kubernetes_labels;
     let api = if uses_api {
         kubernetes_api(&raw.containers.kubernetes_api, &node_name, document)
@@ -136,6 +138,8 @@ fn bundles(
         return None;
     }
 
+    // A bundle can be restricted to nodes with certain labels. They come from the configuration
+    // and, with `node.kubernetes_labels`, from the Kubernetes API.
     let mut labels = node.labels;
     labels.insert("hostname".to_owned(), node_name.to_owned());
     Some(BundlesConfig {

@@ -127,6 +127,9 @@ impl DetectActor {
             failure,
             shutdown_report,
         } = dependencies;
+
+        // Requests through `express`, such as a replacement of the rules, overtake the events in
+        // the mailbox.
         let (express, requests) = Express::new();
         let dropped_so_far = 0;
         Self {

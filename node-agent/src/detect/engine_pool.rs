@@ -165,6 +165,9 @@ impl Workers {
     fn start(engine: &Engine, count: NonZeroUsize) -> Self {
         // One queued chunk per worker keeps all of them busy and limits the memory.
         let (queue, unstarted) = bounded::<Chunk>(count.get());
+
+        // The workers send their results to `evaluated`. Besides the workers, the calling thread
+        // takes chunks from `unstarted` too.
         let (results, evaluated) = unbounded();
         for number in 1..=count.get() {
             let mut engine = engine.fork();

@@ -132,6 +132,8 @@ impl DropLog {
         now: Timestamp,
         context: &OutputContext,
     ) -> DropNotice {
+        // The counters are cumulative, and `self.reported` has their values at the last report.
+        // `ratio` is the share of events that were dropped since then.
         self.latest = report;
         let dropped = self.unreported();
         let captured = self
@@ -149,6 +151,7 @@ impl DropLog {
             return DropNotice::default();
         }
 
+        // If the rate limit allows no report now, the drops stay unreported until a later call.
         if self.rate_limit.take(now) {
             self.report(now, context)
         } else {

@@ -148,6 +148,7 @@ mod tests {
 
     use super::*;
 
+    /// Returns an arbitrary event with this number, from a process in the container `id`.
     fn event(number: u64, id: &str) -> Event {
         let container = Some(Arc::new(Container {
             full_id: id.into(),

@@ -237,6 +237,7 @@ impl Containers {
         now_ns: u64,
         host: &mut dyn Host,
     ) -> Option<Arc<Container>> {
+        // `inherited` is the container from which the process was started, if any.
         let inherited = process.inherited;
         match self.by_cgroup(process, now_ns, host) {
             Some(container) if !self.has_host_namespaces(process.namespaces) => Some(container),
@@ -282,6 +283,7 @@ impl Containers {
             return self.containers.get(id).map(|known| known.container.clone());
         }
 
+        // `insert_cgroup` takes the path, its container, and the time at which the entry expires.
         self.make_room();
         match cgroup::membership(path) {
             Membership::Host => {
@@ -295,6 +297,7 @@ impl Containers {
             }
             // The path has a plain name, which only a runtime's state file can confirm.
             Membership::Candidate(candidate) => {
+                // A process with the namespaces of the host is in no such container.
                 if !self.has_own_namespaces(process.namespaces) {
                     return None;
                 }

@@ -108,7 +108,8 @@ impl FileIdentities {
     }
 
     /// Returns the paths in rules that refer to this file. `pids` returns processes through which
-    /// `file.path` can be looked up.
+    /// `file.path` can be looked up. A file is recognised by its inode, so that a link or a mount
+    /// cannot hide it.
     pub(super) fn paths_of(
         &mut self,
         file: &FileObject,

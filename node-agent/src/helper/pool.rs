@@ -173,7 +173,8 @@ impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
         answer
     }
 
-    /// Sends the request to an idle or a new worker, and puts that worker back into the pool.
+    /// Sends the request to an idle or a new worker, and puts that worker back into the pool. A
+    /// worker that has not answered in time is put among the stuck ones.
     fn call_worker(&self, subject: u32, request: &Q) -> Option<A> {
         // An idle worker may have been killed. Then a new worker gets the request.
         let idle = pool().take_idle();

@@ -62,7 +62,8 @@ impl Role {
     }
 }
 
-/// Runs until the agent closes the socket.
+/// Runs until the agent closes the socket. This is the main function of a helper process: it drops
+/// the privileges that its role does not need, and then serves the requests of the agent.
 ///
 /// # Errors
 /// If the privileges cannot be dropped, or the agent has exited.

@@ -24,7 +24,8 @@ const BATCH_EVENTS_MAX: usize = 256;
 /// later.
 pub fn tail(path: PathBuf, reads_old_events: bool, sink: AuditSink) {
     actix_rt::spawn(async move {
-        let mut tail = Tail::new(path, !reads_old_events);
+        let at_end = !reads_old_events;
+        let mut tail = Tail::new(path, at_end);
         loop {
             // Reading blocks, so the reader moves to another thread and comes back with the events.
             let reading = tokio::task::spawn_blocking(move || {
@@ -114,6 +115,8 @@ impl Tail {
                 return Ok(events);
             }
 
+            // An event can span several lines, so the splitter returns a text only when it is
+            // complete. `parse_logged` appends its events, and returns the number of invalid ones.
             let line = std::mem::take(&mut self.line);
             if let Some(text) = self.splitter.push(&line) {
                 count_invalid(parse_logged(&text, &mut events));

@@ -22,6 +22,7 @@ fn ids(events: &[tiercel_detection::event::AuditEvent]) -> Vec<&str> {
 #[test]
 fn events_lists_and_arrays_are_read() {
     // Each case has a JSON text and the IDs of the events in it. No case has an invalid event.
+    // `event` returns the JSON of an audit event with the given ID.
     for (text, expected) in [
         (event("a"), vec!["a"]),
         (
@@ -43,7 +44,7 @@ fn events_lists_and_arrays_are_read() {
         );
     }
 
-    // The timestamp of an event is converted to nanoseconds since 1970.
+    // The timestamp of `event`, 2026-03-01T10:00:00.5Z, is converted to nanoseconds since 1970.
     assert_eq!(
         parse(event("a").as_bytes()).unwrap().events[0].time.0,
         1_772_359_200_500_000_000
@@ -94,7 +95,8 @@ fn log_files_may_hold_compact_and_formatted_events() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.log");
 
-    // The third event has several lines. The braces and the quote in its ID must not end it early.
+    // `event` returns one line of JSON with the given ID. The third event has several lines. The
+    // braces and the quote in its ID must not end it early.
     let pretty = serde_json::to_string_pretty(
         &serde_json::from_str::<serde_json::Value>(&event("c}\\\"{")).unwrap(),
     );
@@ -123,6 +125,8 @@ fn log_files_may_hold_compact_and_formatted_events() {
 
 #[test]
 fn tail_continues_after_rotation() {
+    // `event` returns one line of JSON with the given ID. The tail starts at the end of the file,
+    // so it does not return the event `old`.
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.log");
     std::fs::write(&path, format!("{}\n", event("old"))).unwrap();

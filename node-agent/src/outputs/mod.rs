@@ -130,6 +130,7 @@ impl Outputs {
     /// Returns internal alerts about outputs that have dropped alerts, and about a removed output
     /// file. Must be called about once per second.
     pub fn tick(&mut self, now: Instant, context: &OutputContext) -> Vec<Alert> {
+        // Drops are reported at most once in `REPORT_INTERVAL`.
         let mut alerts = Vec::new();
         if now >= self.next_report_at {
             let dropped = self.workers.iter().filter_map(Worker::take_dropped);
@@ -189,6 +190,7 @@ fn start_workers(
     removals: SyncSender<PathBuf>,
     threads: &mut Vec<JoinHandle<()>>,
 ) -> anyhow::Result<Vec<Worker>> {
+    // `lines(format)` returns a function that formats an alert as one line.
     let keys = config.json_keys;
     let lines = |format: Format| move |alert: &Alert| Style { format, keys }.line(alert);
     let mut workers = Vec::new();

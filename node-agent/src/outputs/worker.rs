@@ -214,6 +214,8 @@ impl<W: LineWriter> Delivery<W> {
     ///
     /// Returns `Break` if a local destination fails during shutdown, so that the thread must end.
     async fn deliver(&mut self, line: &str, mut queued: Queued) -> ControlFlow<()> {
+        // The loop ends with the reason for dropping the alert. A local destination is a file or
+        // socket of this machine, and the queue is closed during shutdown.
         let mut retry_delay = RETRY_DELAY_MIN;
         let reason = loop {
             let is_last_attempt = W::IS_LOCAL && self.shared.queue.is_closed();
@@ -336,7 +338,8 @@ mod tests {
         )
         .unwrap();
 
-        // The writer never accepts this alert, and reports each attempt. The alert is tried twice.
+        // The writer `Picky` never accepts this alert, and reports each attempt through
+        // `attempted`, where it waits for the test. The alert is tried twice.
         worker.try_send(&Arc::new(alert("invalid")));
         (0..2).for_each(|_| attempted.recv().unwrap());
 

@@ -34,6 +34,7 @@ impl Recording {
         let mut snapshot = None;
         let mut answers = HostRecording::default();
 
+        // A file has exactly one snapshot of the host, which must be its first frame.
         while let Some(frame) = frames.next()? {
             frame.verify()?;
             match (frame.content()?, &snapshot) {
@@ -108,6 +109,8 @@ impl RecordingSource {
             .iter_mut()
             .find(|row| row.class == class && row.cpu == cpu);
 
+        // Sequence numbers start at 1, so `captured` is also the highest one so far. A step of 1
+        // means that no event is missing. Numbers before the first event do not count as dropped.
         match known {
             Some(row) => {
                 let step = sequence.saturating_sub(row.captured);

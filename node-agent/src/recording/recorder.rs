@@ -88,6 +88,7 @@ impl Recorder {
 
         let mut batch = Vec::new();
         loop {
+            // After `is_finished` has returned true, the ring buffers are read one last time.
             let is_last = is_finished();
             let read = source.next_batch(&mut batch)?;
             for kernel_event in batch.drain(..) {

@@ -110,7 +110,9 @@ fn answers_are_replayed_in_order() {
         namespace: None,
     };
 
-    // Records two answers to the same query, for process 7. Their `pid` fields tell them apart.
+    // An answer is the recorded result of a query to the host. This records two answers to the same
+    // query, for process 7, whose `pid` fields tell them apart. The answers about the container say
+    // that it was not found.
     for pid in [7, 8] {
         let found = ScannedProcess {
             pid,

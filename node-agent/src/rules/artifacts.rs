@@ -221,6 +221,7 @@ impl Artifacts {
             result = result.and(outcome);
         }
 
+        // `check` rejects new copies whose rules have errors.
         if new.copies != self.copies {
             self.check(&new)?;
             *self = Self {

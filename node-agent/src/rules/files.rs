@@ -558,6 +558,8 @@ mod tests {
             );
         }
 
+        // The rules load, and their description for the cluster stays within its limit. The paths
+        // of so large a list are not among those whose files the agent recognises by inode.
         let config = crate::config::Config::parse("", "", [], "host")
             .unwrap()
             .rules;

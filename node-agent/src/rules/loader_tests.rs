@@ -128,6 +128,8 @@ fn last_valid_version_of_a_file_survives_reloads_and_restarts() {
         assert!(matches!(running.reload(), Outcome::Failed), "{damage}");
 
         // All three rules stay active and unchanged: in the running agent, and after two restarts.
+        // `state` lists the active rules and then the states of the files. `changes` is empty if no
+        // change of the rules is reported.
         for mut loader in [running, node.start(), node.start()] {
             assert_eq!(state(&loader), format!("A1 A2 B {expected}"), "{damage}");
             assert_eq!(changes(&mut loader), "", "{damage}");
@@ -200,9 +202,11 @@ fn inactive_rules_have_a_reason() {
 
 #[test]
 fn each_change_is_reported_after_a_reload_and_after_a_restart() {
-    // `a.yaml` has the list `shells`, the macro `exec` and the rules A1 and A2; `b.yaml` has the
-    // rule B. Each case has a shell command that changes the files, and the priority and content of
-    // the report. The shell function `rule NAME CONDITION` prints a rule.
+    // `a.yaml` has the list `shells`, the macro `exec`, the rule A1, which uses both, and the rule
+    // A2. `b.yaml` has the rule B, which uses `exec`. Each case has a shell command that changes
+    // the files, and the priority and content of the report, as `changes` returns them. The loss of
+    // a rule is critical, and any other change a warning. The shell function `rule NAME CONDITION`
+    // prints a rule.
     for (change, expected) in [
         (
             "rule Harmless exec >b.yaml",

@@ -212,6 +212,8 @@ impl Reloader {
 
     /// Advances the trial of a bundle, and applies the bundle that the cluster wants.
     async fn update_bundle(&mut self) {
+        // `express` sends requests to detection, which fail only if it has stopped. The usage is
+        // the alerts, CPU time and dropped events since the previous call, and decides the trial.
         let Some(usage) = self.express.take_usage().await else {
             return;
         };
@@ -235,6 +237,8 @@ impl Reloader {
                 "The agent has no bundle and needs its configured files.",
             )
             .await;
+
+            // Loading has needed memory that the allocator would otherwise keep.
             release_free();
         }
 

@@ -84,6 +84,8 @@ impl RulesStatus {
     /// Updates the health of the component `rules`. The component has failed if no rule is enabled,
     /// or if rules are missing because of errors.
     fn report_health(&self) {
+        // `errors` is about the files on disk. `active_errors` has only those that remain after
+        // invalid files were replaced with their last valid versions.
         let errors = self.errors.values().flatten().count();
         let mut parts = vec![format!(
             "{} rules enabled, {errors} errors at the last load",

@@ -166,8 +166,9 @@ mod tests {
             ("mv v1 rules", "rm rules/a.yaml"),
             (":", "mv v1 rules"),
         ] {
-            // The watch checks after each of the four commands. The second check sees the change,
-            // and the third reports it, because the files have then stopped changing.
+            // `reports` runs the setup and then each of the four commands, and returns whether the
+            // check after that command reports a change. The second check sees the change, and the
+            // third reports it, because the files have then stopped changing.
             assert_eq!(
                 reports(setup, &[":", change, ":", ":"]),
                 [false, false, true, false],

@@ -105,6 +105,7 @@ impl TamperAction {
     /// the event's `detail` and `object` depends on its action. `from_manager` says that the event
     /// was caused by the process that manages the agent.
     pub(super) fn from_kernel(event: &TamperEvent, from_manager: bool) -> Option<Self> {
+        // This meaning of `detail` applies only to accesses to memory and to files in `/proc`.
         let writes = event.detail != 0;
         Some(match event.action {
             TAMPER_SIGNAL => Self::Signal {

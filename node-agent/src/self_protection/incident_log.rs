@@ -140,6 +140,8 @@ mod tests {
             lines.extend(log.add(incident, &context));
         }
         lines.extend(log.finish(&context));
+
+        // The fields follow the message in parentheses, and `n_times` is the first of them.
         let text: String = lines
             .iter()
             .map(|alert| format!("{}\n", alert.output.split(" (n_times").next().unwrap()))

@@ -97,6 +97,8 @@ mod tests {
     #[test]
     fn only_a_limit_that_was_reached_is_named() {
         // `last` is what the killed run has recorded. The argument of `exceeded` is the state now.
+        // `exceeded` describes the limit that has probably killed the run, and is `None` if the run
+        // was far from its CPU limit and the count of OOM kills has not grown.
         let last = Limits {
             cpu_seconds: 5,
             cpu_seconds_max: Some(60),

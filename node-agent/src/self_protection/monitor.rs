@@ -259,6 +259,8 @@ impl Monitor {
         let description = "Runs of BPF programs that the kernel skipped, because they had been interrupted on that CPU.";
         counter("tiercel_agent_bpf_runs_skipped_total", description).absolute(objects.skipped_runs);
 
+        // The BPF programs count the events that they could not report, since the start. Only the
+        // increase since the previous check causes an alert.
         let dropped = self.programs.unreported(UNREPORTED_DROPPED)?;
         if dropped > self.dropped {
             alerts.push(drop_alert(dropped - self.dropped, "events", now, context));

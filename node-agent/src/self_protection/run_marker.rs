@@ -173,6 +173,8 @@ impl UncleanShutdown {
         let message = format!(
             "{RULE}. No events were captured for {seconds} s, without a clean shutdown. {cause}"
         );
+
+        // An end within the same boot is critical, because it has hit only the agent.
         let priority = if self.is_same_boot {
             Priority::Critical
         } else {

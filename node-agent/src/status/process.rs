@@ -59,6 +59,7 @@ pub(super) fn refresh() {
 /// Publishes the metrics that stay the same until the agent stops, such as versions and the host
 /// name.
 pub fn publish_identity(hostname: &str, engine_name: &'static str, boot_ns: u64) {
+    // An info metric always has the value 1, and carries its content in its labels.
     let info = |name, description, labels: &[(&'static str, String)]| {
         gauge_with(name, description, labels).set(1.0)
     };

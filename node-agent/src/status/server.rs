@@ -104,6 +104,7 @@ pub fn serve(
         .transpose()
         .context("failed to load the certificate of the web server")?;
 
+    // The metrics recorder needs periodic upkeep, independently of scrapes.
     let metrics = status.metrics.clone();
     actix_rt::spawn(async move {
         let mut interval = tokio::time::interval(UPKEEP_INTERVAL);
@@ -117,6 +118,9 @@ pub fn serve(
     let bound = tiercel_http_server::bind(listen);
     let router = router(options, status);
     let threads = options.workers;
+
+    // The returned `Server` is an empty cell at first. The task fills it when it has bound the
+    // address, which it retries if necessary.
     let server = Server::default();
     let running = Rc::clone(&server.0);
     actix_rt::spawn(async move {

@@ -68,6 +68,7 @@ pub async fn join(
         written.with_context(|| format!("failed to write {}", tls.ca.display()))?;
     }
 
+    // The private key is created here and stays on this node. Only the signing request is sent.
     let request = SigningRequest::create()?;
     let signing_request = request.request_pem.clone();
     let agent = NewAgent {

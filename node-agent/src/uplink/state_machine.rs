@@ -213,6 +213,7 @@ impl StateMachine {
             }
             Input::StatusChanged => {
                 if let Phase::Connected { heartbeat_at, .. } = &mut self.phase {
+                    // The next heartbeat carries the new status, so it becomes due at once.
                     *heartbeat_at = now;
                 }
                 Vec::new()
@@ -375,7 +376,8 @@ impl StateMachine {
         vec![Command::Ack { stream, through }]
     }
 
-    /// Pauses the lane, and makes it start again at its first unacked alert.
+    /// Pauses the lane, and makes it start again at its first unacked alert. `expected` is the
+    /// sequence at which the cluster wants the stream to continue, if the rejection names one.
     fn rejected(
         &mut self,
         lane: Lane,

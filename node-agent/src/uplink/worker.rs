@@ -303,6 +303,8 @@ impl Worker {
             forward_response::Kind::Retry(retry) => {
                 self.counters.rejected += 1;
                 self.log_rejection(&retry);
+
+                // In the protocol, the expected sequence 0 means that none is expected.
                 Some(Input::Rejected {
                     lane: Lane::from_number(retry.lane)?,
                     stream: stream_id(&retry.spool_id, retry.generation, retry.lane),
@@ -312,6 +314,7 @@ impl Worker {
                 })
             }
             forward_response::Kind::Members(members) => {
+                // The spool does not accept a cluster that it knows to be replaced.
                 self.is_superseded = !self
                     .spool
                     .accept_cluster(&members.cluster_id, &members.ancestors);
@@ -414,6 +417,8 @@ impl Worker {
     fn execute(&mut self, command: Command, now: Instant) {
         match command {
             Command::Connect { address } => {
+                // Each connection gets a new number, so that messages about an earlier one can be
+                // ignored.
                 self.attempt = Attempt(self.attempt.0 + 1);
                 self.counters.connection = ConnectionState::Connecting {
                     address: address.clone(),

@@ -20,10 +20,14 @@ fn events_without_an_alert_allocate_nothing() {
         .values()
         .for_each(|capture| each_event(capture, |event| events.push(event.clone())));
     let mut alerts = Vec::new();
+
     // The first pass allocates the buffers that all later ones reuse.
     events
         .iter()
         .for_each(|event| engine.evaluate(event, &mut alerts));
+
+    // The second pass measures each event. `counting` is the global allocator of this test program,
+    // which counts its allocations.
     let mut allocations_by_type: BTreeMap<&str, u64> = BTreeMap::new();
     let mut without_alert = 0;
     for event in &events {

@@ -27,6 +27,8 @@ fn damaged_captures_never_panic() {
         let whole = unpacked(&path);
 
         // The damage changes fewer than 24 random bytes, and may cut the file at a random position.
+        // A flip is a position and a value other than 0, which is combined with the byte by XOR.
+        // `end` is the position of the cut.
         let flips = prop::collection::vec((any::<prop::sample::Index>(), 1_u8..), 0..24);
         let damage = (flips, any::<prop::sample::Index>(), any::<bool>());
         let mut runner = TestRunner::new(Config {

@@ -68,6 +68,9 @@ fn compare(
                 .get(field.as_str())
                 .filter(|value| !value.is_null());
             let expected = expected.get(field.as_str());
+
+            // `score.count` takes the capture, whether the results are equal, and two texts for a
+            // difference: its kind and an example.
             if found.is_some() || expected.is_some() {
                 let same = found.map(normalize) == expected.map(normalize);
                 score.count(

@@ -30,6 +30,9 @@ struct Matches {
     first: Vec<u64>,
 }
 
+/// A filter is the condition of a rule. `results` has, for each filter and capture, the number of
+/// events that Falco has matched and a digest of their event numbers. `same` compares both, and
+/// `loads` says whether Tiercel accepts a filter.
 #[test]
 fn filters_match_the_same_events_as_falco() {
     let Some(folder) = folder() else { return };

@@ -181,7 +181,8 @@ fn check_matching(capture: Capture, condition: &str, fields: &[&str], expected: 
 fn all_versions_of_the_process_list_are_read() {
     // Each version of the list has its own block type. `process` writes an entry with a distinct
     // number in each field; a field that the version lacks must be read as its default. The
-    // arguments of `process` are the version, the thread ID, the process ID and the parent.
+    // arguments of `process` are the version, the thread ID, the process ID and the parent. The
+    // versions 1 to 3 also had provisional block types, which are `PROCESSES_EARLY`.
     let versions = (1..).zip(PROCESSES).chain((1..).zip(PROCESSES_EARLY));
     for (version, kind) in versions {
         let list = [process(version, 7, 7, 1), process(version, 8, 8, 7)].concat();
@@ -251,6 +252,8 @@ fn all_versions_of_the_process_list_are_read() {
             if version >= 9 { [51, 52, 53] } else { [0; 3] },
             "{version}"
         );
+
+        // `process` sets only the first and the last of these flags.
         let flags = [
             first.exe_writable,
             first.exe_upper_layer,
@@ -268,7 +271,8 @@ fn all_versions_of_the_process_list_are_read() {
 #[test]
 fn both_descriptor_lists_are_read() {
     // An entry has the descriptor, the inode, the type (16 is a file, 7 a pipe) and data of that
-    // type. `wide` encodes 64 bits, `word` 32 bits, and `counted` a text after its length.
+    // type. `wide` encodes 64 bits, `word` 32 bits, and `counted` a text after its length. The data
+    // of a file is its open flags and its name.
     let file = [
         wide(3),
         wide(42),
@@ -304,7 +308,8 @@ fn both_descriptor_lists_are_read() {
             .concat(),
         ),
     ] {
-        // The list belongs to thread 7, which then reads descriptors 3 and 4.
+        // The list belongs to thread 7, which then reads descriptors 3 and 4. `check` compares the
+        // named fields of both reads, with one expected line for each.
         let capture = host_with_process(7).block(kind, &[wide(7), entries].concat());
         let capture = read(read(capture, 7, 3), 7, 4);
         let device = if kind == 0x218 { "803" } else { "0" };
@@ -443,7 +448,8 @@ fn orphans_are_reparented_to_the_nearest_subreaper() {
 
     // Process 1 is the parent of 7, 7 of 8, and 8 of 9. When process 8 exits, process 9 is an
     // orphan. `then` appends an event, given its second, its thread, its type and its parameters.
-    // The `reaper` 0 means that the exit event names none.
+    // The `reaper` 0 means that the exit event names none. `host` takes the thread, the process and
+    // the parent of each process. With `with_subreaper_7`, process 7 first asks to adopt orphans.
     let family = || host(&[(1, 1, 0), (7, 7, 1), (8, 8, 7), (9, 9, 8)]);
     let exit_of_8 = |capture, reaper| then(capture, 3, 8, PROCEXIT, &exit_parameters(reaper));
     let with_subreaper_7 = |capture| {
@@ -518,6 +524,10 @@ fn connections_between_mapped_addresses_are_ipv4() {
             &[wide(0), tuple, wide(3), Vec::new()],
         )
     };
+
+    // Each expected line has these fields of one event, with `-` for an empty value. The socket is
+    // IPv6 until it is connected between two mapped addresses. `wide` and `word` encode 64 and 32
+    // bits.
     let fields = ["evt.type", "fd.type", "fd.name", "fd.l4proto"];
     check(
         connect(mapped(1)),
@@ -634,7 +644,8 @@ fn large_container_events_are_read() {
         "type": 0, "id": &id[..12], "name": "web", "image": "nginx:1", "labels": {"long": label},
     }});
 
-    // Process 7 reads on the host. Then comes the container event, which has no thread (-1).
+    // Process 7 reads descriptor 3 on the host. Then, at second 1, comes the container event, which
+    // has no thread (-1).
     let capture = read(host_with_process(7), 7, 3);
     let capture = capture.event(
         Layout::Large,
@@ -644,7 +655,8 @@ fn large_container_events_are_read() {
         &[text(&document.to_string())],
     );
 
-    // Process 9 starts in the container.
+    // At second 2, process 9 starts in the container. Each expected line has the type of an event,
+    // and the ID and name of its container. The name `web` shows that the large event was read.
     let inside = clone_in_container(id);
     let capture = then(capture, 2, 9, CLONE, &inside);
     let expected = [
@@ -704,8 +716,10 @@ fn loopback_addresses_are_local_in_a_container() {
         &[wide(3), word(2), word(1), word(0)],
     );
 
-    // The last value, `fd.is_server`, says whether the server's address counts as local. That is
-    // true for every loopback address, but not for a neighbour of the container.
+    // Process 9 connects from port 40000 of `client` to port 80 of `server`. The expected text has
+    // the local port, the remote port and `fd.is_server`, which says whether the address of the
+    // server counts as local. That is true for every loopback address, but not for a neighbour of
+    // the container, whose own address is 172.17.0.2.
     for (client, server, expected) in [
         ([127, 0, 0, 1], [127, 0, 0, 1], "40000 80 true"),
         ([127, 0, 0, 1], [127, 0, 0, 11], "40000 80 true"),
@@ -769,6 +783,8 @@ fn calls_relative_to_a_directory_have_its_descriptor() {
             SYMLINKAT,
             &[wide(0), text("target"), wide(fd), text("a")],
         );
+
+        // All four calls have the same number and name of the descriptor. `-` is an empty name.
         check_matching(
             capture,
             "evt.type != open",
@@ -797,7 +813,8 @@ fn udp_socket_from_before_the_capture_gets_its_role_from_its_first_use() {
 
     // If the socket first sends or connects, the peer is the server. If it first receives, the
     // socket itself is the server. Each case has the type of that first call, its parameters in
-    // Falco's order, and the expected port of the server.
+    // Falco's order, and the expected port of the server. `wide` and `word` encode 64 and 32 bits,
+    // and `tuple4` a source and a destination. `then` appends the call, by thread 7 at second 1.
     for (code, values, server_port) in [
         (
             SENDTO,

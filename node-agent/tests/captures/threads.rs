@@ -166,8 +166,11 @@ fn stream(folder: &Path) -> Vec<Event> {
 /// one thread.
 fn check(folder: &Path, rules: &RuleSet) {
     let events = stream(folder);
-    let expected = evaluate(&events, rules, &[events.len()], 1);
+    let one_thread = 1;
+    let expected = evaluate(&events, rules, &[events.len()], one_thread);
     assert!(expected.len() > 100, "{} alerts", expected.len());
+
+    // Each case has up to five batch lengths, of which the last repeats until all events are used.
     let lengths = prop::collection::vec(1usize..5_000, 1..6);
     let mut runner = TestRunner::new(ProptestConfig {
         cases: 12,

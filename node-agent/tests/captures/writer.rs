@@ -191,7 +191,7 @@ pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
         since(
             9,
             [
-                wide(31),
+                wide(31),               // start time of the PID namespace
                 words(&[34_816, 1000]), // terminal, login user ID
                 vec![1],                // the executable is writable
                 wides(&[41, 42, 43]),   // capabilities

@@ -58,6 +58,8 @@ fn replay_has_the_alerts_of_the_live_run() {
     nix::sys::signal::kill(pid_of(&recorder), nix::sys::signal::Signal::SIGINT).unwrap();
     assert!(recorder.wait().unwrap().success());
 
+    // A replay of the recording with the same rules must have the same six alerts. Their times
+    // differ between the agent and the recorder, so they are not compared.
     let replay = agent_command(&["replay", "--output", "json"])
         .arg(recording)
         .arg("--rules")

@@ -9,8 +9,9 @@ use super::*;
 
 const NO_DRIVER: &str = "engine: {kind: nodriver}";
 
-/// Starts `tiercel-agent falco` for one process tree, with more lines of `falco.yaml`. Returns when
-/// it is ready.
+/// Starts `tiercel-agent falco` for one process tree, and returns when it is ready. `more` has
+/// further lines for `falco.yaml`. The caller may have put further rules into `more.yaml` in
+/// `folder`; otherwise that file is missing, which the agent accepts.
 fn start_falco(folder: tempfile::TempDir, process_tree: u32, more: &str, flags: &[&str]) -> Agent {
     let port = free_address().unwrap().port();
     fs::write(folder.path().join("shadow.yaml"), SHADOW_RULE).unwrap();
@@ -64,6 +65,7 @@ fn privileges(agent: &Agent) -> BTreeSet<String> {
         .collect()
 }
 
+/// `tiercel-agent falco` must restrict itself exactly as `tiercel-agent run` does.
 #[test]
 fn all_threads_have_the_same_privileges_as_with_run() {
     if !can_capture() {
@@ -74,12 +76,13 @@ fn all_threads_have_the_same_privileges_as_with_run() {
         Place::Host,
         tempfile::tempdir().unwrap(),
         shell.process.id(),
-        "",
-        "",
+        NO_SETTINGS,
+        NO_COMMANDS,
     );
 
-    // `privileges` returns the distinct status lines of all threads. If the threads of
-    // `tiercel-agent run` agree, each key has only one line.
+    // `privileges` returns the distinct lines about capabilities, `NoNewPrivs` and seccomp in the
+    // `/proc` status of all threads, each as key, tab and value. If the threads of
+    // `tiercel-agent run` agree, each key has only one line. Seccomp mode 2 means an active filter.
     let expected = privileges(&run);
     let keys: BTreeSet<_> = expected
         .iter()
@@ -133,6 +136,9 @@ fn alerts_reach_the_outputs_and_the_statistics() {
         return;
     }
     let mut shell = Shell::start();
+
+    // Besides its file of alerts, the agent gets an output program that appends each alert to the
+    // file `program`. Falco's flag `-P pid` writes the PID to the file `pid`.
     let more =
         "program_output: {enabled: true, program: 'cat >>program'}\ntime_format_iso_8601: true";
     let agent = start_falco(
@@ -143,7 +149,8 @@ fn alerts_reach_the_outputs_and_the_statistics() {
     );
     assert_eq!(agent.read("pid"), format!("{}\n", agent.pid()));
 
-    // The alert reaches the file, with an ISO 8601 time, and also the program and the metrics.
+    // Reading `/etc/shadow` triggers the only rule. The alert reaches the file, with an ISO 8601
+    // time (which ends in `+0000`), and also the program and the metrics.
     shell.run("cat /etc/shadow >/dev/null");
     let alert = agent.nth_alert("Shadow read", 1);
     assert!(
@@ -200,6 +207,8 @@ fn log_rotation_and_new_rules_work_with_the_seccomp_filter() {
 
 #[test]
 fn sighup_applies_the_settings_of_rules_and_names_the_other_changes() {
+    // The agent captures nothing and does not watch its files, so only SIGHUP causes a reload.
+    // `reload` appends lines to the original `falco.yaml` and sends that signal.
     let more = format!("{NO_DRIVER}\nwatch_config_files: false");
     let agent = start_falco(tempfile::tempdir().unwrap(), std::process::id(), &more, &[]);
     let config = agent.read("falco.yaml");
@@ -221,7 +230,8 @@ fn sighup_applies_the_settings_of_rules_and_names_the_other_changes() {
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 1);
 
     // A changed rule setting takes effect: the only rule has the tag `host`, so none stays enabled.
-    // A changed output has no effect, and is only logged.
+    // A changed output has no effect, and is only logged. The log says `KEY has changed` only about
+    // keys that were not applied.
     reload("rules: [{disable: {tag: host}}]\nstdout_output: {enabled: true}");
     agent.nth_alert("Tiercel internal: rules changed", 1);
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 0);
@@ -236,6 +246,9 @@ fn sighup_applies_the_settings_of_rules_and_names_the_other_changes() {
 fn audit_events_are_read_from_the_webhook_and_from_the_start_of_a_file() {
     const RULE: &str = "- {rule: Audit, desc: d, condition: ka.verb = get, output: '%ka.verb', priority: INFO, source: k8s_audit}";
     const EVENT: &str = r#"{"kind": "Event", "verb": "get", "auditID": "1", "stageTimestamp": "2026-01-01T00:00:00.000000Z"}"#;
+
+    // Starts an agent whose plugin `k8saudit` reads from a file name or listens at a URL. `RULE`
+    // matches `EVENT`, and the file `audit.log` contains that event once.
     let start = |parameters: &str| {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("more.yaml"), RULE).unwrap();
@@ -326,6 +339,9 @@ fn unsupported_plugin_disables_only_its_rules_and_further_keys_are_in_force() {
     if !can_capture() {
         return;
     }
+
+    // The agent has the rule `Shadow read` for system calls, and this one rule for Falco's plugin
+    // `cloudtrail`, which Tiercel does not support.
     let (mut shell, folder) = (Shell::start(), tempfile::tempdir().unwrap());
     let rules = "- required_plugin_versions: [{name: cloudtrail, version: 0.8.0}]\n\
         - {rule: Trail, desc: d, condition: ct.name = x, output: x, priority: NOTICE, source: aws_cloudtrail}\n";
@@ -338,7 +354,8 @@ fn unsupported_plugin_disables_only_its_rules_and_further_keys_are_in_force() {
         metrics: {enabled: true, interval: 200ms, output_rule: true, output_file: metrics.jsonl}";
     let agent = start_falco(folder, shell.process.id(), more, &[]);
 
-    // The rule for system calls still works, and only the plugin's one rule is reported as missing.
+    // The rule for system calls still works, and its alert has the static field. The alert about
+    // the plugin counts the one rule that is disabled.
     shell.run("cat /etc/shadow >/dev/null");
     let alert = agent.nth_alert("Shadow read", 1);
     assert!(

@@ -38,6 +38,10 @@ fn check_alert(agent: &Agent, rule: &str, number: usize, expected: &str) {
     );
 }
 
+/// The shell script `DIRECTORY_SERVICE` imitates LDAP with libnss-extrausers: it adds two users and
+/// a group that are not in `/etc/passwd` and `/etc/group`. `MORE_MOUNTS` makes them visible if the
+/// agent runs in a pod. `check_alert` waits for the n-th alert of a rule, and asserts that its
+/// output contains a text.
 #[test]
 fn users_of_the_name_service_are_named_in_their_first_event() {
     const DIRECTORY_SERVICE: &str = r"
@@ -75,7 +79,7 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
         run_as(3_000_000_001, 0);
         check_alert(&agent, "Names", 2, "<bob_example_org root /b>");
 
-        // The directory service does not know this user.
+        // The directory service does not know this user, so the name is printed as `<NA>`.
         run_as(61_236, 0);
         check_alert(&agent, "Names", 3, "<<NA> root");
         if place == Place::Host {
@@ -118,9 +122,11 @@ fn ids_in_failed_calls_are_not_looked_up() {
             "tiercel_agent_name_lookups_total{{result=\"{result}\"}}"
         ))
     };
-    // Runs the commands and then a program as a new unknown user, and returns the number of
-    // lookups. Lookups are answered in their order, so all earlier ones are counted when the alert
-    // for that program arrives.
+
+    // Runs the commands, and then a program that causes alert `number` of the rule `Names`. The
+    // program runs as a new unknown user, 61231 or 61232, which costs one lookup. Returns the
+    // number of lookups so far. Lookups are answered in their order, so all earlier ones are
+    // counted when that alert arrives.
     let mut lookups_after = |commands: &str, number| {
         shell.run(&format!(
             "{commands}; setpriv --reuid 6123{number} /bin/true names"
@@ -134,8 +140,9 @@ fn ids_in_failed_calls_are_not_looked_up() {
         count(expected_result)
     };
 
-    // An unprivileged process fails to switch to 100 different users. These calls cause 100 alerts,
-    // but not 100 lookups. The rule `Argument` matches every setuid call.
+    // The first call runs no command (`:`), and only takes the count. In the second call, an
+    // unprivileged process fails to switch to 100 different users. That causes 100 alerts of the
+    // rule `Argument`, which matches every setuid call, but must not cause 100 lookups.
     let before = lookups_after(":", 1);
     let after = lookups_after(
         "setpriv --reuid 1 perl -MPOSIX -e 'setuid($_) for 70001..70100'",
@@ -171,16 +178,28 @@ fn seccomp_filter_permits_reading_the_type_of_a_socket() {
     check_alert(&agent, "Types", 1, "ipv4");
 }
 
+/// The agent runs in a container with its own users and PIDs, and monitors a shell on the host.
+/// `check_alert` waits for the n-th alert of a rule, and asserts that its output contains a text.
 #[test]
 fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
     if !can_capture() {
         return;
     }
     let mut shell = Shell::start();
-    let shadow = "touch shadow; ln shadow link; mount --bind shadow /etc/shadow";
-    let agent = Agent::launch(Place::Pod, with_rules(), shell.process.id(), "", shadow);
 
-    // User 1 has its name, group and home directory from the host.
+    // These commands replace the host's `/etc/shadow`, as the agent sees it, with an empty file
+    // that has the hard link `link`.
+    let shadow = "touch shadow; ln shadow link; mount --bind shadow /etc/shadow";
+    let agent = Agent::launch(
+        Place::Pod,
+        with_rules(),
+        shell.process.id(),
+        NO_SETTINGS,
+        shadow,
+    );
+
+    // The rule `Names` matches `/bin/true names` and prints `<USER GROUP HOME>`. On the host, user
+    // 1 is `daemon` with the home directory `/usr/sbin`.
     shell.run("setpriv --reuid 1 --regid 1 --clear-groups /bin/true names");
     check_alert(&agent, "Names", 1, "<daemon daemon /usr/sbin>");
 
@@ -208,6 +227,10 @@ fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
     );
 }
 
+/// The agent recognises a file that a rule names by its inode, whichever path leads to it. In an
+/// overlay with `xino=off`, files of different layers can have the same inode number. `OVERLAY`
+/// builds such an overlay from two fresh tmpfs, which both count their inodes from the start, so
+/// one of the 40 new upper files gets the number of the lower file `secret`.
 #[test]
 fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
     const OVERLAY: &str = "
@@ -230,9 +253,9 @@ fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
         return;
     }
 
-    // The rule names `secret` in the lower layer of an overlay. The script finds a file in the
-    // upper layer with the same inode number, and reads it as `link`. It then reads the real secret
-    // in three ways.
+    // The rule names `secret`, and prints `<` and the path as the program gave it. The script
+    // `WRITES_AND_READS` finds the upper file with the same inode number, and reads it as `link`.
+    // It then reads the real secret in three ways, and waits for the last alert.
     let folder = with_rules();
     let shown = folder.path().display().to_string();
     let condition = format!("evt.type = openat and fd.name = {shown}/merged/secret");
@@ -242,7 +265,13 @@ fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
     )
     .unwrap();
     let mut shell = Shell::start();
-    let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", OVERLAY);
+    let agent = Agent::launch(
+        Place::Host,
+        folder,
+        shell.process.id(),
+        NO_SETTINGS,
+        OVERLAY,
+    );
     shell.run(&format!(
         "nsenter --mount --target {} sh -ec 'cd {shown}{WRITES_AND_READS}'",
         agent.pid()
@@ -280,20 +309,23 @@ fn accounts_that_a_container_adds_or_renames_are_named() {
         return tiercel_skip::skip("needs runc, busybox and jq");
     }
     for place in places() {
+        // No container runtime answers the agent here, so events must not wait for metadata. The
+        // script `START_CONTAINER` starts a container whose only user and group is `root`.
         let mut shell = Shell::start();
         let agent = Agent::launch(
             place,
             with_rules(),
             shell.process.id(),
             "containers: {metadata_timeout: 0s}",
-            "",
+            NO_COMMANDS,
         );
         shell.run(&format!("cd {}{START_CONTAINER}", agent.path("").display()));
 
-        // Each step has a command that changes the container's accounts, the user who then runs a
-        // program, and the `<USER GROUP HOME>` in the alert. Descriptor 3 leads to the container's
-        // shell. The agent reads the accounts again once they are a second old, so the last step
-        // sleeps until the old name of the renamed user has expired.
+        // Each step has a command that changes the container's accounts (`:` changes nothing), the
+        // user who then runs a program, and the `<USER GROUP HOME>` in the alert of the rule
+        // `Names`. `<NA>` is a group without a name. Descriptor 3 leads to the container's shell.
+        // The agent reads the accounts again once they are a second old, so the last step sleeps
+        // until the old name of the renamed user has expired.
         let steps = [
             (":", "root", "<root root />"),
             (
@@ -324,7 +356,8 @@ fn accounts_that_a_container_adds_or_renames_are_named() {
             check_alert(&agent, "Names", number, expected);
         }
 
-        // The argument of a setuid has the name from the container too.
+        // The rule `Argument` reports the setuid calls of `su`. Their argument has the name from
+        // the container too: user 1 is `app` there, but `daemon` on the host.
         assert!(
             agent
                 .alerts_of("Argument")
@@ -337,6 +370,8 @@ fn accounts_that_a_container_adds_or_renames_are_named() {
     }
 }
 
+/// The agent looks up the names of users in worker processes, which are children of its child
+/// `tiercel-helper`. A lookup must still succeed after these workers were killed.
 #[test]
 fn killed_helpers_are_replaced() {
     if !can_capture() {
@@ -348,13 +383,19 @@ fn killed_helpers_are_replaced() {
         with_rules(),
         shell.process.id(),
         WAIT_FOR_NAMES,
-        "",
+        NO_COMMANDS,
     );
+
+    // Kill the workers, and run a program as a user that does not exist. The rule `Names` reports
+    // that program, and needs the name of the user.
     let workers = format!("$(pgrep -P $(pgrep -P {} tiercel-helper))", agent.pid());
     shell.run(&format!(
         "kill -KILL {workers}; setpriv --reuid 61234 /bin/true names"
     ));
     agent.nth_alert("Names", 1);
+
+    // The result `unknown` is the right answer, so a new worker has done the lookup. Without a
+    // worker, the lookup would have failed or timed out.
     assert_eq!(
         agent.metric("tiercel_agent_name_lookups_total{result=\"failed\"}"),
         0
@@ -382,10 +423,17 @@ fn script_is_known_behind_links() {
         "<%proc.script>",
     );
     fs::write(folder.path().join("rules.d/script.yaml"), rule).unwrap();
-    let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
+    let agent = Agent::launch(
+        Place::Host,
+        folder,
+        shell.process.id(),
+        NO_SETTINGS,
+        NO_COMMANDS,
+    );
 
     // The script is `real/s`, and `link` points to `real`. However the script is started, the alert
-    // has its real path.
+    // has its real path. `check_alert` waits for the alert with this number, and looks for the path
+    // in its output.
     let directory = agent.path("real").display().to_string();
     shell.run(&format!(
         "mkdir {directory}; cd {directory}; ln -s real ../link; echo '#!/bin/sh' >s; chmod +x s"

@@ -29,13 +29,13 @@ const CALLS: &str = r"
     echo 'su root -c /bin/true; echo >/ran' >&3
     until [ -e rootfs/ran ]; do sleep 0.05; done";
 
-/// Prepares a test with a FUSE mount that hangs when the process `$inner` is stopped. Returns a
-/// shell on that mount, a directory with rules for an agent, and the directory of the mounts;
-/// `None` if the test must be skipped.
+/// Prepares a test with a FUSE mount that hangs when its server is stopped. Returns a shell on that
+/// mount, which has the PID of the server in `$inner`; a directory with rules for an agent; and the
+/// directory of the mounts. Returns `None` if the test must be skipped.
 fn prepare() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
     if ["runc", "busybox", "jq", "bindfs"]
         .iter()
-        .any(|it| Command::new(it).arg("--help").output().is_err())
+        .any(|program| Command::new(program).arg("--help").output().is_err())
     {
         tiercel_skip::skip("needs runc, busybox, jq and bindfs");
         return None;
@@ -43,6 +43,8 @@ fn prepare() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
     if !can_capture() {
         return None;
     }
+
+    // The rule prints fields for which the agent must access the file system of the call.
     let (folder, mounts) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     fs::create_dir(folder.path().join("rules.d")).unwrap();
     let calls = "evt.type in (openat, fchmodat, fchownat, renameat2, linkat, symlinkat, mknodat, mkdir, mkdirat, rmdir, unlinkat, execve)";
@@ -52,6 +54,8 @@ fn prepare() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
         rule("Call", calls, output),
     )
     .unwrap();
+
+    // The script `MOUNTS` creates the mount in the shell's own mount namespace, and enters it.
     let mut shell = Command::new("unshare");
     shell
         .args(["--mount", "sh"])
@@ -66,13 +70,22 @@ fn prepare() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
     Some((shell, folder, mounts))
 }
 
+/// The agent accesses the files of others through the process `tiercel-helper` and its workers, and
+/// falls back to threads if the helper does not answer. `prepare` returns a shell whose working
+/// directory is on a FUSE mount, and a rule that makes the agent look up the path of each call.
 #[test]
 fn hung_file_system_does_not_stop_detection_without_the_helper() {
     for signal in ["KILL", "STOP"] {
         let Some((mut shell, folder, _mounts)) = prepare() else {
             return;
         };
-        let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
+        let agent = Agent::launch(
+            Place::Host,
+            folder,
+            shell.process.id(),
+            NO_SETTINGS,
+            NO_COMMANDS,
+        );
 
         // The helper is killed or stopped and its workers are killed. The agent notices that when
         // it looks up the path of the `mkdir`, which contains the symbolic link `link`.
@@ -111,13 +124,16 @@ fn hung_file_system_does_not_stop_detection_without_the_helper() {
     }
 }
 
+/// `prepare` returns a shell whose working directory is on a FUSE mount, and the rule `Call`, which
+/// makes the agent look up the path of each call. The rule `Shadow read` reports reads of
+/// `/etc/shadow`, which is not on that mount.
 #[test]
 fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
     let Some((mut shell, folder, _mounts)) = prepare() else {
         return;
     };
     let scope = shell.process.id();
-    let agent = Agent::launch(Place::Host, folder, scope, "", "");
+    let agent = Agent::launch(Place::Host, folder, scope, NO_SETTINGS, NO_COMMANDS);
 
     // The script `CALLS` makes each kind of call with a path on a FUSE mount, on which a container
     // runs too. Stopping the FUSE server `$inner` then makes the mount hang. Pause the agent, so
@@ -153,7 +169,8 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
             .contains("a file system does not answer")
     });
 
-    // While the file system still hangs, the agent writes a last alert and exits cleanly.
+    // While the file system still hangs, the agent writes the alert for a second read of
+    // `/etc/shadow`, and exits cleanly.
     shell.run("true </etc/shadow");
     let (status, folder) = agent.stop();
     assert!(status.success(), "{status}");
@@ -167,13 +184,13 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
     );
 
     // A new agent starts and detects, although running processes have their working directory, root
-    // and program on the hung file system. When that file system answers again, the lookups
-    // recover.
-    let agent = Agent::launch(Place::Host, folder, scope, "", "");
+    // and program on the hung file system. It appends to the same file, so its alert is the third.
+    let agent = Agent::launch(Place::Host, folder, scope, NO_SETTINGS, NO_COMMANDS);
     shell.run("true </etc/shadow");
     agent.nth_alert("Shadow read", 3);
 
-    // Closing descriptor 3, the input of the container, ends the container.
+    // When the file system answers again, the lookups recover. Closing descriptor 3, the input of
+    // the container, ends the container.
     shell.run("kill -CONT $inner; exec 3>&-; wait $!");
     agent.wait("the lookups recover", || {
         !agent
@@ -182,6 +199,9 @@ fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
     });
 }
 
+/// The agent reads `proc.fdopencount` from `/proc` only when a rule needs it, in a worker process
+/// named `tiercel-files`. If the worker does not answer in time, the alert must lack the field and
+/// be marked with `evt.is_incomplete`. Each `true </etc/hosts` causes one alert.
 #[test]
 fn alert_is_marked_if_a_field_that_is_read_on_demand_times_out() {
     if !can_capture() {
@@ -196,7 +216,13 @@ fn alert_is_marked_if_a_field_that_is_read_on_demand_times_out() {
     );
     fs::write(folder.path().join("rules.d/z.yaml"), count).unwrap();
     let mut shell = Shell::start();
-    let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
+    let agent = Agent::launch(
+        Place::Host,
+        folder,
+        shell.process.id(),
+        NO_SETTINGS,
+        NO_COMMANDS,
+    );
     let fields_of_alert = |number| agent.nth_alert("Count", number)["output_fields"].clone();
 
     // With running workers, the field has a value and the alert is not marked.
@@ -240,7 +266,13 @@ fn helper_that_was_slow_is_used_again() {
     let Some((mut shell, folder, _mounts)) = prepare() else {
         return;
     };
-    let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
+    let agent = Agent::launch(
+        Place::Host,
+        folder,
+        shell.process.id(),
+        NO_SETTINGS,
+        NO_COMMANDS,
+    );
     let is_missed = || {
         agent
             .get("/readyz")

@@ -38,6 +38,11 @@ const SHADOW_RULE: &str = r#"
   tags: [host, T1003.008]
 "#;
 
+/// For [`Agent::launch`]: no further lines in `agent.yaml`.
+const NO_SETTINGS: &str = "";
+/// For [`Agent::launch`]: no shell commands before the agent.
+const NO_COMMANDS: &str = "";
+
 /// Returns the time limit for a condition, which is long enough for a loaded machine. On emulated
 /// machines, it is multiplied by a slowdown factor.
 fn timeout() -> Duration {
@@ -82,7 +87,7 @@ impl Agent {
 
     /// Starts an agent with additional configuration, in a directory that may contain files.
     fn start_in(folder: tempfile::TempDir, process_tree: u32, more: &str) -> Self {
-        let agent = Self::launch(places()[0], folder, process_tree, more, "");
+        let agent = Self::launch(places()[0], folder, process_tree, more, NO_COMMANDS);
         agent.wait("the agent is ready", || {
             agent.get("/readyz").starts_with("HTTP/1.1 200")
         });
@@ -121,6 +126,9 @@ impl Agent {
             Place::Pod => ("--mount --pid --kill-child", include_str!("pod.sh")),
             Place::Chart => ("--mount", r#"shift; set -- "$TIERCEL_TEST_AGENT" "$@""#),
         };
+
+        // Within the new namespaces, a shell runs `commands` and `container`, and then executes its
+        // arguments, which are the agent's command line. The second `sh` is only the shell's `$0`.
         let process = Command::new("unshare")
             .args(namespaces.split(' '))
             .args([
@@ -338,6 +346,8 @@ fn can_capture() -> bool {
     able
 }
 
+/// This test starts a shell, which runs `cat /etc/shadow`. That triggers the only rule of the
+/// agent, `Shadow read`, which has the priority `WARNING` and the tags `host` and `T1003.008`.
 #[test]
 fn alert_contains_the_process_and_its_ancestors() {
     if !can_capture() {
@@ -363,6 +373,8 @@ fn alert_contains_the_process_and_its_ancestors() {
     assert_eq!(alert["priority"], "Warning");
     assert_eq!(alert["source"], "syscall");
 
+    // Each received event is evaluated, or belongs to a process that is not monitored, or only
+    // updates the agent's state.
     agent.wait("the counters add up", || {
         let received = agent.metric("tiercel_agent_events_received_total");
         let evaluated = agent.metric("tiercel_agent_events_evaluated_total");
@@ -370,6 +382,8 @@ fn alert_contains_the_process_and_its_ancestors() {
             + agent.metric("tiercel_agent_events_state_only_total");
         evaluated > 0 && received == evaluated + not_evaluated
     });
+
+    // Falco's metric counts the one match. It has the priority as a number, and a label per tag.
     let metrics = agent.get("/metrics");
     assert!(metrics.contains("falcosecurity_falco_rules_matches_total{rule_name=\"Shadow read\",priority=\"4\",source=\"syscall\",tag_T1003_008=\"true\",tag_host=\"true\"} 1"), "{metrics}");
 
@@ -394,7 +408,7 @@ fn agent_is_not_dumpable() {
         Place::Host,
         tempfile::tempdir().unwrap(),
         shell.process.id(),
-        "",
+        NO_SETTINGS,
         other_group,
     );
 
@@ -409,6 +423,9 @@ fn agent_is_not_dumpable() {
     );
 }
 
+/// The constants are shell commands that run before the agent. The first two hide the real cgroup
+/// behind a tmpfs, with and without a ban on swapping. The third lowers the limit for locked
+/// memory, and prefixes the agent's command line (`$@`) so that the agent cannot raise that limit.
 #[test]
 fn memory_is_locked_on_machines_with_swap_space() {
     const SWAP_FORBIDDEN: &str =
@@ -430,7 +447,7 @@ fn memory_is_locked_on_machines_with_swap_space() {
             Place::Host,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
-            "",
+            NO_SETTINGS,
             &commands,
         );
         let locked_kb = procfs::process::Process::new(agent.pid().as_raw())
@@ -439,12 +456,10 @@ fn memory_is_locked_on_machines_with_swap_space() {
             .unwrap()
             .vmlck
             .unwrap();
-        match (
-            locked_kb,
-            agent
-                .read("agent.log")
-                .contains("RLIMIT_MEMLOCK is limited"),
-        ) {
+        let has_logged_limit = agent
+            .read("agent.log")
+            .contains("RLIMIT_MEMLOCK is limited");
+        match (locked_kb, has_logged_limit) {
             (0, false) => "not needed",
             (0, true) => "limited",
             _ => "locked",
@@ -498,7 +513,8 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     let mut shell = Shell::start();
     let agent = Agent::start(shell.process.id());
 
-    // A valid change of the file takes effect by itself.
+    // The agent starts with the rule `Shadow read`, which reports reads of `/etc/shadow`. A valid
+    // change of its file, here a new name for the rule, takes effect without a signal.
     fs::write(
         agent.path("rules.d/shadow.yaml"),
         SHADOW_RULE.replace("Shadow read", "Shadow read, renamed"),
@@ -557,6 +573,9 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     assert_eq!(status.code(), Some(0));
 }
 
+/// An attacker can make the kernel kill the agent by giving it a limit of CPU time. The shell
+/// command `STATE` lets the agent keep its state in its working directory, where the next agent
+/// finds it.
 #[test]
 fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
     const STATE: &str = "export STATE_DIRECTORY=$PWD";
@@ -568,7 +587,7 @@ fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
         Place::Host,
         tempfile::tempdir().unwrap(),
         shell.process.id(),
-        "",
+        NO_SETTINGS,
         STATE,
     );
 
@@ -602,7 +621,7 @@ fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
 
     // A new agent in the same directory names the limit as the cause of the gap.
     let folder = std::mem::replace(&mut agent.folder, tempfile::tempdir().unwrap());
-    let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", STATE);
+    let agent = Agent::launch(Place::Host, folder, shell.process.id(), NO_SETTINGS, STATE);
     let alert = agent.nth_alert("Tiercel internal: monitoring gap", 1);
     assert!(
         alert["output"]
@@ -619,6 +638,9 @@ fn unacked_alerts_survive_a_restart() {
     if !can_capture() {
         return;
     }
+
+    // The agent has a certificate and a spool, but nothing listens at the address of its
+    // aggregator. So the alerts for two reads of `/etc/shadow` are never acked.
     let folder = tempfile::tempdir().unwrap();
     let identity = issue_identity(folder.path());
     let shown = folder.path().display();
@@ -654,6 +676,9 @@ fn replay_always_produces_the_same_alerts() {
     if !can_capture() {
         return;
     }
+
+    // Record a shell that reads `/etc/shadow` twice, the second time through `/proc/self/root`.
+    // `SHADOW_RULE` reports each such read.
     let folder = tempfile::tempdir().unwrap();
     let recording = folder.path().join("shadow.tcap");
     let rules = folder.path().join("rules.yaml");

@@ -22,12 +22,13 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
             place,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
-            "",
+            NO_SETTINGS,
             &variables,
         );
 
-        // The command line has control characters that would forge a second line unless they are
-        // escaped. In `escaped`, `|` stands for a backslash.
+        // Reading `/etc/shadow` causes an alert that contains the command line. Its second argument
+        // has control characters (line feed, carriage return, ESC and U+0085) that would forge a
+        // second line unless they are escaped. In `escaped`, `|` stands for a backslash.
         shell.run(
             r#"cat /etc/shadow "$(printf 'x\nCritical Forged\r\033[2J\302\205')" >/dev/null 2>&1"#,
         );
@@ -35,6 +36,8 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
         agent.wait("stdout has the alert", || {
             agent.read("stdout").contains(&escaped)
         });
+
+        // The log says what to do about the occupied port.
         agent.wait("the log names the solution", || {
             agent
                 .read("agent.log")

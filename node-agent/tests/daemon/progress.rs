@@ -45,10 +45,18 @@ fn agent_is_not_ready_while_an_actor_hangs() {
     let tls = issue_identity(folder.path());
     let uplink =
         format!("uplink: {{aggregators: ['{nobody}'], {tls}, spool: {{directory: spool}}}}");
-    let agent = Agent::launch(Place::Host, folder, shell.process.id(), &uplink, "");
+    let agent = Agent::launch(
+        Place::Host,
+        folder,
+        shell.process.id(),
+        &uplink,
+        NO_COMMANDS,
+    );
     let process = procfs::process::Process::new(agent.pid().as_raw()).unwrap();
 
-    // Each of these threads is stopped with ptrace in turn. Only its own readiness check must fail.
+    // Each pair has the name of a thread and its check in `/readyz`. The threads are stopped with
+    // ptrace in turn, and only the check of the stopped thread must fail. `waitpid` returns once
+    // the thread has stopped.
     for (name, check) in [
         ("capture", "capture_loop"),
         ("detect", "detect"),

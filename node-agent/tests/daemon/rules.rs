@@ -24,7 +24,7 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
             place,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
-            "",
+            NO_SETTINGS,
             links,
         );
 
@@ -46,6 +46,8 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
             .unwrap();
             shell.run(&format!("cd {}; {commands}", agent.path("").display()));
 
+            // The alert is critical because a rule was removed. Its old and new digest must be
+            // those that the page `/rules` shows before and after. `-` stands for a missing field.
             let alert = agent.nth_alert(CHANGED, number);
             let field = |name: &str| alert["output_fields"][name].as_str().unwrap_or("-");
             assert_eq!(alert["priority"], "Critical");
@@ -54,7 +56,9 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
                 before.contains(field("old_sha256"))
                     && agent.get("/rules").contains(field("new_sha256"))
             );
-            // The alert names the process only if the agent runs on the host.
+
+            // The alert names the process only if the agent runs on the host. From its own PID
+            // namespace, an agent cannot see which process outside has changed a file.
             assert_eq!(
                 field("proc.name"),
                 if place == Place::Host { program } else { "-" },
@@ -73,7 +77,8 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
 
 #[test]
 fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_version() {
-    // These commands give the agent a state directory, and make `shadow.yaml` invalid.
+    // `launch` writes the valid rule file `shadow.yaml` at each start. These shell commands then
+    // give the agent a state directory, and make that file invalid.
     const TYPO: &str = "export STATE_DIRECTORY=$PWD/state; echo '   x: [' >>rules.d/shadow.yaml";
     for place in places() {
         let mut shell = Shell::start();
@@ -88,7 +93,7 @@ fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_versio
             place,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
-            "",
+            NO_SETTINGS,
             &other,
         );
         assert_eq!(agent.nth_alert(LOAD_FAILED, 1)["priority"], "Critical");
@@ -104,9 +109,10 @@ fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_versio
             agent.read("state/rules-1.json").contains("Shadow read")
         });
 
-        // At the second start, the file is invalid again, and the agent uses the saved version.
+        // At the second start, the file is invalid again, and the agent uses the saved version. It
+        // reports the failure again, which is the second such alert in the same file of alerts.
         let (_, folder) = agent.stop();
-        let agent = Agent::launch(place, folder, shell.process.id(), "", TYPO);
+        let agent = Agent::launch(place, folder, shell.process.id(), NO_SETTINGS, TYPO);
         agent.nth_alert(LOAD_FAILED, 2);
         agent.wait("the agent is ready", || {
             agent.get("/readyz").starts_with("HTTP/1.1 200")
@@ -121,6 +127,8 @@ fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_versio
     }
 }
 
+/// The agent starts with a rule that needs no environment variables, so it does not capture them.
+/// It must begin to do so when a reload brings a rule that needs them.
 #[test]
 fn new_rules_get_the_environment_without_a_restart() {
     for place in places() {
@@ -129,12 +137,13 @@ fn new_rules_get_the_environment_without_a_restart() {
             place,
             tempfile::tempdir().unwrap(),
             shell.borrow().process.id(),
-            "",
-            "",
+            NO_SETTINGS,
+            NO_COMMANDS,
         );
 
-        // Each rule reads environment variables in another way, and has a command that triggers it.
-        // The last rule needs the variables of the shell, which is older than the agent.
+        // Each row has the name of a rule, its condition, and a command that triggers it. Each rule
+        // reads the variables in another way. The last rule needs those of the shell, which is
+        // older than the agent; some variable of the shell contains a `/`.
         let rules = [
             (
                 "Argument",
@@ -169,8 +178,9 @@ fn rule_about_owners_of_pods_is_reported_without_the_kubernetes_api() {
         return;
     }
 
-    // The agent always logs that a field needs the API. Only inside Kubernetes, which the variable
-    // simulates, does `/readyz` also ask to enable the API.
+    // The rule uses the name of a deployment, which only the Kubernetes API knows, and the API is
+    // disabled. The agent always logs that the field needs the API. Only inside Kubernetes, which
+    // the variable simulates, does `/readyz` also ask to enable the API.
     for (environment, is_degraded) in [
         ("", false),
         ("export KUBERNETES_SERVICE_HOST=127.0.0.1", true),
@@ -186,7 +196,13 @@ fn rule_about_owners_of_pods_is_reported_without_the_kubernetes_api() {
         .unwrap();
 
         let shell = Shell::start();
-        let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", environment);
+        let agent = Agent::launch(
+            Place::Host,
+            folder,
+            shell.process.id(),
+            NO_SETTINGS,
+            environment,
+        );
         let log = agent.read("agent.log");
         assert!(
             log.contains("field 'k8smeta.deployment.name' needs the Kubernetes API"),

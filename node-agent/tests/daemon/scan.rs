@@ -82,10 +82,11 @@ fn processes_are_known_in_every_state() {
         shell.run(&format!(
             "cd {shown}; /usr/bin/python3 {arguments} & until [ -e ready ]; do sleep 0.1; done"
         ));
-        let agent = Agent::launch(place, folder, shell.process.id(), "", "");
+        let agent = Agent::launch(place, folder, shell.process.id(), NO_SETTINGS, NO_COMMANDS);
 
         // After the signal, the processes open `state-NAME` one after the other. Each alert must
-        // have the executable, arguments, directory, user and grandparent of the process.
+        // have the executable, arguments, directory, user and grandparent of the process. The
+        // grandparent is the shell `sh`, because the processes are children of the script.
         shell.run("kill -USR1 $!; wait");
         let python = Path::new("/usr/bin/python3").canonicalize().unwrap();
         for (number, state) in (1..).zip(states) {

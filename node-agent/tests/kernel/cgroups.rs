@@ -28,6 +28,7 @@ pub(crate) fn run() {
     fs::remove_dir(&outer).unwrap();
 }
 
+/// `capture` runs a scenario in a child process, the workload, and returns its kernel events.
 #[test]
 fn created_and_removed_cgroups_are_reported() {
     if unified().is_none() {
@@ -63,9 +64,11 @@ fn created_and_removed_cgroups_are_reported() {
     );
 
     // The removal of a cgroup has the same ID as its creation, and the two cgroups differ.
+    let [outer_created, inner_created, inner_removed, outer_removed] =
+        [0, 1, 2, 3].map(|position: usize| changes[position].id);
     assert_eq!(
-        (changes[0].id, changes[1].id),
-        (changes[3].id, changes[2].id)
+        (outer_created, inner_created),
+        (outer_removed, inner_removed)
     );
-    assert!(changes[0].id != 0 && changes[0].id != changes[1].id);
+    assert!(outer_created != 0 && outer_created != inner_created);
 }

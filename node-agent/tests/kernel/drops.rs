@@ -33,6 +33,7 @@ fn without_drops_sequence_numbers_are_contiguous() {
     assert!(captured.events.is_sorted_by_key(|event| event.boot_ns));
 }
 
+/// The workload `flood` is a child process that tries 20,000 times to open a missing file.
 #[test]
 fn drops_of_a_small_ring_buffer_are_counted_exactly() {
     let Some(mut workload) = Workload::start("flood") else {
@@ -49,6 +50,7 @@ fn drops_of_a_small_ring_buffer_are_counted_exactly() {
     workload.run();
     let events = drain_rest(&mut source);
 
+    // `assert_sums` checks that each captured event was delivered, dropped or rate-limited.
     let drops = source.drops();
     assert!(
         drops.dropped() + drops.rate_limited() > 1000,
@@ -56,6 +58,7 @@ fn drops_of_a_small_ring_buffer_are_counted_exactly() {
     );
     assert_sums(&drops, &events);
 
+    // Critical events have a ring buffer of their own, which opens cannot fill.
     let critical = drops
         .classes
         .iter()
@@ -119,6 +122,8 @@ fn assert_sums(drops: &DropReport, events: &[KernelEvent]) {
     );
 }
 
+/// The workload `flood` is a child process that tries 20,000 times to open a missing file. Nothing
+/// reads the ring buffers until it has exited.
 #[test]
 fn full_ring_buffers_are_rate_limited_by_cgroup() {
     let Some(mut workload) = Workload::start("flood") else {
@@ -141,6 +146,8 @@ fn full_ring_buffers_are_rate_limited_by_cgroup() {
     .unwrap();
     workload.run();
 
+    // `assert_sums` checks that each captured event was delivered, dropped or rate-limited. Both
+    // sensors lose events, but only `limited` may count them as rate-limited.
     let (limited_seen, free_seen) = (drain_rest(&mut limited), drain_rest(&mut free));
     let (limited, free) = (limited.drops(), free.drops());
     assert_sums(&limited, &limited_seen);
@@ -168,6 +175,8 @@ fn floods_of_forks_displace_no_execs() {
     .unwrap();
     workload.run();
     let events = drain_rest(&mut source);
+
+    // `assert_sums` checks that each captured event was delivered, dropped or rate-limited.
     let drops = source.drops();
     assert_sums(&drops, &events);
     assert!(

@@ -62,6 +62,8 @@ fn evaluate(
         .collect()
 }
 
+/// In the workload, four shells fork 2,000 processes in parallel, each of which opens the file
+/// `marker` twice. `evaluate` replays the events with a rule that reports each of these `OPENS`.
 #[test]
 fn alerts_of_a_fork_storm_are_ordered_and_have_all_ancestors() {
     let Some(captured) = capture("fork storm") else {

@@ -60,7 +60,8 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
         states(&source)
     );
 
-    // The hooks still work after they were detached and attached again.
+    // The hooks still work after they were detached and attached again. Only now does the workload
+    // run; it makes far more than ten system calls with paths.
     source.set_syscalls(&only_exits).unwrap();
     source.set_syscalls(&RequiredSyscalls::all()).unwrap();
     let captured = capture_with(workload, source);
@@ -116,8 +117,8 @@ fn rule_changes_drop_no_events() {
             .collect(),
     );
 
-    // While the workload opens a missing file in a loop, switch between the two sets. The file
-    // `STOP` ends the workload.
+    // While the workload opens a missing file in a loop, switch between the two sets, which both
+    // include `openat`. After `CHANGES` switches, creating the file `STOP` ends the workload.
     let (pid, directory) = (workload.pid(), workload.directory.path().to_owned());
     let mut events = Vec::new();
     std::thread::scope(|scope| {

@@ -168,6 +168,8 @@ fn use_sockets(directory: &Path) {
             .send_to(b"x", directory.join("absent")),
     );
 
+    // Send UDP datagrams, and create a socket of each further family. Not every kernel has them
+    // all, but a failed call is an event too.
     use_datagrams();
     for domain in [
         libc::AF_UNIX,
@@ -256,8 +258,8 @@ const NAMES: [&str; 7] = [
     "a-name-that-is-longer-than-32-bytes.key",
 ];
 
-/// Changes a tree at random and opens random paths in it, once per line of the input. All mounts
-/// are private.
+/// Runs the workload `random tree`. For each line of its input, it builds a new tree of files by
+/// random changes, and opens random paths in it. Only this process sees the mounts.
 pub(crate) fn random_tree(directory: &Path) {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     mount(
@@ -556,6 +558,8 @@ fn official_rules_have_the_same_alerts_with_kernel_filtering() {
     assert!(filtered.values > 0 && filtered.path > 0, "{filtered:?}");
 }
 
+/// With the default rules, the kernel must be able to discard system calls because of their path. A
+/// rule whose paths the kernel cannot test could prevent that.
 #[test]
 fn default_rules_allow_filtering_by_path() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../detection/rules");
@@ -577,8 +581,9 @@ fn default_rules_allow_filtering_by_path() {
         return;
     };
 
-    // `compare` asserts that filtering changes no alert. `filtered.path` counts the system calls
-    // that the kernel has discarded because of their path.
+    // `compare` runs the workload, a mix of system calls, with and without kernel filtering, and
+    // asserts that the alerts are equal. It returns their number and what was filtered:
+    // `filtered.path` counts the system calls that the kernel has discarded because of their path.
     let (count, filtered) = compare(
         "default rules",
         workload,
@@ -592,7 +597,8 @@ fn default_rules_allow_filtering_by_path() {
 
 #[test]
 fn correlations_have_the_same_alerts_with_kernel_filtering() {
-    // The correlations are a sequence, a count of distinct values, and steps in any order.
+    // The correlations are a sequence, a count of distinct values, and steps in any order. The
+    // workload makes a mix of system calls that completes each of them.
     let steps = [
         "steps: [{condition: evt.type = openat and fd.name = /etc/passwd}, {condition: evt.type = connect and fd.sport = 53}]",
         "steps: [{condition: evt.type = openat and fd.filename = shadow, count: 3, distinct: [fd.nameraw]}]",
@@ -606,7 +612,9 @@ fn correlations_have_the_same_alerts_with_kernel_filtering() {
             return;
         };
 
-        // `compare` asserts that the alerts with and without filtering are equal.
+        // `compare` asserts that the alerts with and without filtering are equal. That proves
+        // something only if there were alerts (`count`), and if the kernel has discarded calls
+        // because of their path.
         let (count, filtered) = compare(
             steps,
             workload,
@@ -647,6 +655,9 @@ fn random_rules_have_the_same_alerts_with_kernel_filtering() {
     );
 }
 
+/// In each round, the workload builds a random tree of files, links and mounts from the names in
+/// the conditions, and opens random paths in it. The kernel's filters for paths must not discard an
+/// open that a rule matches.
 #[test]
 fn random_trees_have_the_same_alerts_with_kernel_filtering() {
     const TESTS: [&str; 10] = [
@@ -679,8 +690,9 @@ fn random_trees_have_the_same_alerts_with_kernel_filtering() {
     // `compare` asserts that the alerts with and without filtering are equal.
     let (count, filtered) = compare("random trees", workload, files);
 
-    // A round has 600 opens, of which 300 are relative. More than 330 filtered opens per round show
-    // that relative paths are filtered too.
+    // On average, a round must have more than one alert. A round has 600 opens, of which 300 are
+    // absolute. So more than 330 filtered opens per round show that relative paths are filtered
+    // too.
     assert!(
         count > rounds && filtered.path > 330 * rounds as u64,
         "{count} alerts, {filtered:?}"

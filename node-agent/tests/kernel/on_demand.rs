@@ -87,6 +87,9 @@ fn status(pid: u32, key: &str) -> f64 {
         .unwrap()
 }
 
+/// The agent reads some fields from `/proc` only when a rule needs them. This test reads `/proc`
+/// itself and compares. `number` and `value` return a field of an alert, and `status` returns a
+/// number from `/proc/PID/status`.
 #[test]
 fn on_demand_fields_match_proc() {
     if let Some(missing_requirement) = missing_requirement() {
@@ -147,8 +150,8 @@ fn on_demand_fields_match_proc() {
     );
     assert!((number(first, "proc.fdusage") - open * 100.0 / limit).abs() < 0.06);
 
-    // Compare threads, memory and CPU. Page faults and CPU usage vary, so they only have to be
-    // plausible.
+    // Compare threads, memory and CPU. Bash has one thread, and `proc.nchilds` counts the threads
+    // besides the main one. Page faults and CPU usage vary, so they only have to be plausible.
     assert_eq!(
         (
             number(first, "proc.nthreads"),
@@ -168,8 +171,8 @@ fn on_demand_fields_match_proc() {
     assert!(number(first, "thread.pfminor") > 50.0 && number(first, "thread.pfmajor") >= 0.0);
     assert!((0.0..=100.0).contains(&number(first, "thread.cpu")));
 
-    // Compare the standard streams. `fd.types` lists the distinct types of all descriptors, and
-    // `fd.types[7]` the type of descriptor 7.
+    // Compare the standard streams: two pipes to this test, and `/dev/null`. `fd.types` lists the
+    // distinct types of all descriptors, and `fd.types[7]` the type of descriptor 7.
     let text = |field: &str| value(first, field).to_string();
     assert_eq!(
         [

@@ -74,6 +74,9 @@ fn processes_in(directory: &Path, enricher: &Enricher) -> Vec<String> {
     rows
 }
 
+/// The workload starts processes that differ in user, terminal, namespace and so on, and then
+/// creates the file `complete`. The process table built from their kernel events must equal the one
+/// built from `/proc`. `processes_in` describes the processes that work below a directory.
 #[test]
 fn tracked_processes_match_proc() {
     let Some(mut workload) = Workload::start("process kinds") else {
@@ -164,8 +167,8 @@ fn alert_contains_who_started_the_process() {
         "{processes:?}"
     );
 
-    // The ancestors of this test are left out: some machines do not let root read the executable of
-    // PID 1.
+    // The first five processes, up to this test, have a user and an executable. The ancestors of
+    // this test are left out: some machines do not let root read the executable of PID 1.
     assert!(
         processes[..5]
             .iter()

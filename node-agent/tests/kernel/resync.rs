@@ -69,6 +69,9 @@ pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
+/// The workload starts 100 processes, creates the file `complete`, and keeps causing events until
+/// the file `STOP` exists. `proc_rows` and `table_rows` list PID, parent and command of the
+/// processes in its directory, according to `/proc` and to the enricher's process table.
 #[test]
 fn process_table_matches_proc_after_drops() {
     let Some(mut workload) = Workload::start("long-lived processes") else {
@@ -128,6 +131,8 @@ fn process_table_matches_proc_after_drops() {
         });
         fs::write(directory.join(STOP), "").unwrap();
     });
+
+    // The repair has added processes whose events were dropped.
     let corrections = enricher.counters().corrections;
     assert!(corrections.added > 0, "{corrections:?}");
 }

@@ -43,6 +43,7 @@ impl Drop for Cgroup {
     }
 }
 
+/// Each workload `threads` is a child process that starts one thread and one process of its own.
 #[test]
 fn only_processes_of_the_cgroup_are_captured() {
     let (Some(mut inside), Some(mut outside)) =
@@ -72,7 +73,8 @@ fn only_processes_of_the_cgroup_are_captured() {
         all.iter().any(|event| is_exit_of(event, pid))
     });
 
-    // All events must come from `inside` or from what it has forked.
+    // All events must come from `inside` or from what it has forked. Its thread is reported as a
+    // fork too, so there are three entries in `members`.
     let mut members = vec![pid];
     for event in &events {
         if let KernelEventData::Fork(fork) = &event.data {

@@ -78,6 +78,8 @@ fn modified_maps_are_restored() {
     );
 }
 
+/// An attacker could blind the sensor by writing to its BPF maps. So all maps are frozen, except
+/// those that the agent itself must still write to. This test fails if another map is writable.
 #[test]
 fn only_ring_buffers_and_data_of_rules_are_writable() {
     let Some(workload) = Workload::start("paths") else {
@@ -85,8 +87,9 @@ fn only_ring_buffers_and_data_of_rules_are_writable() {
     };
     let _source = KernelSource::open(&workload.options()).unwrap();
 
-    // List type and maximum number of entries of each BPF map that is not frozen, which means that
-    // user space can still write to it. The list is sorted as text.
+    // `objects` returns the `/proc/self/fdinfo` of each BPF map of this process. It has no names,
+    // so a map that is not frozen is identified by its type and its maximum number of entries. The
+    // list is sorted as text.
     let mut writable: Vec<_> = objects("map_id")
         .into_iter()
         .filter(|(_, map)| map["frozen"] == "0")

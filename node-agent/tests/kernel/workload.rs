@@ -136,8 +136,11 @@ fn long_lived_processes(directory: &Path) {
             child
         })
         .collect();
+
+    // Wait until the execs have happened, and then keep the processes alive for the test.
     wait_for_programs(&children);
-    run_until_stopped(directory, children, None);
+    let terminal = None;
+    run_until_stopped(directory, children, terminal);
 }
 
 /// Creates the file `complete` and keeps the children running until the file [`STOP`] exists. They
@@ -404,12 +407,15 @@ fn open(directory: &Path) {
     );
     open_by_handle(&directory.join("created"));
 
-    // Open a deleted file through its descriptor.
+    // Open a deleted file through its descriptor. The fixed number 50 keeps the path the same in
+    // each run.
     let gone = directory.join("gone");
     let file = fs::File::create(&gone).unwrap();
     fs::remove_file(&gone).unwrap();
     call(numbers::SYS_dup2, &[file.as_raw_fd() as usize, 50]);
     fs::File::open("/proc/self/fd/50").unwrap();
+
+    // Create a file below more directories than the BPF programs resolve.
     open_deep(directory);
 }
 
@@ -624,7 +630,8 @@ fn path_change(directory: &Path) {
         );
     }
 
-    // Overwrite the name in the buffer that the blocked call was given.
+    // Another thread truncates `calm` to one byte, and blocks. Meanwhile, overwrite the name in the
+    // buffer that its call was given.
     let waiting = thread::spawn(move || call(libc::SYS_truncate, &[path_address, 1]));
     thread::sleep(TIME_TO_BLOCK);
     path[name_offset..name_offset + 4].copy_from_slice(b"wild");
@@ -641,7 +648,8 @@ fn path_change(directory: &Path) {
     call(libc::SYS_truncate, &[path.as_ptr() as usize, 1]);
 }
 
-/// Uses TCP, UDP and Unix sockets, and writes the ports to the file `ports` for the test.
+/// Uses TCP, UDP and Unix sockets, and writes the ports to the file `ports`. The test
+/// `addresses_are_read_from_the_socket` lists the event of each call.
 fn network(directory: &Path) {
     let listener = net::TcpListener::bind("127.0.0.1:0").unwrap();
     let mut client = net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -982,6 +990,7 @@ fn identity() {
     call(libc::SYS_setsid, &[]);
     call(libc::SYS_capset, &[0, 0]);
 
+    // Rename the thread, read an attribute (which is no event), and change two namespaces.
     let name = text("renamed");
     call(libc::SYS_prctl, &[libc::PR_SET_NAME as usize, ptr(&name)]);
     call(libc::SYS_prctl, &[libc::PR_GET_DUMPABLE as usize]);

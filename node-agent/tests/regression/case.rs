@@ -182,6 +182,9 @@ impl Suite {
 
     /// Translates an option of Falco's Go tests, such as `WithRules`, to command-line arguments.
     /// Fails for an unknown option or value.
+    ///
+    /// `values` are the option's arguments as Go source text. `invocation.set` adds `-o KEY=VALUE`,
+    /// which overrides a key of Falco's configuration.
     fn apply(
         &self,
         invocation: &mut Invocation,

@@ -27,8 +27,9 @@ pub(super) enum Expectation {
     FirstFileIsValid,
 }
 
-/// Returns what a run of the case must show. A case has structured data (exit code, detections and
-/// validation), and the text of its assertions in Go.
+/// Returns what a run of the case must show. A case is one of Falco's Go tests. It has structured
+/// data (exit code, detections and validation) that was extracted from the test, and in `expect`
+/// the source text of the test's assertions, which fills the gaps of that data.
 pub(super) fn of(case: &Case) -> Vec<Expectation> {
     let mut expected: Vec<_> = case
         .exit_code
@@ -36,9 +37,9 @@ pub(super) fn of(case: &Case) -> Vec<Expectation> {
         .into_iter()
         .collect();
 
-    // The structured data lacks a rule name that is a raw string in Go. Such a detection is skipped
-    // here, because `assertion` below parses it with the name. `assertion` parses only exact
-    // counts, so a minimum such as `>0` is kept.
+    // If Go has the name of a rule in backticks (a raw string), the detection lacks that name. Skip
+    // such a detection, because `assertion` below reads it from the source text with the name. But
+    // keep it if its count is a minimum such as `>0`, which `assertion` cannot parse.
     let has_raw_rule_name = case.expect.iter().any(|text| text.contains(".OfRule(`"));
     let detections = case.detections.iter().filter(|detection| {
         let is_minimum = detection.count.starts_with('>');
@@ -52,7 +53,7 @@ pub(super) fn of(case: &Case) -> Vec<Expectation> {
     expected.extend(
         case.validation
             .iter()
-            .filter(|it| it.len() > 1)
+            .filter(|properties| properties.len() > 1)
             .cloned()
             .map(Expectation::Diagnostic),
     );
@@ -150,7 +151,8 @@ fn warning_properties(text: &str) -> HashMap<String, String> {
 }
 
 impl Expectation {
-    /// Returns the difference if the run does not meet the expectation.
+    /// Returns the difference if the finished run `done` does not meet the expectation. A
+    /// diagnostic is an error or a warning from the validation of rule files.
     pub(super) fn violation(&self, done: &Done) -> Option<String> {
         match self {
             Self::ExitCode(expected) => (done.exit_code != Some(*expected)).then(|| {

@@ -153,6 +153,8 @@ fn ignored_events(suite: &Suite) -> CaseResult {
 
 /// Checks that `-L` fails for an invalid rule file, and lists the rules of valid files. Names such
 /// as `rules.ListAppend` are rule files of Falco's tests.
+///
+/// `must` fails the case with its message unless its condition holds.
 fn print_rules(suite: &Suite) -> CaseResult {
     let rules = |names: &[&str]| {
         let mut run = suite.plain();

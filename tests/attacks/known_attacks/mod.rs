@@ -63,9 +63,13 @@ fn every_attack_triggers_its_rule() {
             "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/",
         );
     };
+
+    // Some attacks need rules that Falco disables by default. These overrides enable them.
     let enabled = DISABLED_BY_DEFAULT
         .map(|rule| format!("- rule: {rule}\n  enabled: true\n  override: {{enabled: replace}}\n"));
-    // An attack can match several rules, and each of them must report it.
+
+    // An attack can match several rules. With the matching mode `all`, each of them reports it, and
+    // not only the first.
     let test = AttackTest::start("known-attacks", official, &enabled.concat(), "all").unwrap();
     thread::scope(|threads| {
         threads.spawn(|| attack_host(&test));
@@ -86,7 +90,8 @@ fn every_attack_triggers_its_rule() {
     let (host, container) =
         alerts.unwrap_or_else(|error| panic!("{error}{}", test.agent.daemon().log_tail()));
 
-    // Each attack names the rule that must report it.
+    // Each attack names the rule that must report it. `missed` returns the attacks that lack an
+    // alert of their rule.
     let missed = [
         missed(host::ATTACKS, &host),
         missed(container::ATTACKS, &container),

@@ -73,16 +73,16 @@ fn expect(cluster: &Cluster, faults: &[(&str, &str, &str)]) {
                 .as_array()
                 .unwrap()
                 .iter()
-                .find(|it| it["name"] == *component);
+                .find(|listed| listed["name"] == *component);
 
             let rule = format!("Tiercel internal: component {state}");
-            let is_about = |it: &Value| {
-                it["hostname"] == *name && it["output_fields"]["component.name"] == *component
+            let is_about = |alert: &Value| {
+                alert["hostname"] == *name && alert["output_fields"]["component.name"] == *component
             };
 
             // A component that has recovered may be missing from the list.
             let is_shown = listed_component
-                .map_or(*state == "recovered", |it| it["state"] == *state)
+                .map_or(*state == "recovered", |listed| listed["state"] == *state)
                 && alerts
                     .iter()
                     .any(|alert| alert["rule"] == rule && is_about(alert));
@@ -191,7 +191,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
     let thread_agents = STAGES
         .map(|(name, _)| start_agent(name, if name == "detect" { &systemd } else { "" }, &|_| ()));
 
-    // The container is first seen while its runtime hangs.
+    // Start a container that runs `sleep 0.25` in a loop, and pause Docker. The agent `sources`
+    // starts afterwards, so it first sees the container while its runtime hangs.
     let work = "for i in $(/bin/seq 800); do /bin/sleep 0.25; done";
     engine
         .run(&[
@@ -241,7 +242,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
     })
     .unwrap();
 
-    // Cause the remaining faults. A process of `ann` makes the agent call `getent`.
+    // Cause the remaining faults: the API hangs, the rule file of `sources` becomes invalid, and
+    // the threads stop. A process of `ann` makes the agent call `getent`.
     api_server.pause().unwrap();
     scratch.write("sources.yaml", "- rule: [").unwrap();
     let run_as_ann = || {
@@ -257,7 +259,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
         .map(|(agent, (thread, _))| agent.daemon().pause_thread(thread).unwrap())
         .collect();
 
-    // Lists the expected state of each faulty component, as (agent, component, state).
+    // Lists the expected state of each faulty component, as (agent, component, state). `expect`
+    // waits until the cluster shows these states, both in its list of agents and as alerts.
     let faults = |thread_state, source_state| {
         let stages = STAGES.map(|(name, component)| (name, component, thread_state));
         [

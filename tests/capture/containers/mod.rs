@@ -83,7 +83,9 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
     })
     .unwrap();
 
-    // Run short-lived containers with a label and a read-only volume. Each triggers one alert.
+    // Run short-lived containers with a label and a read-only volume, from the image
+    // `localhost/shop/web:v1`. Each runs `PROGRAM`, for which `RULE` raises one alert with all
+    // metadata of the container.
     let shared = scratch.join("shared");
     fs::create_dir(&shared).unwrap();
     let volume = format!("{}:/data:ro", shared.display());
@@ -122,6 +124,9 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
     });
     let alerts = alerts.unwrap_or_else(|error| panic!("{error:#}: {:#?}", agent.alerts()));
     assert_eq!(alerts.len(), count, "{alerts:#?}");
+
+    // `alert_of` returns the fields of a container's alert. Full IDs have 64 hexadecimal digits,
+    // and the short ID has the first 12.
     for number in 0..SHORT_LIVED {
         let fields = alert_of(&alerts, &name(number));
         let id = fields["container.id"].as_str().unwrap();
@@ -159,14 +164,17 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
     assert_eq!(fields["container.label.tier"], Value::Null);
 }
 
-/// Checks the counters: one lookup per container, and no event without metadata.
+/// Checks the agent's counters after `count` containers have run: one lookup of metadata per
+/// container, and no event without metadata. `engine` only labels the printed counters.
 fn check_counts(agent: &Agent, engine: &str, count: usize) {
     let counter = |name: &str| {
         let metrics = agent.metrics().unwrap();
         metric_sum(&metrics, &format!("tiercel_agent_container_{name}_total"))
     };
     let all = u64::try_from(count).unwrap();
-    // Docker is queried for IP addresses one second after the start of a container.
+
+    // Wait for the results, which come late: Docker is queried for IP addresses one second after
+    // the start of a container.
     wait_for("the results of all lookups", ALERTS_LIMIT, || {
         (counter("lookup_results") == all).then_some(())
     })

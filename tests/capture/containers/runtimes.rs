@@ -55,6 +55,9 @@ impl Subject {
     }
 }
 
+/// Runs one container of a test image with each installed runtime. `RULE` raises one alert for the
+/// first program of a container, and that alert must already have the container's metadata.
+/// `REPOSITORY` and `TIER` are the expected fields for the image's name and the label `tier`.
 #[test]
 fn first_event_has_the_metadata_of_its_runtime() {
     if let Some(why) = missing_kernel_support() {

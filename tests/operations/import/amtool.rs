@@ -44,6 +44,8 @@ const LABELS: [(&str, &[&str]); 9] = [
 /// Returns a random route of Alertmanager, with up to `depth` levels of routes below it.
 fn route(random: &mut StdRng, depth: usize) -> Value {
     let mut route = json!({"matchers": [], "continue": random.random_bool(0.3)});
+
+    // Add up to two matchers. `LABELS` has names of labels, each with some possible values.
     for _ in 0..random.random_range(0..=2) {
         let (name, values) = *LABELS.choose(random).unwrap();
         let [value, other] = [(); 2].map(|()| *values.choose(random).unwrap());
@@ -163,8 +165,10 @@ fn random_routes_select_the_same_receivers() {
     let random = &mut StdRng::seed_from_u64(seed);
 
     // One configuration holds many random trees of routes; the host name of an alert selects one.
+    // `start` imports this configuration of Alertmanager, and starts an aggregator with the result.
     let trees = (0..TREES).map(|tree| {
-        let routes: Vec<_> = (0..4).map(|_| route(random, 2)).collect();
+        let depth = 2;
+        let routes: Vec<_> = (0..4).map(|_| route(random, depth)).collect();
         json!({"match": {"hostname": format!("tree-{tree}")}, "routes": routes})
     });
     let trees: Vec<_> = trees.collect();
@@ -209,6 +213,9 @@ fn random_routes_select_the_same_receivers() {
     );
 }
 
+/// A notification template of Alertmanager must give the same text after its import into Tiercel.
+/// The text itself has no meaning: the template only uses many features of Go's template language.
+/// `start` imports a configuration of Alertmanager, and starts an aggregator with the result.
 #[test]
 fn template_gives_the_same_text() {
     if !tiercel_skip::has_program("amtool") {

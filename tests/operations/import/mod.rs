@@ -104,6 +104,9 @@ fn configuration_of_falcosidekick_is_imported() {
     check("falcosidekick", include_str!("falcosidekick.yaml"));
 }
 
+/// `tiercelctl` converts the values of Falco's Helm chart to `aggregator.yaml`, on top of the
+/// minimal configuration `base`. It asks the aggregator (`--check-with`) which settings are
+/// invalid. `SECRET` stands for a secret, which must not appear in the result.
 #[test]
 fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
     let scratch = Scratch::new("import").unwrap();

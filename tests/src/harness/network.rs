@@ -79,7 +79,8 @@ impl Network {
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")
             .context("failed to enable IP forwarding")?;
 
-        // Tests later cut the connections between hosts with firewall rules in this table.
+        // Tests later cut the connections between hosts with firewall rules in this table. `CHAIN`
+        // is the command that adds the chain for these rules.
         run("nft", "add table ip cuts")?;
         run("nft", CHAIN)?;
 

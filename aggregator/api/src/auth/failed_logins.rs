@@ -109,11 +109,15 @@ fn network(address: IpAddr) -> IpAddr {
 mod tests {
     use super::*;
 
+    /// Each accepted `attempt` counts as a failure until `succeeded` is called. An attempt that
+    /// comes too early returns the remaining delay. IPv6 addresses count by their /64 network, so
+    /// the attacker and the real user `ada` are in different networks.
     #[test]
     fn delay_grows_only_for_this_user_and_network() {
         let (logins, start) = (FailedLogins::default(), Instant::now());
         let address = |text: &str| text.parse::<IpAddr>().unwrap();
-        let (attacker, ada) = (address("2001:db8::1"), address("2001:db8:1::1"));
+        let attacker = address("2001:db8::1");
+        let other_network = address("2001:db8:1::1");
 
         // After the free attempts, the attacker's whole network must wait one second.
         for _ in 0..UNDELAYED_ATTEMPTS {
@@ -126,7 +130,7 @@ mod tests {
 
         // Neither another user name nor another network is delayed.
         logins.attempt(attacker, "bob", start).unwrap();
-        logins.attempt(ada, "ada", start).unwrap();
+        logins.attempt(other_network, "ada", start).unwrap();
 
         // The next failure doubles the delay to two seconds, so one is left a second later.
         logins

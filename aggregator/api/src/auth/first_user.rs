@@ -84,6 +84,9 @@ pub async fn add_first_user(
         };
 
         let action = UserAction::ChangeAccount(change);
+
+        // The outer result says whether the action was committed, and the inner one whether the
+        // state has accepted it.
         match view.apply_user_action(author.clone(), action).await {
             Ok(Ok(())) => {
                 log_added(&name, link, &config, &address);

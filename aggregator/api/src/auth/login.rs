@@ -39,6 +39,8 @@ pub(crate) async fn verify_password(
     // names.
     let name = if is_name(name) { name } else { "" };
     let address = api.auth.client_address(request);
+
+    // The attempt counts as failed until `succeeded` is called below.
     let delayed = |retry_after| ApiError::TooManyLogins { retry_after };
     api.auth
         .failed_logins
@@ -54,6 +56,7 @@ pub(crate) async fn verify_password(
         | LoginMethod::Oidc(_) => None,
     });
 
+    // Without a hash, `verify` takes the same time and returns false.
     let is_right = api
         .auth
         .passwords

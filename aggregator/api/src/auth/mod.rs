@@ -301,6 +301,8 @@ pub(crate) async fn authorize(
         return Err(ApiError::MethodNotAllowed { method });
     }
 
+    // A page of another site must not cause changes, or reads that need a higher permission, such
+    // as a backup.
     let only_reads = head.method == Method::GET
         && matches!(guard.permission, Permission::Public | Permission::Read);
     if !only_reads {
@@ -361,6 +363,7 @@ fn check_permission(
 async fn authenticate(api: &Arc<Api>, request: &Parts) -> Result<Principal, ApiError> {
     let address = remote_address(request);
 
+    // A trusted proxy can name the user in a header.
     if let Some(name) = api.auth.proxy.user(address.ip(), &request.headers) {
         let message = "the proxy has authenticated an unknown or disabled user";
         return enabled_access(api, name)
@@ -373,6 +376,8 @@ async fn authenticate(api: &Arc<Api>, request: &Parts) -> Result<Principal, ApiE
         return authenticate_basic(api, request, name, password).await;
     }
 
+    // The secret is a bearer token or a session cookie. An error means that the request has none,
+    // or a malformed one. A certificate can still authenticate such a request.
     let secret = presented_secret(&request.headers);
     if let Ok(secret) = secret
         && let Some(principal) = find_principal(api, secret).await
@@ -473,6 +478,7 @@ fn presented_secret(headers: &HeaderMap) -> Result<&str, ApiError> {
 
 /// Finds the token or session with a secret.
 async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
+    // Tokens from the configuration file belong to no user, and have no scope.
     if let Some(token) = api.auth.tokens.iter().find(|token| token.matches(text)) {
         let access = Access {
             role: token.role,
@@ -481,6 +487,7 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
         return Some(Principal::new(AuthorKind::Token, &*token.name, access));
     }
 
+    // All other secrets begin with the name of their user. The state has only their hashes.
     let (user, secret) = parse_secret(text)?;
     let find = |now| read_user(api, &user, |known| known.authenticate(&secret, now));
     let mut found = find(api.view.now());
@@ -493,6 +500,7 @@ async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
     }
     let found = found?;
 
+    // `found.token` is the name of the token, or `None` for a session.
     let (kind, name) = match found.token {
         Some(token) => (AuthorKind::Token, format!("{user}/{token}").into()),
         None => (AuthorKind::User, user.clone()),
@@ -530,6 +538,7 @@ fn check_origin(api: &Api, request: &Parts) -> Result<(), ApiError> {
         header(request, "sec-fetch-site"),
         header(request, ORIGIN.as_str()),
     ) {
+        // The value `none` means that no page has caused the request, as with a bookmark.
         (Some(site), _) => matches!(site, "same-origin" | "none"),
         // To a proxy without TLS, browsers send only the header `Origin`.
         (None, Some(origin)) => is_our_origin(api, request, origin),

@@ -131,6 +131,7 @@ impl Oidc {
             .url();
         check_tls(&url)?;
 
+        // Anybody can put `return_to` into a link, so only a short path is accepted.
         let is_page = |path: &String| {
             path.starts_with('/')
                 && path.len() <= RETURN_BYTES_MAX

@@ -176,11 +176,14 @@ mod tests {
         // even if it matches.
         assert!(!verify("nobody", None).await);
 
+        // A new password needs at least 12 characters.
         assert!(matches!(
             passwords.hash(address, secret("short")).await,
             Err(ApiError::InvalidParameter { .. })
         ));
 
+        // The parameters of a hash set the cost of a comparison, so the dummy needs those of a real
+        // hash.
         let parameters = |text: &str| phc::PasswordHash::new(text).unwrap().params.to_string();
         assert_eq!(
             parameters(DUMMY_HASH),

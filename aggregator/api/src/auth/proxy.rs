@@ -102,6 +102,7 @@ mod tests {
         );
 
         // Only a configured proxy can name the user, also with its address in the IPv6 form.
+        // The last value of the header counts, because the proxy has added that one.
         assert_eq!(proxy.user(peer("::ffff:192.0.2.1"), &headers), Some("ada"));
         assert_eq!(proxy.user(peer("192.0.2.2"), &headers), None);
     }

@@ -149,6 +149,8 @@ pub(crate) async fn search(
     let query = filters.query(&principal)?;
     let page = filters.page.unwrap_or(1).max(1);
     let limit = filters.limit.unwrap_or(LIMIT_DEFAULT).max(1);
+
+    // `end` is the number of events up to the end of the requested page. Pages are numbered from 1.
     let end = Some(page.saturating_mul(limit)).filter(|end| *end <= EVENTS_MAX);
     let end = end.ok_or_else(|| {
         ApiError::parameter(

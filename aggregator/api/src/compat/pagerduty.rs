@@ -39,6 +39,7 @@ pub(crate) async fn report(
         hint: "`tiercelctl receiver list` shows the receivers",
     })?;
 
+    // The route needs no login. Instead, PagerDuty signs the body with the key of the receiver.
     let signatures = request
         .headers
         .get(SIGNATURE)

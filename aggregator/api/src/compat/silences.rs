@@ -133,6 +133,9 @@ pub(crate) async fn set(
         // The silence may have been created through another node.
         Consistency::default().wait(&api).await?;
     }
+
+    // A request with an ID updates that silence. `check` converts the request to a silence with a
+    // new ID.
     let replaced = posted.id.map(|id| find(&api, id));
     let mut silence = posted.check(parameters.force)?;
     let now = api.view.now();
@@ -198,8 +201,12 @@ pub(crate) async fn preview(
     let matchers = query::matchers(&pairs)?;
     let query = query::parse(pairs, &[], now, principal.scope()?)?;
     let warnings = query::warnings(&matchers);
+
+    // Matchers are selective unless they match nearly all alerts.
     let selective = Matchers::new(matchers).are_selective();
 
+    // The alerts are counted by four fields. `notified` has the receivers that got an alert, and
+    // `fingerprint` leads to the findings and their resources.
     let until = search::end(&api, &query, now);
     let fields = ["rule", "outcome", "notified", "fingerprint"]
         .map(str::to_owned)
@@ -375,6 +382,7 @@ fn parse_recurrence(
 }
 
 impl PostableMatcher {
+    /// Converts a matcher, which is either a text or has the separate parts that Alertmanager uses.
     fn parse(self) -> Result<Matcher, ApiError> {
         match self {
             Self::Text(text) => parse_matcher(&text),

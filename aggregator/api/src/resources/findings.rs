@@ -59,11 +59,15 @@ async fn try_silence(api: &Arc<Api>, author: &Author, silence: &Silence) -> Resu
         filter,
         ..Query::default()
     };
+
+    // Search the history of this node, even if other searches use a database. An incomplete result
+    // is used as it is.
     let (mut found, _) = search::run_in(api, api.history.backend(), query, |history, query| {
         history.fingerprints(query)
     })
     .await?;
 
+    // The history also has alerts of findings that the state has already removed.
     api.view.read(&mut |state| {
         found.retain(|fingerprint| state.tracked_finding(*fingerprint).is_some())
     });
@@ -93,6 +97,7 @@ pub(crate) async fn count_within(
     query: &Query,
     entries: &mut Vec<Entry>,
 ) -> Result<(Latest, bool), ApiError> {
+    // Findings outside of the searched period are removed without reading the history.
     entries.retain(|Entry { finding, .. }| {
         query.since.is_none_or(|since| finding.last_at >= since)
             && query.until.is_none_or(|until| finding.first_at < until)
@@ -174,6 +179,7 @@ pub(crate) fn read_latest<'a>(
         }
     }
 
+    // After an error, the alerts that were found so far are still returned.
     let mut found = Vec::new();
     let result = api
         .find_alerts(&ids, &Filter::default(), &mut found)

@@ -73,6 +73,7 @@ pub(crate) async fn within(
     api.view
         .read(&mut |state| incidents.extend(state.incidents().cloned()));
 
+    // Without any restriction, the counts in the state are right, and the history is not read.
     let mut complete = true;
     let is_narrowed = !query.filter.conditions.is_empty()
         || query.after.is_some()
@@ -109,6 +110,7 @@ pub(crate) async fn within(
 pub(crate) fn narrow(incident: &Incident, counts: &IncidentCounts) -> Option<Incident> {
     let mut incident = incident.clone();
 
+    // `counts.findings` has, for each finding, the most severe priority of its counted alerts.
     incident.findings.retain_mut(|finding| {
         let Some(priority) = counts.findings.get(&finding.fingerprint) else {
             return false;
@@ -117,7 +119,8 @@ pub(crate) fn narrow(incident: &Incident, counts: &IncidentCounts) -> Option<Inc
         true
     });
 
-    // Unlisted findings remain only if `counts` has more findings than are now listed.
+    // A large incident lists only some of its findings. It still has unlisted ones only if `counts`
+    // has more findings than are now listed.
     incident.has_more_findings &= counts.findings.len() > incident.findings.len();
 
     // The smallest priority is the most severe one.
@@ -183,6 +186,7 @@ pub(crate) async fn fingerprints(
         }
     }
 
+    // One decision changes at most `CHANGED_MAX` findings, so the least severe are left out.
     findings.sort_unstable();
     findings.truncate(CHANGED_MAX);
     Ok(findings

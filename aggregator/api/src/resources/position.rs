@@ -40,7 +40,9 @@ impl Position {
             ApiError::parameter("after", error, "`head` of an earlier response")
         };
 
-        // The full form is `ALERTS.FINDING_CHANGE.NOTE`, where the first part can be empty.
+        // The full form is `ALERTS.FINDING_CHANGE.NOTE`, where the first part can be empty. The
+        // parts are the position in the history of alerts, and the numbers of the last change of a
+        // finding and of the last note.
         let mut parts = text.split('.');
         let alerts = parts
             .next()

@@ -150,6 +150,9 @@ impl<'a> Tree<'a> {
 
         let mut processes = Vec::new();
         let mut positions = vec![0; self.nodes.len()];
+
+        // The roots are the children of `None`. A parent is visited before its children, so its
+        // position is known when they need it.
         let mut stack = children.remove(&None).unwrap_or_default();
         while let Some(index) = stack.pop() {
             positions[index] = processes.len();
@@ -193,9 +196,10 @@ mod tests {
     use crate::resources::alerts::specific;
     use crate::testing;
 
-    /// Builds the process tree of the first alert in `script`, and compares it with `expected`.
-    /// Each line of the script is an alert: its rule, with `@PID` if its tree is known, and its
-    /// processes as PID or `PID.START`.
+    /// Builds the process tree of the first alert in `script`, and compares its drawing with
+    /// `expected`. Each line of the script is an alert, such as `shell@1 30 20.5`. That is the rule
+    /// `shell` in the tree of PID 1, caused by process 30, whose parent is process 20 with the
+    /// start time 5. The tree and the start times are optional.
     #[track_caller]
     fn check(script: &str, expected: Expect) {
         let alerts: Vec<_> = (1..)
@@ -227,8 +231,10 @@ mod tests {
         expected.assert_eq(&text);
     }
 
-    /// Creates an alert from a line such as `rule@1 30 20.5`: the rule, optionally `@` and the PID
-    /// that identifies the tree, and then each process as PID or `PID.START`.
+    /// Creates an alert from a line such as `rule@1 30 20.5`. The first word is the rule,
+    /// optionally with `@` and the PID that identifies the process tree. The other words are the
+    /// alert's own process and then its ancestors, each as PID or `PID.START`, where START is a
+    /// start time.
     fn alert(number: u64, line: &str) -> HistoryAlert {
         let mut words = line.split_whitespace();
         let (rule, tree) = words

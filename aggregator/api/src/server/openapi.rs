@@ -42,6 +42,9 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
         settings.meta_schema = None;
         settings.definitions_path = "/components/schemas".into();
     });
+
+    // Requests and responses have separate generators, because the schema of a type differs for
+    // reading and writing. Each collects the definitions of the types that it has seen.
     let mut requests = settings
         .clone()
         .for_deserialize()
@@ -157,6 +160,7 @@ fn operation(
         described.add_query::<rest::PageQuery>();
     }
 
+    // A handler that describes no content responds with a redirect.
     let content: Map<_, _> = described
         .content
         .iter()

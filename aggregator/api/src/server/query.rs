@@ -390,6 +390,8 @@ mod tests {
         assert!(shown.contains(expected), "{shown}");
     }
 
+    /// `check_rejected` parses a query string. The parsing must fail, and the text `MESSAGE; HINT`
+    /// of the error must contain the second argument.
     #[test]
     fn mistakes_come_with_what_would_be_right() {
         check_rejected(

@@ -298,6 +298,9 @@ mod tests {
         states.find(|(known, _)| *known == name).unwrap()
     }
 
+    /// A readiness check with the state `fail` takes the node out of service, and one with `warn`
+    /// does not. `component` converts a component to its check, and `state_of` returns the name and
+    /// the state of one check for a node with the given health.
     #[test]
     fn only_stuck_actors_take_a_node_out_of_service() {
         // One component fails at a time. The dispatcher and the batcher are actors, so their
@@ -334,6 +337,8 @@ mod tests {
         }
     }
 
+    /// Each readiness check reacts to its own value in the health of the node. `states` returns the
+    /// name and the state of all checks, and `state_of` those of one check.
     #[test]
     fn each_condition_is_seen_by_itself() {
         let good = testing::health();
@@ -349,8 +354,9 @@ mod tests {
         .map(|name| (name, "ok"));
         assert_eq!(states(good.clone()), all_ok);
 
-        // Each case makes one value unhealthy. The disk check fails with one free byte, and warns
-        // with 4 of 250 GiB free.
+        // Each case makes one value unhealthy. The disk check fails below both 2 % and 1 GiB of
+        // free space, and warns below 15 %. So it fails with 1 of 100 bytes, and only warns with 4
+        // of 250 GiB.
         let disk = Some(DiskSpace {
             free_bytes: 1,
             total_bytes: 100,
@@ -379,6 +385,8 @@ mod tests {
             ),
             ("disk", "warn")
         );
+
+        // An invalid certificate makes its check fail.
         assert_eq!(
             state_of(
                 "certificate",

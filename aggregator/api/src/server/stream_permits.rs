@@ -40,7 +40,8 @@ impl StreamPermits {
     /// Returns a permit, unless the user or the node has too many streams.
     pub(crate) fn acquire(&self, user: &str) -> Result<StreamPermit, ApiError> {
         let mut by_user = self.by_user.lock().unwrap_or_else(PoisonError::into_inner);
-        // Users without a stream are removed.
+
+        // Users without a stream, whose permits are all available, are removed.
         by_user.retain(|_, permits| permits.available_permits() < STREAMS_OF_USER_MAX);
         let user_permits = by_user.entry(user.to_owned());
         let user_permits = user_permits

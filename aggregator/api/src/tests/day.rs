@@ -59,7 +59,7 @@ impl Day {
     }
 
     async fn fingerprints(&self, condition: &str) -> Vec<Value> {
-        self.list(&[("condition", condition)])
+        self.list_alerts(&[("condition", condition)])
             .await
             .iter()
             .map(|it| it["fingerprint"].clone())
@@ -77,7 +77,9 @@ impl Day {
     /// Starts a server that has processed these alerts at their own times, and keeps the
     /// notifications that they caused.
     fn of(seed: u64, alerts: Vec<DayAlert>) -> Self {
-        let server = TestServer::open(0, None);
+        let server = TestServer::with_alerts(0);
+
+        // All alerts go to the receiver `pager`, with one thread of messages for each incident.
         let config = SharedConfig::from(Route {
             incidents: true,
             ..Route::root("pager".into(), Vec::new())
@@ -90,17 +92,13 @@ impl Day {
         });
 
         let mut notifications = Vec::new();
-        for (
-            log_index,
-            DayAlert {
-                alert,
-                is_from_falco,
-                ..
-            },
-        ) in (1_u64..).zip(&alerts)
-        {
-            let at = UnixMillis(alert.time.0 / 1_000_000);
-            let kind = if *is_from_falco {
+
+        // Each alert is routed as by the leader, and gets a log entry of its own.
+        for (log_index, day_alert) in (1_u64..).zip(&alerts) {
+            let alert = &day_alert.alert;
+            let time_ns = alert.time.0;
+            let at = UnixMillis(time_ns / 1_000_000);
+            let kind = if day_alert.is_from_falco {
                 SenderKind::HttpInput
             } else {
                 SenderKind::Agent
@@ -152,13 +150,15 @@ impl Day {
             deliver(&mut state, &mut notifications);
         }
 
+        // Time advances to the end of the day. An imbalance would mean that the counters of the
+        // state do not add up.
         state.apply(Command::Tick { at: NOW });
         deliver(&mut state, &mut notifications);
         assert!(server.history.flush() && state.imbalance() == 0);
         drop(state);
         Self {
             seed,
-            client: server.operator(),
+            client: server.admin(),
             server,
             alerts,
             notifications,
@@ -166,8 +166,8 @@ impl Day {
     }
 
     /// Makes further requests as an analyst with this scope.
-    fn limit_to(&mut self, scope: &str) {
-        let [_, (_, token)] = self.server.secrets_with(Access {
+    fn use_scope(&mut self, scope: &str) {
+        let [_, (_, token)] = self.server.add_user_with(Access {
             role: ClientRole::Analyst,
             scope: scope.into(),
         });
@@ -213,7 +213,7 @@ impl Day {
     }
 
     /// Returns all alerts that a search lists.
-    async fn list(&self, query: &[(&str, &str)]) -> Vec<Value> {
+    async fn list_alerts(&self, query: &[(&str, &str)]) -> Vec<Value> {
         let (mut alerts, mut cursor) = (Vec::new(), Some(String::new()));
         while let Some(next) = cursor {
             let page = self
@@ -249,6 +249,9 @@ impl Day {
 /// and reports it as delivered.
 fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
     let at = state.now();
+
+    // A notification must be claimed before it is sent. The owner of the claim is an arbitrary
+    // leader.
     let owner = Owner {
         term: 1,
         node: 1,
@@ -289,6 +292,8 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
+/// Generates a day of harmless alerts with three attacks among them. The attacks must be the
+/// incidents in the first three rows of the queue, which `first_incidents` returns.
 #[tokio::test]
 async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_three_messages() {
     for seed in seeds() {
@@ -299,8 +304,8 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
             reports.push(day.get(&format!("/incidents/{id}"), &[]).await);
         }
 
-        // The day has three attacks among its normal alerts. The report of each is recognised by
-        // its origin.
+        // The attacks are numbered, and `day.attack` returns the alerts of one. The report of each
+        // is recognised by a part of the sentence that describes its origin.
         for (attack, origin) in [
             (0, "Began in php-fpm8.2 (pid"),
             (1, "as root, in a login of carol from 192.0.2.7."),
@@ -324,7 +329,8 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
                 "seed {seed}"
             );
 
-            // One to three notifications mention an alert of the attack.
+            // One to three notifications mention an alert of the attack. A notification is about
+            // one finding, or about a group with an example for each of its parts.
             let is_of_attack = |it: &tiercel_state::Finding| shown.contains(&&*it.alert.output);
             let messages = day.notifications.iter().filter(|it| match &it.content {
                 Content::Finding(finding) => {
@@ -344,7 +350,8 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
             );
         }
 
-        // The queue counts all open incidents, and the many backups by cron share a single row.
+        // The queue counts all open incidents. The day also has more than 15 backups that cron has
+        // started. Each is an incident, but they must share a single row.
         let queue = day.get("/queue", &[]).await;
         let open = day.get("/incidents", &[("status", "open")]).await;
         assert_eq!(queue["incidents"]["items"], open["total"], "seed {seed}");
@@ -380,14 +387,18 @@ async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
         "k8s.ns.name in (shop, ci)",
     ];
     for seed in seeds() {
-        let (mut day, random) = (Day::new(seed, 1_000), &mut StdRng::seed_from_u64(seed));
+        let alerts_min = 1_000;
+        let mut day = Day::new(seed, alerts_min);
+        let random = &mut StdRng::seed_from_u64(seed);
         for _ in 0..8 {
             let (scope, condition) = (
                 SCOPES.choose(random).unwrap(),
                 *CONDITIONS.choose(random).unwrap(),
             );
-            day.limit_to(scope);
-            // The period begins and ends at times of alerts, where mistakes are likely.
+            day.use_scope(scope);
+
+            // The period begins and ends at times of alerts, where mistakes are likely. These times
+            // are in nanoseconds.
             let mut ends = [(); 2].map(|()| {
                 rfc3339(UnixMillis(
                     day.alerts.choose(random).unwrap().alert.time.0 / 1_000_000,
@@ -400,7 +411,7 @@ async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
                 ("until", &*ends[1]),
             ];
             let context = format!("seed {seed}, scope `{scope}`, {search:?}");
-            let alerts = day.list(&search).await;
+            let alerts = day.list_alerts(&search).await;
             check_lists(&day, &search, &alerts, &context).await;
             check_charts(&day, &search, &alerts, &context).await;
             check_incident(&day, random, &context).await;
@@ -411,8 +422,9 @@ async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
 /// Checks the numbers of findings, incidents and the queue against `alerts`, which is what the same
 /// search lists, newest first.
 async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], context: &str) {
+    // The same search with `oldest_first` lists the same alerts in reverse.
     let oldest_first = day
-        .list(&[search, &[("oldest_first", "true")]].concat())
+        .list_alerts(&[search, &[("oldest_first", "true")]].concat())
         .await;
     assert!(oldest_first.iter().rev().eq(alerts), "{context}");
 
@@ -425,12 +437,14 @@ async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], conte
                 .iter()
                 .filter(|it| it["fingerprint"] == finding["fingerprint"]),
         );
+        let newest = own[0];
+        let oldest = own[own.len() - 1];
         let expected = json!([
             own.len(),
-            own[0]["id"],
-            own[0]["id"],
-            own[0]["received_at"],
-            own[own.len() - 1]["received_at"]
+            newest["id"],
+            newest["id"],
+            newest["received_at"],
+            oldest["received_at"]
         ]);
         let shown = json!([
             finding["alerts"],
@@ -447,13 +461,15 @@ async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], conte
             "{context}"
         );
     }
+
+    // There is one finding for each different fingerprint.
     assert_eq!(
         findings["total"],
         BTreeSet::from_iter(alerts.iter().map(|it| text(&it["fingerprint"]))).len(),
         "{context}"
     );
 
-    // Each incident and each row of findings in the queue counts only listed alerts.
+    // Each incident counts only listed alerts.
     for incident in items(&day.get("/incidents", &all).await["incidents"]) {
         assert_eq!(
             incident["alerts"],
@@ -464,6 +480,8 @@ async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], conte
             "{context}"
         );
     }
+
+    // So does each row of the queue that has no incidents. Each item of such a row is one finding.
     for row in items(&day.get("/queue", search).await["findings"]["rows"]) {
         let is_in_row = |alert: &&Value| {
             items(&row["items"])
@@ -481,7 +499,8 @@ async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], conte
 /// Checks the histogram and the facets against the alerts that searches list. `search` has the
 /// parameters `condition`, `since` and `until`, in this order, and `alerts` is its result.
 async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], context: &str) {
-    // For each priority, the steps add up to the number of listed alerts.
+    // The histogram has, for each priority, a list with the number of alerts in each step of time.
+    // Each list adds up to the number of listed alerts with that priority.
     let histogram = day
         .get(
             "/histogram",
@@ -515,13 +534,16 @@ async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], cont
             .await["facets"],
     ) {
         for value in items(&facet["values"]) {
+            // An empty condition does not parse, and then the term is searched alone.
             let term = format!("{} = {}", text(&facet["field"]), value["value"]);
             let (_, searched) = search[0];
+            let since = search[1];
+            let until = search[2];
             let condition = SearchCondition::parse_or_words(searched)
                 .map_or(term.clone(), |it| format!("{it} and {term}"));
             assert_eq!(
                 value["alerts"],
-                day.list(&[("condition", &condition), search[1], search[2]])
+                day.list_alerts(&[("condition", &condition), since, until])
                     .await
                     .len(),
                 "{context}, {term}"
@@ -543,7 +565,7 @@ async fn check_incident(day: &Day, random: &mut StdRng, context: &str) {
     // The incident and each entry of its timeline count the listed alerts.
     let report = day.get(&format!("/incidents/{id}"), &[]).await;
     let alerts = day
-        .list(&[
+        .list_alerts(&[
             ("condition", &format!("incident = {id}")),
             ("since", text(&report["incident"]["first_seen"])),
         ])
@@ -564,12 +586,14 @@ async fn check_incident(day: &Day, random: &mut StdRng, context: &str) {
         );
     }
 
-    // The condition of an artifact finds the alerts and the other hosts that the artifact reports.
+    // An artifact is a program, file or address of the incident. A search with its condition must
+    // give what the artifact reports: the number of alerts, the number of hosts outside of the
+    // incident, and the time of the oldest alert, which is listed last.
     let artifacts = day.get(&format!("/incidents/{id}/artifacts"), &[]).await;
     assert!(!items(&artifacts["artifacts"]).is_empty(), "{context}");
     for artifact in items(&artifacts["artifacts"]) {
         let alerts = day
-            .list(&[("condition", text(&artifact["condition"]))])
+            .list_alerts(&[("condition", text(&artifact["condition"]))])
             .await;
         let mut hosts = BTreeSet::from_iter(alerts.iter().map(|it| text(&it["hostname"])));
         hosts.retain(|name| !items(&report["incident"]["hostnames"]).contains(&json!(name)));
@@ -596,8 +620,8 @@ async fn file_in_another_workload_of_the_same_node_is_not_only_here() {
     check_other_workload("k8smeta.ns.name", "k8smeta.pod.name").await;
 }
 
-/// Checks that an artifact is not new if another workload on the same node had it earlier. The
-/// alerts name their namespace and pod in these fields.
+/// Checks that an artifact of an incident, here a file, is not new if another workload on the same
+/// node had it earlier. The alerts name their namespace and pod in these fields.
 async fn check_other_workload(namespace_field: &str, pod_field: &str) {
     let alert = |(rule, pod, file, ago_ms): (&str, &str, &str, u64)| {
         let alert = json!({
@@ -612,14 +636,16 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
         }
     };
 
-    // Each alert has a rule, a pod, a file and an age. The two alerts of the workload `cart` form
-    // the incident. `db` has used the file `/x` before.
+    // Each alert has a rule, a pod, a file and an age in milliseconds. The pods `cart-0` and
+    // `cart-1` belong to the workload `cart`, whose incident is listed first. The workload `db` has
+    // used the file `/x` before.
     let alerts = [
         ("a", "db-0", "/x", 3_000),
         ("a", "cart-0", "/x", 2_000),
         ("b", "cart-1", "/y", 1_000),
     ];
-    let day = Day::of(0, alerts.map(alert).into());
+    let unused_seed = 0;
+    let day = Day::of(unused_seed, alerts.map(alert).into());
 
     let incidents = day.get("/incidents", &[]).await;
     let found = day
@@ -650,10 +676,13 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
 
 #[tokio::test]
 async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
-    // Even the smallest day has three attacks, which are the first three incidents of the queue.
-    let mut day = Day::new(seeds().start, 0);
+    // Even the smallest generated day has three attacks, which are the first three incidents of the
+    // queue. Only one of them is in the namespace `shop`. An admin reads their IDs, and all later
+    // requests come from an analyst whose scope is that namespace.
+    let alerts_min = 0;
+    let mut day = Day::new(seeds().start, alerts_min);
     let ids = day.first_incidents().await;
-    day.limit_to("k8s.ns.name = shop");
+    day.use_scope("k8s.ns.name = shop");
 
     // For each of the three incidents, all routes agree on whether the user can find it.
     let mut visible = 0;
@@ -711,12 +740,12 @@ async fn user_with_a_scope_cannot_expect_a_finding_that_others_have_too() {
         .await;
     let finding = &of_probes["findings"][0];
     let resolve = json!({"fingerprints": [finding["fingerprint"]], "status": "resolved", "classification": "benign"});
-    day.limit_to(&format!("hostname = {}", finding["hostnames"][0]));
+    day.use_scope(&format!("hostname = {}", finding["hostnames"][0]));
     assert_eq!(
         day.post("/findings/status", resolve.clone()).await.0,
         StatusCode::CONFLICT
     );
-    day.limit_to("k8s.ns.name = kube-system");
+    day.use_scope("k8s.ns.name = kube-system");
     assert_eq!(
         day.post("/findings/status", resolve).await.0,
         StatusCode::OK
@@ -728,13 +757,16 @@ async fn user_with_a_scope_cannot_expect_a_finding_that_others_have_too() {
 #[tokio::test]
 async fn no_proposed_exception_matches_an_attack() {
     for seed in seeds() {
-        let day = Day::new(seed, 400);
+        // The generated day has three attacks among harmless alerts. `attacks` gets the
+        // fingerprints of their findings.
+        let alerts_min = 400;
+        let day = Day::new(seed, alerts_min);
         let is_attack = |alert: &Value| {
             day.alerts
                 .iter()
                 .any(|it| it.attack.is_some() && *it.alert.output == *text(&alert["output"]))
         };
-        let alerts = day.list(&[]).await;
+        let alerts = day.list_alerts(&[]).await;
         let attacks = BTreeSet::from_iter(
             alerts
                 .iter()
@@ -767,7 +799,9 @@ async fn no_proposed_exception_matches_an_attack() {
         );
         assert_eq!(resolved.await.0, StatusCode::OK);
 
-        // The narrowest exception tests all common fields. The widest omits `optional_fields`.
+        // The narrowest exception tests all fields that the alerts of the activity have in common.
+        // The widest omits `optional_fields`. A proposal is rejected if it also matches a finding
+        // that is "not resolved as expected", which here is a finding of an attack.
         let mut rejected = 0;
         for fingerprints in activities.values() {
             let optional_fields = [
@@ -791,8 +825,9 @@ async fn no_proposed_exception_matches_an_attack() {
 
         let exceptions = day.get("/exceptions", &[]).await;
         let exceptions = items(&exceptions["exceptions"]);
-        // Most proposals succeed. Some must be rejected, because administrators read /etc/shadow
-        // and edit files with the same programs as one attacker.
+
+        // Each activity has two proposals, and most of them succeed. Some must be rejected, because
+        // administrators read /etc/shadow and edit files with the same programs as one attacker.
         assert!(
             exceptions.len() > activities.len() && rejected > 0,
             "seed {seed}: {} proposed, {rejected} rejected",
@@ -852,10 +887,14 @@ async fn exception_must_not_match_a_notice_of_a_resolved_attack() {
     }
 }
 
+/// An exception is derived from the values that the alerts of some findings have in common.
+/// `without` names fields that it must not test. `day.post` returns the status and the body of the
+/// response.
 #[tokio::test]
 async fn exception_needs_resolved_findings_and_is_a_rule_file() {
     // On each generated day, the backup program `borg` reads /etc/shadow on several hosts.
-    let day = Day::new(seeds().start, 0);
+    let alerts_min = 0;
+    let day = Day::new(seeds().start, alerts_min);
     let findings = day
         .get(
             "/findings",

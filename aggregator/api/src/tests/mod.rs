@@ -82,6 +82,14 @@ fn issue_client(authority: &Ca, folder: &Path, client_role: ClientRole) {
 }
 
 impl TestServer {
+    fn with_alerts(alerts: u64) -> Self {
+        Self::open(alerts, None)
+    }
+
+    fn with_alerts_and_viewer_token(alerts: u64, token: &str) -> Self {
+        Self::open(alerts, Some(token))
+    }
+
     /// Starts a server with a fake cluster and with this many alerts in its history. `token` is the
     /// secret of a configured API token with the role viewer.
     fn open(alerts: u64, token: Option<&str>) -> Self {
@@ -99,6 +107,8 @@ impl TestServer {
             .unwrap();
         let agent_ca = AgentCa::load(&agent_ca, folder.path().join("ca.pem"), "tiercel").unwrap();
 
+        // The receiver `audit` gets all alerts, and writes them to a file. The receiver `pagerduty`
+        // uses one secret for both of its keys.
         let cluster = FakeCluster::new();
         let (history_folder, history) = testing::history(alerts);
         let path = folder.path().join("alerts.jsonl");
@@ -160,7 +170,8 @@ impl TestServer {
             .unwrap()
     }
 
-    fn operator(&self) -> Client {
+    /// Returns a client with the certificate `admin`.
+    fn admin(&self) -> Client {
         self.client(ClientRole::Admin)
     }
 
@@ -173,8 +184,8 @@ impl TestServer {
     }
 
     /// Returns the secrets of a new session and a new token of a user with this role.
-    fn secrets(&self, role: ClientRole) -> [(&'static str, String); 2] {
-        self.secrets_with(Access {
+    fn add_user(&self, role: ClientRole) -> [(&'static str, String); 2] {
+        self.add_user_with(Access {
             role,
             scope: Text::default(),
         })
@@ -182,7 +193,7 @@ impl TestServer {
 
     /// Creates a user with this access, and returns the secrets of a session and a token of that
     /// user. The user is named after the role, and replaces an earlier user with this name.
-    fn secrets_with(&self, access: Access) -> [(&'static str, String); 2] {
+    fn add_user_with(&self, access: Access) -> [(&'static str, String); 2] {
         let user = Text::from(access.role.name());
         let [(session, session_hash), (token, hash)] = [(); 2].map(|()| new_secret(&user));
         let token_data = ApiToken {
@@ -192,6 +203,9 @@ impl TestServer {
             expires_at: NOW.plus_ms(1_000),
             last_used_at: None,
         };
+
+        // The user has no password. The changes are applied directly to the state, so the login
+        // needs no proof. The removal has no effect if there is no earlier user.
         let login = LoginMethod::None;
         for change in [
             AccountChange::RemoveUser { user: user.clone() },
@@ -226,7 +240,8 @@ impl TestServer {
         [("session", session.0), ("token", token.0)]
     }
 
-    fn stranger(&self) -> Client {
+    /// Returns a client without a certificate.
+    fn anonymous(&self) -> Client {
         self.client_of(&ClientTls::anonymous(&self.folder.path().join("ca.pem")).unwrap())
     }
 
@@ -256,7 +271,7 @@ impl TestServer {
     }
 
     async fn get(&self, path: &str) -> (StatusCode, Value) {
-        answer(self.operator().get(format!("{}{path}", self.url))).await
+        answer(self.admin().get(format!("{}{path}", self.url))).await
     }
 }
 
@@ -266,9 +281,12 @@ async fn answer(request: RequestBuilder) -> (StatusCode, Value) {
     (response.status(), response.json().await.unwrap())
 }
 
+/// The history has alerts 1 to 3, which are read in pages of two. Alert `n` arrived `n`
+/// milliseconds after 10:33:20. All test alerts come from agent `web-1`, have the fingerprint
+/// `feed`, and were sent to the receiver `audit`.
 #[tokio::test]
 async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
-    let server = TestServer::open(3, None);
+    let server = TestServer::with_alerts(3);
     let (status, page) = server.get("/api/v1/alerts?limit=2").await;
     assert_eq!(status, StatusCode::OK);
 
@@ -311,7 +329,7 @@ async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
 
 #[tokio::test]
 async fn filters_work_together() {
-    let server = TestServer::open(12, None);
+    let server = TestServer::with_alerts(12);
     let count = async |query: &str| {
         let (status, page) = server.get(&format!("/api/v1/alerts?{query}")).await;
         assert_eq!(status, StatusCode::OK, "{page}");
@@ -335,7 +353,7 @@ async fn filters_work_together() {
 
 #[tokio::test]
 async fn conditions_select_alerts_and_columns_what_is_shown() {
-    let server = TestServer::open(12, None);
+    let server = TestServer::with_alerts(12);
     let query = "condition=proc.pid%20%3E%2010%20and%20shadow&columns=rule,%20proc.pid&limit=1";
     let (status, page) = server.get(&format!("/api/v1/alerts?{query}")).await;
     assert_eq!(status, StatusCode::OK, "{page}");
@@ -359,7 +377,7 @@ async fn conditions_select_alerts_and_columns_what_is_shown() {
 
 #[tokio::test]
 async fn histogram_and_facets_count_the_same_alerts() {
-    let server = TestServer::open(12, None);
+    let server = TestServer::with_alerts(12);
 
     // Alerts 1 to 12 arrived just after 10:33:20, with their number as PID. `proc.pid > 10` leaves
     // two.
@@ -377,6 +395,8 @@ async fn histogram_and_facets_count_the_same_alerts() {
     });
     assert_eq!(histogram, expected);
 
+    // Both alerts were sent to the receiver `audit`. They have the PIDs 11 and 12, of which `top=1`
+    // lists only the first.
     let (status, facets) = server
         .get(&format!(
             "/api/v1/facets?field=notified&field=proc.pid&top=1&{range}"
@@ -412,9 +432,11 @@ async fn histogram_and_facets_count_the_same_alerts() {
 
 #[tokio::test]
 async fn fields_and_errors_help_to_write_conditions() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
+
+    // The list of fields has the name and the type of each field.
     let url = format!("{}/api/v1/fields", server.url);
-    let response = server.operator().get(&url).send().await.unwrap();
+    let response = server.admin().get(&url).send().await.unwrap();
     let tag = response.headers()["etag"].clone();
     let fields: Value = response.json().await.unwrap();
     let known = |name: &str, kind: &str| {
@@ -433,7 +455,7 @@ async fn fields_and_errors_help_to_write_conditions() {
 
     // A client that already has the list of fields does not get it again.
     let again = server
-        .operator()
+        .admin()
         .get(&url)
         .header("if-none-match", tag)
         .send()
@@ -441,10 +463,11 @@ async fn fields_and_errors_help_to_write_conditions() {
         .unwrap();
     assert_eq!(again.status(), StatusCode::NOT_MODIFIED);
 
-    // Checking a condition returns its errors.
+    // Checking a condition returns its errors. A bare word such as `shell` is a search for text,
+    // and an empty condition is valid too.
     let check = async |condition: &str| {
         let request = server
-            .operator()
+            .admin()
             .post(format!("{}/api/v1/conditions/check", server.url));
         answer(request.json(&json!({"condition": condition})))
             .await
@@ -454,7 +477,8 @@ async fn fields_and_errors_help_to_write_conditions() {
     assert_eq!(check("priority <= warning and shell").await, json!([]));
     assert_eq!(check(" ").await, json!([]));
 
-    // Positions count UTF-16 code units, as browsers do, so the emoji counts twice.
+    // Positions count UTF-16 code units, as browsers do, so the emoji counts twice. The
+    // range from 17 to 26 is `proc.nmae`.
     assert_eq!(
         check("rule = 'é😀' and proc.nmae = x").await,
         json!([{
@@ -466,10 +490,10 @@ async fn fields_and_errors_help_to_write_conditions() {
 
 #[tokio::test]
 async fn export_contains_all_matching_alerts() {
-    let server = TestServer::open(1_200, None);
+    let server = TestServer::with_alerts(1_200);
     let get = async |query: &str| {
         let request = server
-            .operator()
+            .admin()
             .get(format!("{}/api/v1/alerts/export?{query}", server.url));
         request
             .header("accept-encoding", "gzip")
@@ -494,13 +518,13 @@ async fn export_contains_all_matching_alerts() {
         (1_100, &json!(101))
     );
 
-    // CSV has the requested columns. The unknown column `x` is empty. Only alert 1199 has the text,
-    // as the name of its pod.
+    // CSV has the requested columns, of which the unknown column `x` is empty. Alert `n` is from
+    // the pod `web-n`, so only alert 1199 has the text `web-1199`. Its tags are `T1555` and `host`.
     let url = format!(
         "{}/api/v1/alerts/export?format=csv&columns=proc.pid,tags,outcome,x&text=web-1199",
         server.url
     );
-    let csv = server.operator().get(url).send().await.unwrap();
+    let csv = server.admin().get(url).send().await.unwrap();
     assert_eq!(csv.headers()["content-type"], "text/csv; charset=utf-8");
     assert_eq!(
         csv.text().await.unwrap(),
@@ -511,10 +535,10 @@ async fn export_contains_all_matching_alerts() {
 #[tokio::test]
 async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
     use tiercel_state::AlertSink as _;
-    let server = TestServer::open(2, None);
+    let server = TestServer::with_alerts(2);
     let get = async |path: &str| {
         server
-            .operator()
+            .admin()
             .get(format!("{}/api/v1/{path}", server.url))
             .send()
             .await
@@ -529,7 +553,8 @@ async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
             .contains_key("tiercel-missing")
     );
 
-    // Alert 6 arrives while a stream is open, so alerts 3 to 5 are missing.
+    // Alerts are numbered consecutively. The history gets alert 6 while a stream is open, and so
+    // notices that alerts 3 to 5 are missing.
     let mut stream = get("stream").await;
     let log_index = 2;
     let only_alert_6 = testing::records(6).split_off(5);
@@ -572,7 +597,7 @@ async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
 
 #[tokio::test]
 async fn one_alert_is_shown_by_its_id() {
-    let server = TestServer::open(2, None);
+    let server = TestServer::with_alerts(2);
     let id = testing::alert_id(2);
     let (status, alert) = server.get(&format!("/api/v1/alerts/{id}")).await;
     assert_eq!(
@@ -597,9 +622,11 @@ async fn one_alert_is_shown_by_its_id() {
 
 #[tokio::test]
 async fn status_and_counters_show_the_cluster_and_its_sums() {
-    let server = TestServer::open(2, None);
+    let server = TestServer::with_alerts(2);
 
     // Apart from the two alerts in the history, the values are the fixed ones of the fake cluster.
+    // This node is its leader, the second member has replicated the log up to index 40, and the
+    // third member is a learner.
     let (_, status) = server.get("/api/v1/status").await;
     assert_eq!(
         status["node"],
@@ -634,6 +661,7 @@ async fn status_and_counters_show_the_cluster_and_its_sums() {
     assert_eq!(counters["dropped"], json!({"spool full": 5}));
     assert_eq!(status["counters"], counters);
 
+    // The fake cluster also reports one pending notification and an error for the receiver `audit`.
     let (_, receivers) = server.get("/api/v1/receivers").await;
     let audit = &receivers["receivers"][0];
     assert_eq!(
@@ -654,11 +682,11 @@ async fn status_and_counters_show_the_cluster_and_its_sums() {
 
 #[tokio::test]
 async fn requests_require_certificate_or_token() {
-    let server = TestServer::open(1, Some(TOKEN));
+    let server = TestServer::with_alerts_and_viewer_token(1, TOKEN);
     let url = format!("{}/api/v1/status", server.url);
 
-    // The stranger has no client certificate, and the operator has one.
-    let stranger = server.stranger();
+    // The stranger has no client certificate. `TOKEN` is a token in the configuration.
+    let stranger = server.anonymous();
     let (status, error) = answer(stranger.get(&url)).await;
     assert_eq!(
         (status, &error["error"]["code"]),
@@ -692,7 +720,7 @@ async fn requests_require_certificate_or_token() {
         answer(stranger.get(&url).bearer_auth(TOKEN)).await.0,
         StatusCode::OK
     );
-    assert_eq!(answer(server.operator().get(&url)).await.0, StatusCode::OK);
+    assert_eq!(answer(server.admin().get(&url)).await.0, StatusCode::OK);
 
     // The health probe needs no credentials.
     assert_eq!(
@@ -705,10 +733,10 @@ async fn requests_require_certificate_or_token() {
 
 #[tokio::test]
 async fn without_tokens_every_token_is_unknown() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let (status, error) = answer(
         server
-            .stranger()
+            .anonymous()
             .get(format!("{}/api/v1/status", server.url))
             .bearer_auth(TOKEN),
     )
@@ -749,6 +777,8 @@ impl Log {
     }
 }
 
+/// Three clients fail to connect, each for another reason. After each attempt, the test waits until
+/// the log of the server has a line with that reason.
 #[tokio::test]
 async fn rejected_client_is_logged_with_address_and_reason() {
     let log = Log::default();
@@ -757,7 +787,7 @@ async fn rejected_client_is_logged_with_address_and_reason() {
         .with_ansi(false)
         .with_writer(move || writer.clone())
         .init();
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
 
     // The certificate of an agent has the wrong role for the API.
     let agent = server.client_of(&ClientTls::new(
@@ -773,7 +803,7 @@ async fn rejected_client_is_logged_with_address_and_reason() {
 
     // A client speaks HTTP without TLS.
     server
-        .operator()
+        .admin()
         .post(server.url.replace("https", "http"))
         .send()
         .await
@@ -781,9 +811,9 @@ async fn rejected_client_is_logged_with_address_and_reason() {
     log.wait_for("kind=\"plaintext\"").await;
 
     // A client of another cluster does not trust this server's CA.
-    let elsewhere = TestServer::open(0, None);
+    let elsewhere = TestServer::with_alerts(0);
     let url = server.url.clone();
-    let foreigner = elsewhere.operator();
+    let foreigner = elsewhere.admin();
     foreigner
         .get(format!("{url}/api/v1/status"))
         .send()
@@ -794,7 +824,9 @@ async fn rejected_client_is_logged_with_address_and_reason() {
 
 #[tokio::test]
 async fn mistakes_are_answered_in_json() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
+
+    // An invalid parameter gets an error with a code, a message and a hint.
     let (status, error) = server.get("/api/v1/alerts?limit=0").await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
     assert_eq!(
@@ -805,32 +837,33 @@ async fn mistakes_are_answered_in_json() {
             "hint": "a number from 1 to 1000",
         }})
     );
+
+    // An unknown path and a wrong method get such an error too.
     let (status, error) = server.get("/api/v1/nothing").await;
     assert_eq!(
         (status, &error["error"]["code"]),
         (StatusCode::NOT_FOUND, &json!("not_found"))
     );
-    let (status, error) = answer(
-        server
-            .operator()
-            .post(format!("{}/api/v1/alerts", server.url)),
-    )
-    .await;
+    let (status, error) =
+        answer(server.admin().post(format!("{}/api/v1/alerts", server.url))).await;
     assert_eq!(
         (status, &error["error"]["code"]),
         (StatusCode::METHOD_NOT_ALLOWED, &json!("method_not_allowed"))
     );
 
-    // HEAD must not run the handler of GET.
+    // HEAD must not run the handler of GET, which would create a backup that nobody receives.
     let url = format!("{}/api/v1/cluster/backup", server.url);
-    let response = server.operator().head(url).send().await.unwrap();
+    let response = server.admin().head(url).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
 }
 
 #[tokio::test]
 async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
-    let server = TestServer::open(3, None);
+    let server = TestServer::with_alerts(3);
     let url = format!("{}/api/v2/silences", server.url);
+
+    // Two matchers have Alertmanager's form, in which `alertname` means the rule. The third is a
+    // text, because Alertmanager has no operator `<`.
     let silence = json!({
         "matchers": [
             {"name": "alertname", "value": "Read sensitive file", "isRegex": false},
@@ -840,12 +873,13 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
         "startsAt": "2020-01-01T00:00:00Z", "endsAt": "2026-11-23T12:00:00.5Z", "comment": "backup",
         "createdBy": "mallory",
     });
-    let (status, made) = answer(server.operator().post(&url).json(&silence)).await;
+    let (status, made) = answer(server.admin().post(&url).json(&silence)).await;
     assert_eq!(status, StatusCode::OK, "{made}");
     let id = made["silenceID"].as_str().unwrap().to_owned();
 
-    // The list filters by matchers. `alertname` has become `rule`, a start in the past has become
-    // now, and the author is the authenticated user instead of `createdBy`.
+    // The filter `rule="Read sensitive file"` finds the silence. `alertname` has become `rule`, and
+    // `<` is shown as a part of the value. A start in the past has become `now`, the fixed time of
+    // the fake cluster. The author is the authenticated user instead of `createdBy`.
     let (_, list) = server
         .get("/api/v2/silences?filter=rule%3D%22Read%20sensitive%20file%22")
         .await;
@@ -865,6 +899,8 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
             "createdBy": "admin", "comment": "backup", "alerts": 0,
         }])
     );
+
+    // The filter `rule=other` does not find it. The filter `alertname=~"Read.*"` and its ID do.
     assert_eq!(
         server.get("/api/v2/silences?filter=rule%3Dother").await.1,
         json!([])
@@ -881,18 +917,18 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
         list[0]
     );
 
-    // Clients can write back a silence that they have read, with another end. Other matchers create
-    // a new silence.
+    // Clients can write back a silence that they have read, with another end, and it keeps its ID.
+    // With other matchers, it expires and a new silence is created.
     let mut changed = list[0].clone();
     changed["endsAt"] = json!("2026-11-23T13:00:00.000Z");
-    let (status, same) = answer(server.operator().post(&url).json(&changed)).await;
+    let (status, same) = answer(server.admin().post(&url).json(&changed)).await;
     assert_eq!(
         (status, &same["silenceID"]),
         (StatusCode::OK, &json!(id)),
         "{same}"
     );
     changed["matchers"] = json!(["rule = Other"]);
-    let (_, other) = answer(server.operator().post(&url).json(&changed)).await;
+    let (_, other) = answer(server.admin().post(&url).json(&changed)).await;
     assert_ne!(other["silenceID"], json!(id));
     assert_eq!(
         server.get(&format!("/api/v2/silence/{id}")).await.1["status"]["state"],
@@ -906,30 +942,20 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
         other["silenceID"].as_str().unwrap()
     );
     assert_eq!(
-        server
-            .operator()
-            .delete(&one)
-            .send()
-            .await
-            .unwrap()
-            .status(),
+        server.admin().delete(&one).send().await.unwrap().status(),
         StatusCode::OK
     );
     assert_eq!(
-        server
-            .operator()
-            .delete(&one)
-            .send()
-            .await
-            .unwrap()
-            .status(),
+        server.admin().delete(&one).send().await.unwrap().status(),
         StatusCode::NOT_FOUND
     );
 }
 
+/// A notification can have signed links that acknowledge a finding or silence a rule. The test
+/// signs one link of each kind with the key of the cluster, and uses it without credentials.
 #[tokio::test]
 async fn links_in_notifications_need_a_confirmation_and_no_login() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let key = LinkKey([7; 32]);
     let init = Command::InitCluster {
         cluster_id: uuid::Uuid::from_u128(1),
@@ -953,8 +979,9 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
             .collect::<Vec<_>>()
     };
 
-    // The alert creates the finding `feed`, of the rule "Read sensitive file". A link finds it by
-    // its fingerprint, and only shows the rule and the resource.
+    // `admit(1)` adds one alert to the state. It creates a finding with the fingerprint `feed` and
+    // the rule "Read sensitive file". The link finds it by the fingerprint. The rule and the
+    // resource in the link are only shown on the page, so the test can put HTML there.
     server.cluster.admit(1);
     let acknowledge = LinkAction::Acknowledge {
         fingerprint: Fingerprint(0xfeed),
@@ -978,7 +1005,7 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
 
         // Opening the link shows only a form, in which the HTML in the rule's name is escaped.
         let before = decisions(&server.cluster.state.lock().unwrap());
-        let page = server.stranger().get(&url).send().await.unwrap();
+        let page = server.anonymous().get(&url).send().await.unwrap();
         let policy = page.headers()["content-security-policy"]
             .to_str()
             .unwrap()
@@ -1000,7 +1027,7 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
 
         // Submitting the form needs no login, but a link with a changed signature is rejected.
         let answer = server
-            .stranger()
+            .anonymous()
             .post(&url)
             .header("content-type", "application/x-www-form-urlencoded")
             .body("note=Ada")
@@ -1009,7 +1036,7 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
             .unwrap();
         assert_eq!(answer.status(), StatusCode::OK);
         let forged = server
-            .stranger()
+            .anonymous()
             .post(format!("{url}A"))
             .header("content-type", "application/x-www-form-urlencoded")
             .body("note=Ada")
@@ -1019,7 +1046,8 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
         assert_eq!(forged.status(), StatusCode::FORBIDDEN);
     }
 
-    // Both actions have taken effect, once each.
+    // Both actions have taken effect, once each. The author of the acknowledgement names the
+    // notification with the link, and its note is the text from the form.
     let state = server.cluster.state.lock().unwrap();
     let expected = [
         "Read sensitive file by link in notification 17 to chat: Ada",
@@ -1030,13 +1058,17 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
 }
 
 /// Events from the paging service acknowledge and resolve a finding, which the audit log shows. The
-/// signatures of the bodies were computed with Python's `hmac`.
+/// signatures of the bodies were computed with Python's `hmac`, from the webhook secret of the test
+/// server.
 #[tokio::test]
 async fn finding_has_the_status_of_its_incident_in_pagerduty() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
+
+    // One alert creates the finding with the fingerprint `feed`, which the events name as their
+    // `incident_key`.
     server.cluster.admit(1);
     let post = async |body: &str, signatures: String| {
-        let request = server.stranger().post(format!(
+        let request = server.anonymous().post(format!(
             "{}/api/v1/receivers/pagerduty/incidents",
             server.url
         ));
@@ -1045,6 +1077,8 @@ async fn finding_has_the_status_of_its_incident_in_pagerduty() {
             .header("x-pagerduty-signature", signatures);
         request.body(body.to_owned()).send().await.unwrap().status()
     };
+
+    // Each case has the event, the signature of its body, and the expected action in the audit log.
     for (event, signature, expected) in [
         (
             "acknowledged",
@@ -1090,7 +1124,9 @@ async fn finding_has_the_status_of_its_incident_in_pagerduty() {
 
 #[tokio::test]
 async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
+
+    // The cluster gets the key with which the test signs a link, as it would be in a notification.
     let key = LinkKey([7; 32]);
     let init = Command::InitCluster {
         cluster_id: uuid::Uuid::from_u128(1),
@@ -1099,7 +1135,8 @@ async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
     };
     server.cluster.state.lock().unwrap().apply(init);
 
-    // The alert creates the finding `feed`. The link also names `dead`, which does not exist.
+    // One alert creates a finding with the fingerprint `feed`. The link also names the fingerprint
+    // `dead`, which no finding has.
     server.cluster.admit(1);
     let action = LinkAction::AcknowledgeGroup {
         fingerprints: vec![Fingerprint(0xfeed), Fingerprint(0xdead)],
@@ -1113,9 +1150,10 @@ async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
 
     // Confirms the link, and returns the status of the finding afterwards.
     let click = async || {
-        let request = server
-            .stranger()
-            .post(format!("{}/actions/{}", server.url, link.sign(&key)));
+        let request =
+            server
+                .anonymous()
+                .post(format!("{}/actions/{}", server.url, link.sign(&key)));
         request
             .header("content-type", "application/x-www-form-urlencoded")
             .body("note=")
@@ -1131,7 +1169,7 @@ async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
     let resolve =
         json!({"fingerprints": ["feed"], "status": "resolved", "classification": "benign"});
     server
-        .operator()
+        .admin()
         .post(format!("{}/api/v1/findings/status", server.url))
         .json(&resolve)
         .send()
@@ -1142,19 +1180,20 @@ async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
 
 #[tokio::test]
 async fn invalid_silences_are_rejected() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let post = async |path: &str, matchers: Value, ends_at: &str| {
         let silence = json!({"matchers": matchers, "endsAt": ends_at});
         answer(
             server
-                .operator()
+                .admin()
                 .post(format!("{}{path}", server.url))
                 .json(&silence),
         )
         .await
     };
 
-    // The clock of the test is between these two times.
+    // The clock of the test is between these two times. Each case has the matchers, the end of the
+    // silence, and a part of the expected error. In the last case, the matchers are not a list.
     let (late, early) = ("2026-11-23T12:00:00Z", "2026-11-23T10:00:00Z");
     for (matchers, ends_at, expected) in [
         (
@@ -1189,14 +1228,14 @@ async fn invalid_silences_are_rejected() {
     // A form of another site cannot set the content type of JSON.
     let text = json!({"matchers": ["rule = x"], "endsAt": late}).to_string();
     let form = server
-        .operator()
+        .admin()
         .post(format!("{}/api/v2/silences", server.url))
         .header("content-type", "text/plain");
     assert_eq!(answer(form.body(text)).await.0, StatusCode::BAD_REQUEST);
 
     // A client without credentials is rejected.
     let stranger = server
-        .stranger()
+        .anonymous()
         .post(format!("{}/api/v2/silences", server.url))
         .json(&json!({}));
     assert_eq!(answer(stranger).await.0, StatusCode::UNAUTHORIZED);
@@ -1209,15 +1248,18 @@ async fn invalid_silences_are_rejected() {
     );
 }
 
+/// The history and the state have one alert, whose finding has the fingerprint `feed`. The clock of
+/// the fake cluster is fixed at 10:33:54. `set` returns the HTTP status of a change, and `list` the
+/// acknowledged findings.
 #[tokio::test]
 async fn finding_is_acknowledged_until_it_is_reopened() {
-    let server = TestServer::open(1, None);
+    let server = TestServer::with_alerts(1);
     server.cluster.admit(1);
     let set = async |fingerprint: &str, status: &str, idle_timeout: &str| {
         let status = json!({"fingerprints": [fingerprint], "status": status, "note": "looking", "idle_timeout": idle_timeout});
         answer(
             server
-                .operator()
+                .admin()
                 .post(format!("{}/api/v1/findings/status", server.url))
                 .json(&status),
         )
@@ -1230,7 +1272,7 @@ async fn finding_is_acknowledged_until_it_is_reopened() {
     // The finding `feed` exists, and `dead` does not. A request for both changes neither.
     let partly_unknown = json!({"fingerprints": ["feed", "dead"], "status": "acknowledged"});
     let request = server
-        .operator()
+        .admin()
         .post(format!("{}/api/v1/findings/status", server.url))
         .json(&partly_unknown);
     assert_eq!(
@@ -1268,9 +1310,11 @@ async fn finding_is_acknowledged_until_it_is_reopened() {
     assert_eq!(set("feed", "open", "2h").await, StatusCode::NOT_FOUND);
 }
 
+/// The history has three alerts, and `admit` adds the same three to the state. They arrived at
+/// 10:33:20, and have the fingerprint `feed`. `count` returns the number of findings of a search.
 #[tokio::test]
 async fn findings_are_searched_and_change_their_status() {
-    let server = TestServer::open(3, None);
+    let server = TestServer::with_alerts(3);
     server.cluster.admit(3);
     let count = async |query: &str| {
         let (status, page) = server.get(&format!("/api/v1/findings?{query}")).await;
@@ -1291,8 +1335,8 @@ async fn findings_are_searched_and_change_their_status() {
         json!(testing::alert_id(3).to_string())
     );
 
-    // A search counts the finding if one of its alerts matches. The cursor does not change the
-    // total.
+    // A search counts the finding if one of its alerts matches. None has the rule `x`, and one has
+    // `proc.pid = 2`.
     assert_eq!(
         (
             count("match=rule=x").await,
@@ -1300,6 +1344,8 @@ async fn findings_are_searched_and_change_their_status() {
         ),
         (0, 1)
     );
+
+    // No alert is as late as 10:40. A cursor that skips the only finding does not change the total.
     assert_eq!(
         (
             count("since=2026-11-23T10:40:00Z").await,
@@ -1311,7 +1357,7 @@ async fn findings_are_searched_and_change_their_status() {
     // A silence that matches one of the alerts silences the finding.
     let body = json!({"matchers": ["proc.pid = 2"], "endsAt": "2999-01-01T00:00:00Z"});
     let silence = server
-        .operator()
+        .admin()
         .post(format!("{}/api/v2/silences", server.url))
         .json(&body);
     assert_eq!(answer(silence).await.0, StatusCode::OK);
@@ -1328,7 +1374,7 @@ async fn findings_are_searched_and_change_their_status() {
             .extend(status.as_object().unwrap().clone());
         answer(
             server
-                .operator()
+                .admin()
                 .post(format!("{}/api/v1/findings/status", server.url))
                 .json(&body),
         )
@@ -1354,7 +1400,8 @@ async fn findings_are_searched_and_change_their_status() {
         (&json!("admin"), &json!("test"))
     );
 
-    // Searches for alerts see the owner and the status of the alert's finding.
+    // Searches for alerts see the owner and the status of the alert's finding. The condition is
+    // `owner = admin and proc.pid = 2`.
     let (_, facets) = server
         .get("/api/v1/facets?field=status&condition=owner%20=%20admin%20and%20proc.pid%20=%202")
         .await;
@@ -1370,7 +1417,7 @@ async fn findings_are_searched_and_change_their_status() {
 
 #[tokio::test]
 async fn alert_shows_who_was_notified() {
-    let server = TestServer::open(1, None);
+    let server = TestServer::with_alerts(1);
     server.cluster.admit(1);
     let (status, shown) = server
         .get(&format!(
@@ -1394,11 +1441,11 @@ async fn alert_shows_who_was_notified() {
 
 #[tokio::test]
 async fn notes_and_views_have_their_author() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let send = async |method: Method, path: &str, body: Value| {
         answer(
             server
-                .operator()
+                .admin()
                 .request(method, format!("{}/api/v1{path}", server.url))
                 .json(&body),
         )
@@ -1406,7 +1453,8 @@ async fn notes_and_views_have_their_author() {
         .0
     };
 
-    // A note needs a text, and is listed only under its subject, with its author.
+    // A note needs a text. Of the two valid notes, only the one about the host is listed for that
+    // host, with its author.
     let note = json!({"about": "host", "subject": "web-1", "text": "will be replaced"});
     assert_eq!(send(Method::POST, "/notes", note).await, StatusCode::OK);
     assert_eq!(
@@ -1436,7 +1484,8 @@ async fn notes_and_views_have_their_author() {
         (&json!("admin"), 1)
     );
 
-    // A view must not lead to another site, however the address is disguised.
+    // A view is a saved address of a page of the web UI. It must not lead to another site, however
+    // the address is disguised: browsers ignore a tab, and read `\` as `/`.
     for url in [
         "//example.org",
         "https://example.org",
@@ -1466,9 +1515,12 @@ async fn notes_and_views_have_their_author() {
     );
 }
 
+/// `/routes/test` predicts what would happen to an alert now, which is 10:33:54 in the fake
+/// cluster. The server has a single route, to the receiver `audit`. Every test alert is about the
+/// file `/etc/shadow`.
 #[tokio::test]
 async fn explanation_names_route_and_silence() {
-    let server = TestServer::open(1, None);
+    let server = TestServer::with_alerts(1);
 
     // The stored alert would be sent to `audit` through the top route, whose path is `[""]`.
     let path = format!("/api/v1/routes/test?alert={}", testing::alert_id(1));
@@ -1482,6 +1534,8 @@ async fn explanation_names_route_and_silence() {
         notified["routes"],
         json!([{"receiver": "audit", "path": [""], "notified_at": "2026-11-23T10:33:54.000Z", "group": null}])
     );
+
+    // The list of routes counts the one alert of the history for that route.
     let (_, routes) = server.get("/api/v1/routes").await;
     let route = json!({"path": [""], "receiver": "audit", "group_by": null, "continue": false, "alerts": 1});
     assert_eq!(
@@ -1493,7 +1547,7 @@ async fn explanation_names_route_and_silence() {
     let silence = json!({"matchers": ["fd.name = /etc/shadow"], "endsAt": "2026-11-23T12:00:00Z"});
     let (_, made) = answer(
         server
-            .operator()
+            .admin()
             .post(format!("{}/api/v2/silences", server.url))
             .json(&silence),
     )
@@ -1501,7 +1555,7 @@ async fn explanation_names_route_and_silence() {
     let alert: Value = serde_json::from_str(&testing::falco_json(7, "web-7")).unwrap();
     let (_, silenced) = answer(
         server
-            .operator()
+            .admin()
             .post(format!("{}/api/v1/routes/test", server.url))
             .json(&alert),
     )
@@ -1511,7 +1565,7 @@ async fn explanation_names_route_and_silence() {
 
     // A body that is no alert is rejected.
     let nothing = server
-        .operator()
+        .admin()
         .post(format!("{}/api/v1/routes/test", server.url))
         .json(&json!({}));
     assert_eq!(answer(nothing).await.0, StatusCode::BAD_REQUEST);
@@ -1519,11 +1573,11 @@ async fn explanation_names_route_and_silence() {
 
 #[tokio::test]
 async fn receivers_are_tested_and_retried() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let post = async |path: &str| {
         answer(
             server
-                .operator()
+                .admin()
                 .post(format!("{}/api/v1/receivers/{path}", server.url))
                 .json(&json!({})),
         )
@@ -1550,7 +1604,7 @@ async fn receivers_are_tested_and_retried() {
     );
     assert_eq!(post("pager/test").await.0, StatusCode::NOT_FOUND);
 
-    // A retry needs a pending notification, which a new alert creates.
+    // A retry needs a pending notification. `admit(1)` adds one alert, which creates one.
     assert_eq!(
         post("audit/retry").await.0,
         StatusCode::NOT_FOUND,
@@ -1579,9 +1633,12 @@ async fn receivers_are_tested_and_retried() {
     );
 }
 
+/// The routes below `/events` imitate the API of falcosidekick-ui, which calls alerts events. The
+/// history has three alerts with the PIDs 1 to 3. Each is a warning with the tags `T1555` and
+/// `host`, and says that `/etc/shadow` was opened.
 #[tokio::test]
 async fn clients_of_falcosidekick_ui_find_their_events() {
-    let server = TestServer::open(3, None);
+    let server = TestServer::with_alerts(3);
     let events = format!("{}/api/v1/events", server.url);
 
     // Clients use basic authentication, with the password of a user.
@@ -1589,7 +1646,7 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
     assert_eq!(
         answer(
             server
-                .operator()
+                .admin()
                 .post(format!("{}/api/v1/users", server.url))
                 .json(&user)
         )
@@ -1597,7 +1654,7 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
         .0,
         200
     );
-    let client = server.stranger();
+    let client = server.anonymous();
     let with_password = client
         .get(format!("{events}/count"))
         .basic_auth("ada", Some("correct horse battery"));
@@ -1605,7 +1662,7 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
     assert_eq!(answer(with_password).await.1, expected);
 
     // A token also works as the password.
-    let [_, (_, token)] = server.secrets(ClientRole::Analyst);
+    let [_, (_, token)] = server.add_user(ClientRole::Analyst);
     let get = async |path: &str| {
         answer(
             client
@@ -1631,14 +1688,16 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
     assert_eq!(get("count/tags").await.1, expected);
     assert_eq!(get("count/proc.name").await.0, StatusCode::BAD_REQUEST);
 
-    // The second page has only the oldest alert. Pages that are too far back are rejected.
+    // With pages of two, the second page has only the oldest alert, whose ID has the form of a
+    // UUID. Page 200 of the default size 100 is rejected, because pages must end within 10,000
+    // events.
     let (_, page) = get("search?page=2&limit=2").await;
     assert_eq!(page["statistics"], json!({"returned": 1, "all": 3}));
     assert_eq!(page["results"][0]["output_fields"]["proc.pid"], 1);
     assert_eq!(page["results"][0]["uuid"].as_str().unwrap().len(), 36);
     assert_eq!(get("search?page=200").await.0, StatusCode::BAD_REQUEST);
 
-    // A posted event reaches the cluster.
+    // A posted event reaches the fake cluster, which keeps accepted alerts in `taken`.
     let event: Value = serde_json::from_str(&testing::falco_json(7, "web-7")).unwrap();
     let add = client
         .post(format!("{events}/add"))
@@ -1665,6 +1724,9 @@ fn heartbeats(agents: &[(&str, &str)]) -> Command {
             alert: None,
         }
     };
+
+    // The command requires a policy for alerts. These updates raise none, so its values are
+    // arbitrary.
     let policy = Policy {
         dedup_window_ms: 1,
         rule_rate_per_minute: 1,
@@ -1681,9 +1743,10 @@ fn heartbeats(agents: &[(&str, &str)]) -> Command {
 
 #[tokio::test]
 async fn agents_that_want_attention_come_first() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
 
-    // Agent `c` has other rules than the majority, and `d` goes offline.
+    // Four agents send a heartbeat, each with its name and the digest of its rules. Agent `c` has
+    // other rules than the majority. Then `d` misses its heartbeats, and so goes offline.
     let mut command = heartbeats(&[("a", "one"), ("b", "one"), ("c", "two"), ("d", "one")]);
     if let Command::UpdateAgents(AgentUpdates { updates, .. }) = &mut command {
         let change = AgentChange::Missed {
@@ -1756,12 +1819,9 @@ async fn agents_that_want_attention_come_first() {
         (&json!("2026-11-23T10:33:54.000Z"), &json!(7))
     );
     let one = format!("{}/api/v1/agents/d", server.url);
+    assert_eq!(answer(server.admin().delete(&one)).await.0, StatusCode::OK);
     assert_eq!(
-        answer(server.operator().delete(&one)).await.0,
-        StatusCode::OK
-    );
-    assert_eq!(
-        answer(server.operator().delete(&one)).await.0,
+        answer(server.admin().delete(&one)).await.0,
         StatusCode::NOT_FOUND
     );
     assert_eq!(
@@ -1790,6 +1850,8 @@ fn rule_set(sha256: &str, rules: &[(&str, usize, &str)]) -> RuleSet {
         define("inner", &[]),
         define("other", &[]),
     ];
+
+    // An agent sends the description as JSON, compressed with gzip.
     let document = json!({"rules": rules.iter().map(describe).collect::<Vec<_>>(), "macros": macros, "lists": []});
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     serde_json::to_writer(&mut gzip, &document).unwrap();
@@ -1801,12 +1863,13 @@ fn rule_set(sha256: &str, rules: &[(&str, usize, &str)]) -> RuleSet {
 
 #[tokio::test]
 async fn rules_show_how_agents_differ() {
-    let server = TestServer::open(3, None);
+    let server = TestServer::with_alerts(3);
     let name = "Read sensitive file";
     let author = Author::new(AuthorKind::Agent, "web-1");
 
-    // The two rule sets differ in the condition of one rule, and only in the line of the other
-    // rule.
+    // The cluster stores two rule sets, with the digests `one` and `two`. Each rule is given as
+    // name, line and condition. The sets differ in the condition of one rule, and only in the line
+    // of the other rule.
     for rules in [
         rule_set("one", &[(name, 7, "a and outer"), ("STDIN/STDOUT", 9, "b")]),
         rule_set(
@@ -1822,7 +1885,8 @@ async fn rules_show_how_agents_differ() {
             .unwrap();
     }
 
-    // The rule set of agent `d` is not stored, so the list covers three agents and is incomplete.
+    // Each agent reports the digest of its rule set. That of agent `d` is not stored, so the list
+    // covers three agents and is incomplete.
     let agents = [("a", "one"), ("b", "one"), ("c", "two"), ("d", "unknown")];
     server
         .cluster
@@ -1852,7 +1916,8 @@ async fn rules_show_how_agents_differ() {
         expected
     );
 
-    // The definition that most agents use comes first, with the macros that it needs.
+    // The definition that most agents use comes first, with the macros that it needs: `rule_set`
+    // defines `outer`, which uses `inner`, and an unused third macro.
     let (_, details) = server.get("/api/v1/rules/Read%20sensitive%20file").await;
     let [most, other] = &details["definitions"].as_array().unwrap()[..] else {
         panic!("{details}")
@@ -1879,9 +1944,12 @@ async fn rules_show_how_agents_differ() {
     );
 }
 
+/// The history and the state have the same 12 alerts, with the PIDs 1 to 12. They are warnings of
+/// the rule "Read sensitive file" on `web-1`, were sent to the receiver `audit`, and form one open
+/// finding.
 #[tokio::test]
 async fn preview_counts_what_matchers_would_have_held_back() {
-    let server = TestServer::open(12, None);
+    let server = TestServer::with_alerts(12);
     server.cluster.admit(12);
 
     // The matchers `rule =~ Read.*` and `proc.pid > 10` select the last 2 of the 12 alerts.
@@ -1927,7 +1995,7 @@ async fn preview_counts_what_matchers_would_have_held_back() {
 
 #[tokio::test]
 async fn unknown_labels_in_matchers_are_warnings() {
-    let server = TestServer::open(1, None);
+    let server = TestServer::with_alerts(1);
     let expected = json!(["unknown label `hostnme`; did you mean `hostname`?"]);
     for path in ["/api/v1/alerts", "/api/v1/silences/preview"] {
         let (status, answer) = server
@@ -1938,7 +2006,7 @@ async fn unknown_labels_in_matchers_are_warnings() {
     let silence = json!({"matchers": ["hostnme = web-1"], "endsAt": "2026-11-23T12:00:00Z"});
     let (_, made) = answer(
         server
-            .operator()
+            .admin()
             .post(format!("{}/api/v2/silences", server.url))
             .json(&silence),
     )
@@ -1948,7 +2016,7 @@ async fn unknown_labels_in_matchers_are_warnings() {
 
 #[tokio::test]
 async fn a_node_without_a_leader_is_alive_and_not_ready() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     server.cluster.status.lock().unwrap().leader = None;
     assert_eq!(
         server.get("/healthz").await,
@@ -1963,10 +2031,10 @@ async fn a_node_without_a_leader_is_alive_and_not_ready() {
 
 #[tokio::test]
 async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let get = |url: String| {
         server
-            .stranger()
+            .anonymous()
             .get(url)
             .header("accept-encoding", "gzip")
             .send()
@@ -1983,7 +2051,7 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
         assert!(policy.contains("default-src 'none'") && !policy.contains("unsafe"));
 
         // The scripts and styles that the page names are served compressed, and may be cached for
-        // good.
+        // good. Their addresses are found among the quoted texts of the HTML.
         let text = page.text().await.unwrap();
         let addresses: Vec<_> = text
             .split('"')
@@ -2016,30 +2084,25 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
 
 #[tokio::test]
 async fn changes_of_the_cluster_have_an_author() {
-    let server = TestServer::open(0, Some(TOKEN));
+    let server = TestServer::with_alerts_and_viewer_token(0, TOKEN);
     let url = format!("{}/api/v1/cluster", server.url);
 
     // The fake cluster answers each operation with its author and its debug form.
     let (status, done) = answer(
         server
-            .operator()
+            .admin()
             .post(format!("{url}/transfer-leadership"))
             .json(&json!({"to": 2})),
     )
     .await;
     assert_eq!(status, StatusCode::OK);
     assert_eq!(done["message"], "admin: Transfer { to: Some(2) }");
-    let (_, done) = answer(
-        server
-            .operator()
-            .delete(format!("{url}/members/3?force=true")),
-    )
-    .await;
+    let (_, done) = answer(server.admin().delete(format!("{url}/members/3?force=true"))).await;
     assert_eq!(done["message"], "admin: Remove { node: 3, force: true }");
 
     // A viewer's token cannot change the cluster.
     let with_token = server
-        .stranger()
+        .anonymous()
         .post(format!("{url}/transfer-leadership"))
         .bearer_auth(TOKEN)
         .json(&json!({}));
@@ -2053,7 +2116,7 @@ async fn changes_of_the_cluster_have_an_author() {
     let new_member = json!({"name": "four", "raft": "four", "ingest": "four:5050"});
     let (status, error) = answer(
         server
-            .operator()
+            .admin()
             .post(format!("{url}/members"))
             .json(&new_member),
     )
@@ -2067,7 +2130,7 @@ async fn changes_of_the_cluster_have_an_author() {
 
 #[tokio::test]
 async fn what_decides_is_not_shown_stale_unless_asked_for() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     *server.cluster.error.lock().unwrap() = Some(ProposeError::NoQuorum {
         last_contact_ms: 9_000,
     });
@@ -2089,7 +2152,7 @@ async fn what_decides_is_not_shown_stale_unless_asked_for() {
 
 #[tokio::test]
 async fn quarantined_node_serves_only_its_status() {
-    let server = TestServer::open(1, None);
+    let server = TestServer::with_alerts(1);
     server.cluster.health.lock().unwrap().quarantine = Some("it differs".to_owned());
     for path in [
         "/api/v1/counters?consistency=stale",
@@ -2115,10 +2178,13 @@ async fn quarantined_node_serves_only_its_status() {
 
 /// Sends every request of the API as viewer, analyst and admin, each with a certificate, a session
 /// and a token, and without any of them.
+///
+/// `add_user` creates a user with a role, and returns the secrets of a session and of a token,
+/// labelled "session" and "token". Most requests are invalid, so only 401 and 403 are checked.
 #[tokio::test]
 async fn every_route_requires_its_permission() {
-    let server = TestServer::open(0, None);
-    let stranger = server.stranger();
+    let server = TestServer::with_alerts(0);
+    let stranger = server.anonymous();
     for (method, url, permission) in server.routes() {
         let status = async |client: Client| {
             client
@@ -2133,7 +2199,7 @@ async fn every_route_requires_its_permission() {
         // Without credentials, only public routes can be used.
         let is_public = permission == Permission::Public;
         assert_eq!(
-            status(server.stranger()).await == StatusCode::UNAUTHORIZED,
+            status(server.anonymous()).await == StatusCode::UNAUTHORIZED,
             !is_public,
             "{url}"
         );
@@ -2166,7 +2232,7 @@ async fn every_route_requires_its_permission() {
                 role < required_role,
                 "{method} {url} as {role}"
             );
-            for (credential, secret) in server.secrets(role) {
+            for (credential, secret) in server.add_user(role) {
                 let request = stranger.request(method.clone(), &url).json(&json!({}));
                 let is_forbidden = request.bearer_auth(secret).send().await.unwrap().status()
                     == StatusCode::FORBIDDEN;
@@ -2183,21 +2249,22 @@ async fn every_route_requires_its_permission() {
 
 #[tokio::test]
 async fn host_joins_with_a_token_once() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let url = |path: &str| format!("{}/api/v1/{path}", server.url);
 
     // A new token contains a secret and the certificate of the CA.
-    let (_, created) = answer(server.operator().post(url("agent-tokens")).json(&json!({}))).await;
+    let (_, created) = answer(server.admin().post(url("agent-tokens")).json(&json!({}))).await;
     let (secret, ca) = split_token(created["token"].as_str().unwrap());
     assert_eq!(
         ca,
         std::fs::read_to_string(server.folder.path().join("ca.pem")).ok()
     );
 
+    // The host creates a key and a signing request for it, and sends the request with its token.
     let request = SigningRequest::create().unwrap();
     let join = async |name: &str, token: &str| {
         let agent = json!({"name": name, "token": token, "signing_request": request.request_pem});
-        answer(server.stranger().post(url("agents")).json(&agent)).await
+        answer(server.anonymous().post(url("agents")).json(&agent)).await
     };
 
     // A changed secret and an invalid name are rejected, and do not use up the token.
@@ -2210,6 +2277,8 @@ async fn host_joins_with_a_token_once() {
     // The host gets a valid certificate of an agent with its name.
     let (status, joined) = join("web-9", secret).await;
     assert_eq!(status, StatusCode::OK, "{joined}");
+
+    // Key and certificate are saved in one file, and are loaded and verified as an agent would.
     let path = server.folder.path().join("web-9");
     let files = TlsFiles {
         ca: server.folder.path().join("ca.pem"),
@@ -2236,7 +2305,7 @@ async fn host_joins_with_a_token_once() {
 
 #[tokio::test]
 async fn missing_permission_is_named_with_the_role_that_has_it() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let request = server
         .client(ClientRole::Viewer)
         .post(format!("{}/api/v1/findings/status", server.url))
@@ -2252,11 +2321,13 @@ async fn missing_permission_is_named_with_the_role_that_has_it() {
 /// Sends every API request as a malicious page could, from the browser of an admin.
 #[tokio::test]
 async fn pages_of_other_origins_cannot_change_anything() {
-    let server = TestServer::open(1, None);
+    let server = TestServer::with_alerts(1);
+
+    // The debug form of the replicated state shows whether any request has changed it.
     let state = || format!("{:#?}", server.cluster.state.lock().unwrap());
     let before = state();
     for (method, url, _) in server.routes() {
-        let request = || server.operator().request(method.clone(), &url);
+        let request = || server.admin().request(method.clone(), &url);
 
         // If the browser says that the page has another origin, only GET is permitted.
         for (name, value) in [
@@ -2297,7 +2368,7 @@ async fn pages_of_other_origins_cannot_change_anything() {
     }
     assert_eq!(state(), before);
 
-    // Pages of this server and of its external URL can make changes.
+    // Pages of this server, and of its external URL at `proxy.example`, can make changes.
     let own_pages = [
         ("origin", &*server.url),
         ("origin", "http://proxy.example"),
@@ -2305,7 +2376,7 @@ async fn pages_of_other_origins_cannot_change_anything() {
     ];
     for (name, value) in own_pages {
         let request = server
-            .operator()
+            .admin()
             .post(format!("{}/api/v1/cluster/snapshot", server.url))
             .json(&json!({}));
         assert_eq!(
@@ -2318,7 +2389,7 @@ async fn pages_of_other_origins_cannot_change_anything() {
 
 #[tokio::test]
 async fn silent_connections_do_not_keep_out_operators() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let address = server.url.strip_prefix("https://").unwrap();
 
     // Open more connections than the server keeps pending, and never begin their TLS handshake.
@@ -2364,7 +2435,9 @@ fn cookie(response: &reqwest::Response) -> String {
 
 #[tokio::test]
 async fn short_initial_password_only_permits_setting_a_new_one() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
+
+    // A member adds the first user, with the name `admin` and the password `admin`.
     let login = LoginMethod::Password(hash_password("admin").unwrap());
     let add = UserAction::ChangeAccount(AccountChange::AddFirstUser {
         user: "admin".into(),
@@ -2381,14 +2454,15 @@ async fn short_initial_password_only_permits_setting_a_new_one() {
     let url = format!("{}/api/v1/session", server.url);
     let (_, basic) = answer(
         server
-            .stranger()
+            .anonymous()
             .get(&url)
             .basic_auth("admin", Some("admin")),
     )
     .await;
     assert_eq!(basic["error"]["code"], "password_change_required");
 
-    // These logins happen in order. The fifth sets the long password, and then only that one works.
+    // Each login has the password, an optional new password, and the expected error code. The
+    // logins happen in order. The fifth sets the long password, and then only that one works.
     let long = "correct horse battery";
     for (password, new_password, error) in [
         ("wrong", None, Some("login_failed")),
@@ -2400,23 +2474,19 @@ async fn short_initial_password_only_permits_setting_a_new_one() {
         (long, None, None),
     ] {
         let login = json!({"name": "admin", "password": password, "new_password": new_password});
-        let (_, response) = answer(server.stranger().post(&url).json(&login)).await;
+        let (_, response) = answer(server.anonymous().post(&url).json(&login)).await;
         assert_eq!(response["error"]["code"].as_str(), error, "{login}");
     }
 }
 
 #[tokio::test]
 async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
-    let server = TestServer::open(0, None);
-    let (url, browser) = (format!("{}/api/v1", server.url), server.stranger());
+    let server = TestServer::with_alerts(0);
+    let (url, browser) = (format!("{}/api/v1", server.url), server.anonymous());
+
+    // An admin adds a user without a password, and gets a link with a one-time secret.
     let new_user = json!({"name": "ada@example.org", "role": "analyst"});
-    let (status, added) = answer(
-        server
-            .operator()
-            .post(format!("{url}/users"))
-            .json(&new_user),
-    )
-    .await;
+    let (status, added) = answer(server.admin().post(format!("{url}/users")).json(&new_user)).await;
     assert_eq!(status, StatusCode::OK, "{added}");
     let link = added["link"]
         .as_str()
@@ -2424,7 +2494,8 @@ async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
         .strip_prefix("login#link=")
         .unwrap();
 
-    // The link sets a password that is long enough, logs the user in, and works only once.
+    // The link sets a password that is long enough, logs the user in, and works only once. `cookie`
+    // returns the session cookie that a response sets, as `name=value`.
     let set = |password: &str| {
         browser
             .post(format!("{url}/session/link"))
@@ -2503,19 +2574,14 @@ async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
 
 #[tokio::test]
 async fn wrong_passwords_are_delayed_and_do_not_reveal_who_exists() {
-    let server = TestServer::open(0, None);
-    let (url, browser) = (format!("{}/api/v1", server.url), server.stranger());
+    let server = TestServer::with_alerts(0);
+    let (url, browser) = (format!("{}/api/v1", server.url), server.anonymous());
     for name in ["ada", "bob"] {
         let new_user = json!({"name": name, "role": "viewer", "password": "correct horse battery"});
         assert_eq!(
-            answer(
-                server
-                    .operator()
-                    .post(format!("{url}/users"))
-                    .json(&new_user)
-            )
-            .await
-            .0,
+            answer(server.admin().post(format!("{url}/users")).json(&new_user))
+                .await
+                .0,
             StatusCode::OK
         );
     }
@@ -2549,9 +2615,12 @@ async fn wrong_passwords_are_delayed_and_do_not_reveal_who_exists() {
 
 #[tokio::test]
 async fn stolen_token_cannot_make_itself_permanent() {
-    let server = TestServer::open(0, None);
-    let (url, client) = (format!("{}/api/v1", server.url), server.stranger());
-    let [(_, session), _] = server.secrets(ClientRole::Admin);
+    let server = TestServer::with_alerts(0);
+    let (url, client) = (format!("{}/api/v1", server.url), server.anonymous());
+
+    // The user `admin` uses a session to create the token `ci`, which can then read the counters.
+    // The secret of a session is accepted as a bearer token too.
+    let [(_, session), _] = server.add_user(ClientRole::Admin);
     let new_token = json!({"name": "ci", "role": "admin", "expires_in": "1h"});
     let (_, added) = answer(
         client
@@ -2598,9 +2667,12 @@ async fn stolen_token_cannot_make_itself_permanent() {
 
 #[tokio::test]
 async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let url = format!("{}/api/v1", server.url);
-    let [(_, session), _] = server.secrets_with(Access {
+
+    // The user is named `analyst`, after the role. `add` requests a token with a given role for
+    // that user.
+    let [(_, session), _] = server.add_user_with(Access {
         role: ClientRole::Analyst,
         scope: "rule = a".into(),
     });
@@ -2612,13 +2684,13 @@ async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
 
     // Neither the analyst nor an admin can create an admin token for the analyst.
     assert_eq!(
-        answer(add(server.stranger(), "admin").bearer_auth(&session))
+        answer(add(server.anonymous(), "admin").bearer_auth(&session))
             .await
             .0,
         StatusCode::FORBIDDEN
     );
     assert_eq!(
-        answer(add(server.operator(), "admin")).await.0,
+        answer(add(server.admin(), "admin")).await.0,
         StatusCode::FORBIDDEN
     );
 
@@ -2631,15 +2703,15 @@ async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
     );
 
     // A token keeps its role and scope when its user is promoted.
-    let (_, added) = answer(add(server.stranger(), "analyst").bearer_auth(&session)).await;
+    let (_, added) = answer(add(server.anonymous(), "analyst").bearer_auth(&session)).await;
     let promote = server
-        .operator()
+        .admin()
         .patch(format!("{url}/users/analyst"))
         .json(&json!({"role": "admin", "scope": ""}));
     assert_eq!(answer(promote).await.0, StatusCode::OK);
     let (_, shown) = answer(
         server
-            .stranger()
+            .anonymous()
             .get(format!("{url}/session"))
             .bearer_auth(added["token"].as_str().unwrap()),
     )
@@ -2654,11 +2726,12 @@ async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
 async fn next_user_with_a_name_inherits_nothing() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    let server = TestServer::open(0, None);
-    let (url, client) = (format!("{}/api/v1", server.url), server.stranger());
+    let server = TestServer::with_alerts(0);
+    let (url, client) = (format!("{}/api/v1", server.url), server.anonymous());
 
-    // The first user saves a view, with a session and with a token.
-    let before = server.secrets(ClientRole::Viewer);
+    // The first user saves a view, with a session and with a token. `add_user` returns the secrets
+    // of both, each with a label.
+    let before = server.add_user(ClientRole::Viewer);
     for (_, secret) in &before {
         let save = client
             .put(format!("{url}/views/mine"))
@@ -2695,8 +2768,8 @@ async fn next_user_with_a_name_inherits_nothing() {
         .await
         .unwrap();
 
-    // `secrets` deletes the user and adds one with the same name. The request must now fail.
-    let after = server.secrets(ClientRole::Viewer);
+    // `add_user` deletes the user and adds one with the same name. The request must now fail.
+    let after = server.add_user(ClientRole::Viewer);
     delayed.write_all(body.as_bytes()).await.unwrap();
     let mut response = String::new();
     delayed.read_to_string(&mut response).await.unwrap();
@@ -2725,12 +2798,14 @@ async fn next_user_with_a_name_inherits_nothing() {
 /// Sends every request that a user with a scope can send, and looks for alerts outside of it.
 #[tokio::test]
 async fn user_with_a_scope_sees_no_other_alerts() {
-    let server = TestServer::open(3, None);
-    let client = server.stranger();
-    let [(_, session), _] = server.secrets(ClientRole::Viewer);
+    let server = TestServer::with_alerts(3);
+    let client = server.anonymous();
+
+    // The user is named `viewer`, after the role. An admin changes the scope with `set_scope`.
+    let [(_, session), _] = server.add_user(ClientRole::Viewer);
     let set_scope = async |scope: &str| {
         let change = server
-            .operator()
+            .admin()
             .patch(format!("{}/api/v1/users/viewer", server.url));
         answer(change.json(&json!({"scope": scope}))).await
     };
@@ -2754,12 +2829,13 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         StatusCode::UNAUTHORIZED
     );
 
-    // Alert `n` is from pod `web-n`, so this user may see only alert 2 of the three.
+    // The user is created again with that scope, to get a new session and a token. Alert `n` is
+    // from pod `web-n`, so this user may see only alert 2 of the three.
     let access = Access {
         role: ClientRole::Viewer,
         scope: "k8s.pod.name = web-2 or k8s.pod.name = web-9".into(),
     };
-    let [(_, session), (_, token)] = server.secrets_with(access);
+    let [(_, session), (_, token)] = server.add_user_with(access);
     let get = async |path: &str| {
         answer(
             client
@@ -2769,6 +2845,7 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         .await
     };
 
+    // The other alerts are not listed, not even by a search for their pod, and are not found by ID.
     let (_, page) = get("/alerts").await;
     let alerts = page["alerts"].as_array().unwrap();
     assert_eq!(
@@ -2854,7 +2931,7 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         role: ClientRole::Admin,
         scope: "k8s.pod.name = web-2".into(),
     };
-    let [(_, session), _] = server.secrets_with(scoped_admin);
+    let [(_, session), _] = server.add_user_with(scoped_admin);
     let token = json!({"name": "all", "user": "viewer"});
     let add = client
         .post(format!("{}/api/v1/tokens", server.url))
@@ -2867,19 +2944,20 @@ async fn user_with_a_scope_sees_no_other_alerts() {
     );
 }
 
+/// The history and the state have the same three alerts, which form one finding. All are from the
+/// host `web-1`. Alert `n` is from the pod `web-n`, and arrived `n` milliseconds after 10:33:20.
 #[tokio::test]
 async fn finding_has_only_the_numbers_of_the_alerts_in_the_scope() {
-    let server = TestServer::open(3, None);
+    let server = TestServer::with_alerts(3);
     server.cluster.admit(3);
-    let [(_, session), _] = server.secrets_with(Access {
+    let [(_, session), _] = server.add_user_with(Access {
         role: ClientRole::Viewer,
         scope: "k8s.pod.name = web-2".into(),
     });
 
-    // The finding has three alerts, all from host web-1. Only the second is from the pod in the
-    // scope.
+    // Only alert 2 is in the scope of the user. An admin sees that the finding has three alerts.
     let url = format!("{}/api/v1/findings", server.url);
-    let own = answer(server.stranger().get(url).bearer_auth(&session))
+    let scoped = answer(server.anonymous().get(url).bearer_auth(&session))
         .await
         .1["findings"][0]
         .take();
@@ -2887,28 +2965,32 @@ async fn finding_has_only_the_numbers_of_the_alerts_in_the_scope() {
         server.get("/api/v1/findings").await.1["findings"][0]["alerts"],
         3
     );
-    let trend: u64 = own["trend"]
+
+    // For the user, the count, the hourly trend and both times are those of alert 2 alone.
+    let trend: u64 = scoped["trend"]
         .as_array()
         .unwrap()
         .iter()
         .filter_map(Value::as_u64)
         .sum();
     assert_eq!(
-        (&own["alerts"], trend, &own["hostnames"]),
+        (&scoped["alerts"], trend, &scoped["hostnames"]),
         (&json!(1), 1, &json!(["web-1"])),
-        "{own}"
+        "{scoped}"
     );
     assert_eq!(
-        [&own["first_seen"], &own["last_seen"]],
+        [&scoped["first_seen"], &scoped["last_seen"]],
         ["2026-11-23T10:33:20.002Z"; 2]
     );
 }
 
 #[tokio::test]
 async fn openapi_document_contains_every_route() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let (status, document) = server.get("/api/v1/openapi.json").await;
     assert_eq!(status, StatusCode::OK);
+
+    // The document and the router have the same routes, each written as `METHOD path`.
     let documented = document["paths"]
         .as_object()
         .unwrap()
@@ -2928,7 +3010,9 @@ async fn openapi_document_contains_every_route() {
     let mut documented: Vec<_> = documented.collect();
     documented.sort();
     assert_eq!(documented, registered);
-    // The types of the web UI are generated from this file.
+
+    // The document equals the file in the repository, from which the types of the web UI are
+    // generated.
     let text = serde_json::to_string_pretty(&document).unwrap() + "\n";
     expect_file!["../../../web/openapi.json"].assert_eq(&text);
 
@@ -2956,7 +3040,7 @@ async fn openapi_document_contains_every_route() {
 /// each enum, so that the document cannot list a value that the handler rejects.
 #[tokio::test]
 async fn every_operation_and_parameter_is_described() {
-    let server = TestServer::open(0, None);
+    let server = TestServer::with_alerts(0);
     let (_, document) = server.get("/api/v1/openapi.json").await;
     let is_text = |value: &Value| value.as_str().is_some_and(|text| !text.is_empty());
     let mut ids = HashSet::new();
@@ -2966,6 +3050,8 @@ async fn every_operation_and_parameter_is_described() {
                 is_text(&operation["summary"]) && is_text(&operation["tags"][0]),
                 "{method} {path}: use `route`"
             );
+
+            // The ID of an operation is derived from its summary, and must be unique.
             assert!(
                 ids.insert(&operation["operationId"]),
                 "{method} {path}: another route has this summary"
@@ -2986,6 +3072,9 @@ async fn every_operation_and_parameter_is_described() {
                     is_text(&schema["type"]),
                     "{path}: `{name}` needs a single type"
                 );
+
+                // If the parameter is an enum, each of its values is sent. An `{id}` in the path
+                // becomes the ID of an arbitrary alert.
                 for value in schema["enum"].as_array().into_iter().flatten() {
                     let filled = path.replace("{id}", &testing::alert_id(7).to_string());
                     let url = format!("{}{filled}?{name}={}", server.url, value.as_str().unwrap());
@@ -3004,7 +3093,7 @@ async fn every_operation_and_parameter_is_described() {
                         StatusCode::NOT_FOUND
                     };
                     assert_eq!(
-                        server.operator().get(&url).send().await.unwrap().status(),
+                        server.admin().get(&url).send().await.unwrap().status(),
                         expected,
                         "{url}"
                     );

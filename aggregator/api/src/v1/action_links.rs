@@ -188,7 +188,8 @@ async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), A
     Ok(())
 }
 
-/// Returns the text of the button and a description.
+/// Returns the text of the button and a description, for the page on which a user confirms the
+/// action of a link.
 fn describe(action: &LinkAction) -> (&'static str, String) {
     let acknowledge = |subject: String| {
         let meaning = "you are working on it. Repetitions are not notified until it is \

@@ -62,6 +62,8 @@ pub(crate) async fn create(
     )?;
     let expires_at = api.view.now().plus(lifetime);
 
+    // The cluster stores only the hash of the secret. The user gets a token that has the secret and
+    // the certificate of the CA.
     let id = format!("{:08x}", rand::random::<u32>());
     let (rest::Secret(secret), hash) = new_secret(&id);
     let token = ca.token(&secret).map_err(|error| {
@@ -110,6 +112,9 @@ pub(crate) async fn join(
         signing_request,
     } = body;
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
+
+    // `action` uses the token, and is committed only after the certificate was issued. `revoked_at`
+    // is set if an earlier agent with this name was revoked.
     let (author, action) = check_token(&api, &token, &name).await?;
     let revoked_at = check_name(&api, &name, &token, &author)?;
 
@@ -156,8 +161,9 @@ fn check_name(
             .is_some_and(|agent| agent.state == AgentState::Connected);
     });
 
-    // A token that is older than the revocation may have been stolen together with the key. The
-    // shared token is the one in `agent_ca.token_file`.
+    // A token that is older than the revocation may have been stolen together with the key.
+    // `admits` says whether the token is known to be newer. That test differs for the shared token
+    // in `agent_ca.token_file`, which `check_token` has marked with a special name of the author.
     let is_shared = author.name.as_ref() == SHARED_TOKEN;
     if let Some(revocation) = &revocation
         && !revocation.admits(&sha256(token), is_shared)
@@ -196,10 +202,10 @@ async fn check_token(
         // The caller checks the revocations next, so they must be up to date.
         api.operations.catch_up().await?;
         let author = Author::new(AuthorKind::Token, SHARED_TOKEN);
-        return Ok((
-            author,
-            UserAction::Record(Change::new("join agent", agent, "", "")),
-        ));
+
+        // The entry in the audit log has no values before and after the change.
+        let change = Change::new("join agent", agent, "", "");
+        return Ok((author, UserAction::Record(change)));
     }
 
     let rejected = || ApiError::Forbidden {

@@ -101,6 +101,8 @@ pub(crate) async fn list(
 
     let mut document = rest::Agents::default();
     api.view.read(&mut |cluster| {
+        // `Majority` finds the agents whose rules or BPF programs differ from most comparable
+        // agents.
         let majority = Majority::of(cluster);
         let mut rows: Vec<_> = cluster
             .agents()

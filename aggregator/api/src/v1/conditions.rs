@@ -12,6 +12,8 @@ use crate::server::extract::Json;
 
 /// Lists the fields that conditions can use.
 pub(crate) async fn fields(request: Parts) -> Result<Constant<rest::Fields>, ApiError> {
+    // Properties, such as the rule and the priority, belong to the alert itself. The fields further
+    // below are those of events.
     let properties = PROPERTIES.iter().map(|property| rest::Field {
         name: property.name.to_owned(),
         kind: if property.name == "priority" {
@@ -46,6 +48,8 @@ pub(crate) async fn fields(request: Parts) -> Result<Constant<rest::Fields>, Api
     let document = rest::Fields {
         fields: properties.chain(fields).collect(),
     };
+
+    // The response has an ETag, so a client that already has the list does not get it again.
     Ok(Constant::new(&document, &request))
 }
 

@@ -76,7 +76,8 @@ pub(crate) async fn apply(
     });
 
     // Both texts are parsed, so that the changed keys can be named. Only errors in the new text
-    // count.
+    // count. `read_shared` takes a name for messages and a text, and returns the configuration, the
+    // errors and the warnings.
     let parsed = spawn_blocking(move || {
         let (current, ..) = read_shared("current version", &current_text);
         (current, read_shared(&file, &text))

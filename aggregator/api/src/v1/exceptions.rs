@@ -123,6 +123,8 @@ pub(crate) async fn propose(
         ));
     }
 
+    // `derive` builds the exception from what the alerts of the findings have in common, and
+    // `check` tests it against the history.
     let mut exception = derive(&api, &posted).await?.exception;
     exception.reason = bounded_text("reason", posted.reason)?.into();
     check(&api, &exception).await?;
@@ -216,6 +218,8 @@ async fn derive(api: &Api, request: &rest::NewException) -> Result<Draft, ApiErr
         .filter_map(|facet| common_test(facet, alerts))
         .collect();
 
+    // The draft lists all common fields, but the exception omits those that the request names in
+    // `without`.
     let common_fields = fields.iter().map(describe_field).collect();
     fields.retain(|field| !request.without.iter().any(|name| **name == *field.name));
 
@@ -318,7 +322,7 @@ fn common_part(facet: &rest::Facet) -> Option<(&'static str, &str)> {
     let first = values.next()?;
 
     // The name of a connection is `client->server`. The client's port changes, so only the server
-    // is compared.
+    // is compared. A name that begins with `/` is a file, even if it contains an arrow.
     if facet.field == "fd.name"
         && !first.starts_with('/')
         && let Some(arrow) = first.rfind("->")
@@ -481,7 +485,8 @@ fn describe(id: &str, exception: &Exception) -> rest::Exception {
 
 /// Returns the YAML that adds the exception to its rule in a rule file.
 fn rule_file_text(id: &str, exception: &Exception) -> String {
-    // The comment must stay on one line.
+    // The comment has the author, the reason and the condition. It must stay on one line, or its
+    // text could add YAML.
     let comment = format!(
         "{}: {} ({})",
         exception.author,
@@ -495,7 +500,8 @@ fn rule_file_text(id: &str, exception: &Exception) -> String {
         "rule"
     };
 
-    // The values are written as JSON, which is valid YAML.
+    // An exception of Falco has parallel lists of fields, operators (`comps`) and values. They are
+    // written as JSON, which is valid YAML.
     let list = |part: fn(&ExceptionField) -> String| {
         let parts: Vec<String> = exception.fields.iter().map(part).collect();
         json!(parts)
@@ -538,7 +544,9 @@ mod tests {
         - {list: shells, items: [sh, '"a b"']}
         - {rule: "It's: #1", desc: d, condition: evt.type = execve, output: o, priority: INFO}"#;
 
-    /// Attackers choose the values, and could try to make an analyst's exception wider.
+    /// Attackers choose the values in alerts, and could try to make an analyst's exception wider.
+    /// For each tricky value, the test writes an exception for that command line as a rule file,
+    /// loads it after `RULES`, and checks which command lines no longer raise an alert.
     #[test]
     fn rule_file_excludes_exactly_what_was_tested() {
         // The values try quotes, escapes, spaces and the syntax of YAML and of conditions. `RULES`
@@ -580,7 +588,8 @@ mod tests {
             };
 
             // The generated file must load, and must add no rule.
-            let files = [RULES.to_owned(), describe("1", &exception).text];
+            let id = "1";
+            let files = [RULES.to_owned(), describe(id, &exception).text];
             let (rules, report) = RuleSet::load(
                 &files.map(|text| RuleFile {
                     name: "f".into(),

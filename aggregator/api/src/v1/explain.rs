@@ -65,6 +65,9 @@ fn count(
                 continue;
             };
             result.alerts += 1;
+
+            // `select` calls back with each route that gets the alert. Routes have no IDs, so their
+            // index is found by their address in memory.
             config.route.select(&alert, &mut |selected| {
                 let index = routes
                     .iter()
@@ -173,6 +176,8 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
         None
     };
 
+    // `routes` gets the routes that select the alert, and `other_routes` all others with the
+    // reason.
     let mut routes = Vec::new();
     let mut other_routes = Vec::new();
     for (path, receiver, result) in api.config.get().route.explain(&alert, now) {

@@ -94,6 +94,7 @@ pub(crate) async fn export(
         has_heading: false,
     };
 
+    // The headers are sent before the alerts, so gaps in the history are looked up first.
     let missing = search::run(&api, query.clone(), |history, query| {
         Ok(history.missing(query))
     })
@@ -218,6 +219,9 @@ impl Writer {
         let Some(gzip) = &mut self.gzip else {
             return text.into_bytes();
         };
+
+        // The encoder writes to a vector. The bytes that it has produced so far are taken out of
+        // it.
         let written = gzip.write_all(text.as_bytes());
         written
             .and_then(|()| if is_last { gzip.try_finish() } else { Ok(()) })

@@ -72,6 +72,9 @@ pub(crate) async fn list(
     // A client continues the stream at `head`. It is read before the findings, so that the client
     // misses no change.
     let head = Position::current(&api);
+
+    // The state has the findings with the wanted status. `count_within` then removes those without
+    // a matching alert, and counts the others again.
     let reader = api.clone();
     let findings =
         spawn_blocking(move || select(&reader, |_, current| status.is_none() || current == status));
@@ -84,6 +87,8 @@ pub(crate) async fn list(
         let end = total.min(skipped.saturating_add(query.limit));
         let page = &findings[skipped.min(end)..end];
 
+        // Each finding is shown with its latest matching alert, and with the receivers that still
+        // lack a notification about it.
         let alerts = read_latest(&api, page.iter(), &latest_positions);
         let mut undelivered = undelivered(&api);
         let mut texts = Vec::new();
@@ -186,6 +191,7 @@ async fn check_findings(
             .find(|fingerprint| state.tracked_finding(**fingerprint).is_none())
     });
 
+    // A finding without an alert in the scope of the user counts as unknown.
     if !principal.access.scope.is_empty() {
         let query = Query {
             filter: principal.filter()?,

@@ -61,6 +61,7 @@ pub(crate) async fn resend(
         ));
     }
 
+    // `all` needs no test of its own: without IDs and a receiver, nothing narrows the selection.
     let query = ListQuery {
         receiver,
         state: Some(NotificationState::Failed),
@@ -94,8 +95,9 @@ pub(crate) async fn about(
 
     // A duplicate triggered no notification, so the notifications about the first alert are shown.
     let mut since = alert.cursor;
+    let unused_hint = "";
     if let AlertOutcome::Duplicate { of } = alert.outcome
-        && let Ok(first) = alerts::find(&api, &principal, of, "").await
+        && let Ok(first) = alerts::find(&api, &principal, of, unused_hint).await
     {
         since = first.cursor;
     }
@@ -106,6 +108,7 @@ pub(crate) async fn about(
         notifications = found
             .iter()
             .map(|(id, notification)| {
+                // The state has a receiver only for notifications that it still has to deliver.
                 let is_pending = state.receiver_of(*id).is_some();
                 logged(*id, notification, is_pending)
             })

@@ -75,6 +75,7 @@ pub(crate) async fn tree(
         page.alerts.dedup_by_key(|alert| alert.cursor);
     }
 
+    // The page has the newest alert first, and the tree is built from the oldest on.
     let (processes, process_of_alert) =
         process_tree::build(std::slice::from_ref(&alert), page.alerts.iter().rev());
     Ok(Json(rest::ProcessTree {

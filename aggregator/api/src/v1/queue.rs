@@ -282,6 +282,7 @@ fn describe_row(
         priority: to_rest::priority(priority(row)),
         rules: distinct_rules(newest),
         tactics: tactics(row).names().map(str::to_owned).collect(),
+        // Only an acknowledged row has an owner: the user who made the latest decision.
         owner: latest_decision
             .filter(|_| newest.status == Acknowledged)
             .map(|decision| decision.owner().to_string()),

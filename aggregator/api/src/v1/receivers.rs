@@ -38,6 +38,8 @@ pub(crate) async fn list(
 ) -> Result<Json<rest::Receivers>, ApiError> {
     query.wait(&api).await?;
 
+    // The receivers from the configuration are completed with their health on this node, and with
+    // their recent deliveries.
     let mut listed = describe(&api.config.get().receivers, &api.view.replicated_counters());
     let now = api.view.now();
     let mut delivered = Default::default();
@@ -89,6 +91,8 @@ pub(crate) async fn test(
     })?;
 
     let notification = test_notification(&api, &principal, &name)?;
+
+    // The entry in the audit log has no values before and after the change.
     let change = Change::new("test receiver", &name, "", "");
     audit::record(&api, &principal.author, change).await;
 
@@ -219,6 +223,8 @@ pub(crate) async fn resend(
         found.push(alert);
     }
 
+    // The entry in the audit log has no value before the change, and the alerts as the value after
+    // it.
     let change = Change::new(
         "resend alerts",
         &name,
@@ -237,6 +243,7 @@ pub(crate) async fn resend(
             });
         }
 
+        // `Ok(None)` means that the archive has accepted the alert.
         let reason = match store_out_of_order(&**archive, &alert).await {
             Ok(rejected) => rejected.map(|rejected| rejected.reason),
             Err(error) => Some(error.to_string()),

@@ -98,6 +98,8 @@ async fn revoke(
         ));
     }
 
+    // A name is known if the cluster has seen it or has revoked it before. Clients are seen only as
+    // authors in the audit log.
     let mut is_known = false;
     api.view.read(&mut |state| {
         let client = Author::new(AuthorKind::Certificate, name);

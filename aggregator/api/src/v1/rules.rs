@@ -210,8 +210,9 @@ impl UsedSet {
     }
 }
 
-/// Returns the different definitions of a rule. The definition that most agents use comes first.
-/// Definitions that differ only in their file and line count as the same.
+/// Returns the different definitions of a rule in the rule sets that agents use. The definition
+/// that most agents use comes first. Definitions that differ only in their file and line count as
+/// the same.
 fn definitions(sets: &[UsedSet], name: &str) -> Vec<rest::RuleDefinition> {
     let mut found: Vec<(&DescribedRule, rest::RuleDefinition)> = Vec::new();
     for UsedSet {
@@ -225,6 +226,8 @@ fn definitions(sets: &[UsedSet], name: &str) -> Vec<rest::RuleDefinition> {
             continue;
         };
 
+        // A definition includes the macros that the rule uses. It is added unless an earlier set
+        // has an equal one.
         let macros = macros_of(macros, &rule.details.macros);
         let same = found.iter().position(|(known, definition)| {
             known.info == rule.info && known.details == rule.details && definition.macros == macros
@@ -234,6 +237,7 @@ fn definitions(sets: &[UsedSet], name: &str) -> Vec<rest::RuleDefinition> {
             found.push((rule, define(rule, macros)));
         }
 
+        // The definition counts all agents of this set, but lists at most `AGENTS_MAX` names.
         let (_, definition) = &mut found[index];
         definition.rules_sha256.push(sha256.to_string());
         let room = AGENTS_MAX - definition.agents.len();

@@ -140,6 +140,7 @@ async fn start_session(
     name: &str,
     proved: LoginMethod,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
+    // The browser gets `secret` as its cookie. The cluster stores only its hash, `session`.
     let (secret, session) = new_secret(name);
     let change = AccountChange::LogIn {
         user: name.into(),
@@ -151,6 +152,7 @@ async fn start_session(
         .apply_user_action(author.clone(), UserAction::ChangeAccount(change))
         .await??;
 
+    // Wait until this node has applied the login, before reading the role and scope of the user.
     api.operations.catch_up().await?;
     let access = read_user(api, name, |user| Some(user.access.clone())).unwrap_or_default();
     tracing::info!(user = name, "logged in");

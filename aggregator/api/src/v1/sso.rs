@@ -116,6 +116,8 @@ async fn log_in(
     });
     let user = known.unwrap_or_else(|| new_oidc_name(&identity.name));
 
+    // The browser gets `secret` as its cookie. The cluster stores only its hash, `session`, and
+    // adds the user at the first login.
     let (secret, session) = new_secret(&user);
     let author = Author::new(AuthorKind::User, user.clone());
     let change = AccountChange::LogInWithOidc {

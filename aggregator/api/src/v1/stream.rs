@@ -79,6 +79,7 @@ pub(crate) async fn stream(
 ) -> Result<Events, ApiError> {
     let permit = api.streams.acquire(principal.author.person())?;
 
+    // `after` is a position of the stream here, so it is removed before the search is parsed.
     let after = pairs
         .extract_if(.., |(name, _)| *name == "after")
         .next()
@@ -207,6 +208,7 @@ impl Reader {
             return Ok(self.skip());
         }
 
+        // The status is computed at intervals, and is sent only if it has changed.
         if self.status.is_none() || self.status_at.elapsed() > STATUS_INTERVAL {
             let status = Some(status(&self.api));
             self.status_at = Instant::now();
@@ -269,6 +271,7 @@ impl Reader {
 
         self.api.view.read(&mut |state| {
             if state.last_finding_change() > position.finding_change {
+                // A finding can have changed several times, and the set keeps it once.
                 let fingerprints = state.findings_changed_after(position.finding_change);
                 let fingerprints = fingerprints.map(BTreeSet::from_iter);
                 let entry = |fingerprint: Fingerprint| {
@@ -284,6 +287,7 @@ impl Reader {
                 position.finding_change = state.last_finding_change();
             }
 
+            // New notes are collected from the newest backwards, and are sent in reverse below.
             notes.extend(
                 state
                     .notes()

@@ -81,8 +81,11 @@ pub(crate) async fn update(
         scope,
         disabled,
     } = body;
+
+    // Users cannot change their own account.
     check_is_other(&principal, &name)?;
 
+    // Values that the request omits keep their current value, so this node must be up to date.
     Consistency::default().wait(&api).await?;
     let user = read_user(&api, &name, |user| Some(user.clone())).ok_or_else(|| unknown(&name))?;
     let access = Access {

@@ -113,7 +113,8 @@ pub(super) fn histogram(
     let mut by_priority = [const { None::<Vec<u64>> }; PRIORITY_NUMBERS];
     let resolution = Some(Resolution { from, step_ms });
 
-    // `reason` says why the counts are incomplete, if they are.
+    // `count` passes the matching rows of each part of the history. It returns the reason why the
+    // counts are incomplete, if they are.
     let mut reason = backend.count(&query, &["priority"], resolution, &mut |part, rows| {
         let priorities = priorities(&part.column("priority"));
         for row in rows {
@@ -129,7 +130,7 @@ pub(super) fn histogram(
         }
     })?;
 
-    // A baseline needs at least one day of earlier alerts.
+    // A baseline needs at least one day of earlier alerts. Hours are counted since 1970.
     let first_hour = from.saturating_sub(BASELINE_DAYS * DAY_MS).max(oldest) / HOUR_MS;
     let last_hour = until.0 / HOUR_MS;
     let mut baseline = None;
@@ -153,6 +154,8 @@ pub(super) fn histogram(
         baseline = Some(usual.collect());
     }
 
+    // `by_priority` is indexed by the number of the priority. Priorities without alerts are
+    // omitted.
     let alerts = (0..=u8::MAX)
         .zip(by_priority)
         .filter_map(|(number, counts)| Some((priority_name(number), counts?)));
@@ -270,6 +273,8 @@ impl FacetCounter<'_> {
             // value) is converted to text only once.
             let pairs = count_pairs(part, &column, by_column.as_ref(), &priorities, rows);
 
+            // A list, such as the tags, has several texts, and the alerts count for each of them.
+            // `values_left` limits the number of different values over all fields.
             for ((value_index, by_index), (alerts, priority)) in pairs {
                 let by_texts = match (by_field, &by_column) {
                     (Some(name), Some(column)) => texts(name, &column.values[by_index as usize]),

@@ -104,12 +104,16 @@ pub(super) fn findings(
     now: UnixMillis,
 ) -> Result<(HashMap<Fingerprint, FindingCounts>, bool), HistoryError> {
     let mut found = FxHashMap::default();
+
     // The trend of a finding has the alerts of each hour of the last day.
     let resolution = Some(Resolution {
         from: (now.0 - now.0 % HOUR_MS).saturating_sub(DAY_MS),
         step_ms: HOUR_MS,
     });
 
+    // `count` passes the matching rows of each part of the history. `by_row` converts each
+    // different value of a column once, and returns a function from a row to its converted value.
+    // The result of `count` is the reason why it stopped early, if it did.
     let names = [FINGERPRINT, "hostname", "priority"];
     let stopped = backend.count(query, &names, resolution, &mut |part, rows| {
         let [fingerprints, hosts] = [FINGERPRINT, "hostname"].map(|name| part.column(name));
@@ -159,6 +163,10 @@ pub(super) fn incidents(
     query: &Query,
 ) -> Result<(HashMap<AlertId, IncidentCounts>, bool), HistoryError> {
     let mut found: FxHashMap<AlertId, IncidentCounts> = FxHashMap::default();
+
+    // `count` passes the matching rows of each part of the history. `by_row` converts each
+    // different value of a column once, and returns a function from a row to its converted value.
+    // The result of `count` is the reason why it stopped early, if it did.
     let names = [INCIDENT, FINGERPRINT, "hostname", TACTIC, "priority"];
     let stopped = backend.count(query, &names, None, &mut |part, rows| {
         let [incidents, fingerprints, hosts, tactics, priority_column] =
@@ -179,6 +187,8 @@ pub(super) fn incidents(
                 continue;
             }
 
+            // A row from a database can stand for several alerts. `ends` returns the positions of
+            // the oldest and the newest of them.
             let counts = found.entry(id).or_default();
             counts
                 .occurrences
@@ -186,6 +196,8 @@ pub(super) fn incidents(
             if let Some(fingerprint) = fingerprint_of(row) {
                 let priority =
                     Priority::from_number(priorities[row as usize]).unwrap_or(Priority::Debug);
+
+                // The smallest priority is the most severe one.
                 let most_severe = counts.findings.entry(fingerprint).or_insert(priority);
                 *most_severe = priority.min(*most_severe);
             }
@@ -197,22 +209,24 @@ pub(super) fn incidents(
     Ok((found.into_iter().collect(), is_complete))
 }
 
-/// Implements [`Backend::occurrences`]. A *thing* is the caller's index of a file, an address or a
-/// program, and a *place* is a combination of host, namespace and pod.
+/// Counts how often, when and where each *thing* occurs in the matching alerts, and returns whether
+/// all alerts were read. A thing is a file, an address or a program, to which the caller has given
+/// a number. `thing_of` gets the name and the value of one of `fields`, and returns that number.
+/// A *place* is a combination of host, namespace and pod.
 pub(super) fn occurrences(
     backend: &(impl Backend + ?Sized),
     query: &Query,
     fields: &[&str],
-    thing: &dyn Fn(&str, &str) -> Option<usize>,
+    thing_of: &dyn Fn(&str, &str) -> Option<usize>,
 ) -> Result<(HashMap<usize, Occurrences>, bool), HistoryError> {
     let mut found: FxHashMap<usize, Occurrences> = FxHashMap::default();
     let names = [fields, &PLACE].concat();
     let stopped = backend.count(query, &names, None, &mut |part, rows| {
-        let places = PLACE.map(|name| part.column(name));
-        for ((thing, place), tally) in tally_things(part, &rows, fields, thing, &places) {
+        let columns = PLACE.map(|name| part.column(name));
+        for ((thing, place), tally) in tally_things(part, &rows, fields, thing_of, &columns) {
             // A place has, for each column of `PLACE`, the index of a value in that column.
             let [hostname, namespace, meta_namespace, pod, meta_pod] =
-                std::array::from_fn(|at| text(&places[at].values[place[at] as usize]));
+                std::array::from_fn(|at| text(&columns[at].values[place[at] as usize]));
             let occurrences = found.entry(thing).or_default();
             occurrences.add(tally.alerts, [tally.oldest, tally.newest], hostname);
 
@@ -291,6 +305,8 @@ fn tally_things(
             }
 
             let place = places.each_ref().map(|column| column.numbers[row as usize]);
+
+            // A row from a database can stand for several alerts, from `oldest` to `newest`.
             let [oldest, newest] = part.ends(row);
             let tally = tallies.entry((thing, place)).or_insert(Tally {
                 alerts: 0,

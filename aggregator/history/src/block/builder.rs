@@ -179,6 +179,8 @@ impl OpenBlock {
         columns.set(Property::Tags, |bytes| {
             values::put_texts(bytes, alert.tags.iter().copied())
         });
+
+        // The tactics are the tags that begin with `mitre_`, without this prefix.
         let tactics = alert
             .tags
             .iter()
@@ -208,6 +210,7 @@ impl OpenBlock {
             columns.set_field(INCIDENT, |bytes| values::put_display(bytes, TEXT, incident));
         }
 
+        // Each output field gets a column, unless its name is reserved for internal columns.
         for (name, value) in alert.fields.iter().filter(|(name, _)| !is_hidden(name)) {
             columns.set_field(name, |bytes| match value {
                 ValueView::Text(text) => values::put_text(bytes, text),

@@ -169,6 +169,8 @@ impl ColumnsBuilder {
     /// same for most alerts of a rule, and is therefore stored once.
     #[expect(clippy::cast_possible_truncation, reason = "the index has twelve bits")]
     pub(super) fn set_message(&mut self, message: &str) {
+        // The first columns are the fixed properties, among them the message. The columns of the
+        // output fields follow.
         let (properties, fields) = self.columns.split_at_mut(PROPERTIES.len());
         let is_word_end = |byte: Option<&u8>| {
             byte.is_none_or(|byte| WORD_SEPARATORS.contains(&char::from(*byte)))
@@ -177,6 +179,8 @@ impl ColumnsBuilder {
         properties[Property::Output as usize].set(self.rows, |bytes| {
             bytes.push(TEXT);
             let mut rest = message.as_bytes();
+
+            // Each round copies the message up to and including the next `=`.
             for _ in 0..REFERENCES_MAX {
                 let Some(before) = memchr(b'=', rest).and_then(|at| rest.split_off(..=at)) else {
                     break;
@@ -246,6 +250,7 @@ impl ColumnBuilder {
     /// once in `values`, and rows refer to it by a number. Returns where the value is in `values`,
     /// or `None` if the row already has a value.
     fn set(&mut self, rows: usize, put: impl FnOnce(&mut Vec<u8>)) -> Option<Range<usize>> {
+        // `numbers` has, for each row, the number of its value.
         if self.numbers.len() == rows {
             return None;
         }
@@ -258,10 +263,12 @@ impl ColumnBuilder {
         let length = new.len() - 1; // Without `END`.
 
         // `known` has the number and the offset of each value by its hash. Numbers begin at 1.
+        // If two values have the same hash, the later one replaces the entry.
         let (number, offset) = self
             .known
             .entry(FxBuildHasher.hash_one(new))
             .or_insert((0, start));
+
         // A new hash has the offset `start`, so its slice of `old` is empty and does not match.
         let is_known = old[*offset..].starts_with(new);
         if is_known {
@@ -450,6 +457,7 @@ impl Part {
             };
         }
 
+        // A column stores each different value once, and for each row the number of its value.
         let bytes = self
             .columns
             .iter()
@@ -547,6 +555,7 @@ impl Part {
             }
         }
 
+        // A single word cannot span a placeholder (see below), so the stored values decide.
         let mut is_found = self.find_in_values(text);
         if words.is_empty() {
             return is_found;

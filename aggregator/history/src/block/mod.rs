@@ -235,6 +235,7 @@ impl Block {
         read: impl FnOnce(&mut Reader) -> io::Result<T>,
     ) -> Result<Option<T>, HistoryError> {
         let result = Reader::open(&self.location, self.length).and_then(|mut reader| {
+            // The block on disk must still be the one whose summary and length are in memory.
             if reader.header.summary != self.summary || reader.length() != self.length {
                 return Err(invalid("the file was replaced"));
             }
@@ -254,6 +255,7 @@ impl Block {
             return Err(HistoryError::file(&path, error));
         }
 
+        // The block is marked as damaged, and the damage is logged only the first time.
         if !self.is_damaged.swap(true, Ordering::Relaxed) {
             tracing::error!(path = %path.display(), %error, alerts = self.summary.rows, "a block of the history is damaged");
         }
@@ -542,6 +544,8 @@ impl Reader {
         let mut part =
             self.add_columns(part, &Vec::from_iter(fields.iter().map(String::as_str)))?;
         let columns: Vec<_> = fields.iter().map(|name| part.column(name)).collect();
+
+        // The details of all alerts are stored one after another. They include the processes.
         let details = self.section(self.header.lists[DETAILS])?;
 
         let mut rest = &*details;
@@ -569,6 +573,7 @@ impl Reader {
             );
         }
 
+        // The builder also encodes the columns that every block has, which are not needed here.
         part.columns
             .extend(builder.encode().filter(|(name, _)| name == ANCESTORS));
         Ok(part)
@@ -706,6 +711,8 @@ impl<'a> AlertColumns<'a> {
 
     /// Returns the alert in a row as it was sent.
     fn alert(&self, row: usize, priority: Priority, details: &Details<'_>) -> Alert {
+        // The block has a column for each field of any of its alerts. An empty value means that
+        // this alert lacks the field.
         let fields = self.fields.iter().filter_map(|(name, column)| {
             let value = self.all[*column].get(row);
             (!value.is_empty()).then(|| (name.clone(), values::field_value(value)))
@@ -725,6 +732,7 @@ impl<'a> AlertColumns<'a> {
             priority,
             source: self.text(Property::Source as usize, row),
             hostname: self.text(Property::Hostname as usize, row),
+            // The time and the priority at the start of the output are stored apart from the rest.
             output: (details.output_start.to_owned() + &columns::message(&self.all, row)).into(),
             fields: fields.collect(),
             tags: tags.into_iter().map(into_text).collect(),

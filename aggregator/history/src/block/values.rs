@@ -69,9 +69,11 @@ pub(crate) fn search_value(bytes: &[u8]) -> Option<Value<'_>> {
     })
 }
 
-/// Decodes a value. `scalar` converts each value that is no list, and `list` combines the items of
-/// a list.
+/// Decodes a value. A scalar is a type byte followed by text. A list is the byte `LIST`, its items,
+/// and the byte `LIST_END`, and lists can be nested. `scalar` converts each value that is no list,
+/// and `list` combines the items of a list.
 fn decode<'a, T>(bytes: &'a [u8], scalar: &impl Fn(&'a [u8]) -> T, list: fn(Vec<T>) -> T) -> T {
+    // Decodes the next scalar, or the next list with all its items.
     fn next<'a, T>(
         items: &mut Peekable<impl Iterator<Item = &'a [u8]>>,
         scalar: &impl Fn(&'a [u8]) -> T,

@@ -112,7 +112,8 @@ impl ClickHouse {
         })
     }
 
-    /// Reads the values of these columns for the alerts that `sql` selects.
+    /// Reads the values of these columns for the alerts that `sql` selects. `rows` says whether the
+    /// result has a row for each alert, or for each group of alerts with equal values.
     fn read(
         &self,
         mut sql: Sql,
@@ -120,7 +121,8 @@ impl ClickHouse {
         rows: Rows,
     ) -> Result<Part, HistoryError> {
         // `head` selects the first three values of a `Row`: newest position, oldest position and
-        // number of alerts. `clauses` follows the `WHERE` clause.
+        // number of alerts. `clauses` follows the `WHERE` clause. `AT` is the SQL for the time of
+        // arrival in milliseconds.
         let position = format!("({AT}, log_index, log_offset)");
         let (head, clauses) = match rows {
             Rows::Alerts(order, limit) => (
@@ -179,6 +181,8 @@ impl ClickHouse {
         loop {
             let mut sql = Sql::new(&query);
             sql.add_ids(alert_ids);
+
+            // `add_filter` returns the conditions that SQL cannot decide exactly.
             let local_filter = sql.add_filter(&query.filter);
 
             // If conditions remain to be tested here, more alerts are read than the page needs.
@@ -274,7 +278,9 @@ impl Backend for ClickHouse {
         true
     }
 
+    /// Returns one page of matching alerts.
     fn query(&self, query: &Query) -> Result<Page, HistoryError> {
+        // `head` is the position of the newest alert in the table.
         let head = self.first(NEWEST_FIRST)?;
 
         // The page includes no alert newer than `head`. A client gets those when it polls for the
@@ -288,7 +294,8 @@ impl Backend for ClickHouse {
             ..query.clone()
         };
 
-        let (positions, next_cursor) = self.positions(&bounded, &[])?;
+        let any_id: &[AlertId] = &[];
+        let (positions, next_cursor) = self.positions(&bounded, any_id)?;
 
         // `alerts` returns the newest first, whatever the order of the positions is.
         let mut alerts = self.alerts(&positions)?;

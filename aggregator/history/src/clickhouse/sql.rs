@@ -254,11 +254,13 @@ impl Sql {
             OTHER_TEXT => text(&format!(
                 "arrayStringConcat(arrayConcat([rule], tags, {VALUES}), char(0))"
             )),
+            // The list has the sender, and then the PID and the start time of each process.
             PROCESSES => {
                 let pid_and_start = "[JSONExtractRaw(x, 'pid'), JSONExtractRaw(x, 'started_at')]";
                 let pairs = format!("arrayMap(x -> {pid_and_start}, {PROCESS_CHAIN})");
                 list(format!("arrayConcat([sender], arrayFlatten({pairs}))"))
             }
+            // Any other name is an output field. The map `fields` has a list of texts for each.
             _ => list(format!("fields[{}]", self.parameter(name))),
         }
     }
@@ -358,8 +360,10 @@ impl Sql {
 
         let column = self.column(column_of(field.name()));
         let is_text = matches!(field.value_type(), FieldType::Text | FieldType::Dynamic);
+
         // Every comparison with a missing value is false. So the existence of the field is the
-        // fallback for each comparison that cannot be translated.
+        // fallback for each comparison that cannot be translated. `column.any` writes SQL that is
+        // true if a test holds for any value `x` of the column.
         let exists = Bound {
             sql: column.any(&|x| format!("{x} != {MISSING}")),
             is_exact: false,
@@ -377,8 +381,9 @@ impl Sql {
             });
         };
 
-        // The SQL below joins the tests of several literals with OR, which fits only `anyof`. But
-        // its `!=` can mean "equals none of them", so `!= anyof` is not translated either.
+        // A modifier says how a comparison treats a list of literals. The SQL joins the tests of
+        // several literals with OR, which fits only `anyof`. But `!= anyof` can mean "equals none
+        // of them", so it is not translated either.
         let is_translatable = match modifier {
             None => true,
             Some(Modifier::AnyOf) => *operator != Operator::NotEqual,
@@ -447,6 +452,8 @@ impl Sql {
                 .collect(),
             _ => Some(literals.to_vec()),
         };
+
+        // The literals are sent as parameters of the query. `constants` has their placeholders.
         let constants: Vec<String> = literals?.iter().map(|text| self.parameter(text)).collect();
 
         // Writes SQL that is true if `test` holds for any value `x` and any constant.
@@ -459,6 +466,7 @@ impl Sql {
         };
         let sql = match operator {
             Operator::Equal | Operator::In | Operator::Intersects => column.is_one_of(&constants),
+            // For a field with several values, such as the tags, `!=` must hold for each of them.
             Operator::NotEqual if field.has_several_values() => {
                 format!("({exists} AND NOT {})", column.is_one_of(&constants))
             }
@@ -527,6 +535,7 @@ fn numbers(
     };
     let numbers: Vec<f64> = literals.iter().map(number).collect::<Option<_>>()?;
 
+    // The table stores all values as text. `x` is the SQL for one value of the column.
     let test = |x: &str| {
         let tests = numbers
             .iter()

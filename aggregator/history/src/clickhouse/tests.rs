@@ -10,9 +10,12 @@ fn failure(response: &'static str) -> (String, &'static str) {
     let url = Some(format!("http://{}", listener.local_addr().unwrap()));
     let server = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
+
+        // Without a response, the server only reads until the client times out.
         if response.is_empty() {
             return drop(stream.read_to_end(&mut Vec::new()));
         }
+
         assert!(stream.read(&mut [0; 4096]).unwrap() > 0);
         stream.write_all(response.as_bytes()).unwrap();
         stream.shutdown(Shutdown::Write).unwrap();
@@ -36,6 +39,7 @@ fn failure(response: &'static str) -> (String, &'static str) {
     };
     let database = ClickHouse::new(&options, runtime.handle().clone()).unwrap();
 
+    // The search must fail soon, even if the server never responds.
     let started = Instant::now();
     let error = database
         .query(&Query {

@@ -294,15 +294,20 @@ impl Drop for Server {
 
 /// Converts the JSON of an archived alert to a row of the documented table in the database.
 fn row(alert: &Value) -> Value {
-    let ours = &alert["tiercel"];
+    // The key `tiercel` has all that the cluster adds to the keys of Falco.
+    let envelope = &alert["tiercel"];
     let parsed = Alert::from_falco_value(alert).unwrap();
+
+    // The column `fields` maps each output field that has a value to the list of its texts.
     let fields = parsed
         .fields
         .iter()
         .map(|(name, value)| (name.to_string(), json!(value.texts())));
     let fields: Map<_, _> = fields.filter(|(_, texts)| *texts != json!([])).collect();
     let mut row = json!({
-        "fields": fields, "notified": ours.get("receivers").unwrap_or(&json!([])), "sender": ours["sender"]["name"],
+        "fields": fields,
+        "notified": envelope.get("receivers").unwrap_or(&json!([])),
+        "sender": envelope["sender"]["name"],
         "alert": alert.to_string(),
     });
     for key in [
@@ -318,7 +323,7 @@ fn row(alert: &Value) -> Value {
         "fingerprint",
         "alert_id",
     ] {
-        row[key] = ours[key].clone();
+        row[key] = envelope[key].clone();
     }
     row
 }
@@ -417,9 +422,9 @@ fn check_incidents_and_ancestors(backend: &dyn Backend) {
 
 /// Returns what the pages of findings and incidents count, in a form that can be compared.
 fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
-    let (findings, _) = backend
-        .findings(query, UnixMillis(ALERTS * HOUR_MS))
-        .unwrap();
+    // Alert `n` of the test arrived at hour `n`, so this is the time of the last alert.
+    let now = UnixMillis(ALERTS * HOUR_MS);
+    let (findings, _) = backend.findings(query, now).unwrap();
     let (incidents, _) = backend.incidents(query).unwrap();
 
     // `occurrences` counts alerts by the number that the callback gives to a field value. Any
@@ -430,7 +435,9 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
         })
         .unwrap();
     assert!(!findings.is_empty() && !incidents.is_empty() && !by_length.is_empty());
-    let alerts = backend
+
+    // Each finding has the position of its oldest alert, which must lead to the same alert too.
+    let oldest_alerts = backend
         .alerts_at(&Vec::from_iter(findings.values().map(|it| it.oldest)))
         .unwrap();
 
@@ -449,7 +456,7 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
     let mut lines = Vec::from_iter(incidents);
     lines.extend(findings.iter().map(|it| format!("{it:?}")));
     lines.extend(by_length.iter().map(|it| format!("{it:?}")));
-    lines.extend(alerts.iter().map(|it| format!("{it:?}")));
+    lines.extend(oldest_alerts.iter().map(|it| format!("{it:?}")));
     lines.sort();
     lines
 }
@@ -464,7 +471,9 @@ fn compare(store: &Store, database: &ClickHouse) {
         assert_eq!(find(database, &query), find(store, &query), "{condition}");
     }
 
-    // Histograms, facets and tallies are equal, and so are pages in both directions.
+    // Histograms, facets and the counts of findings and incidents (`tallies`) are equal, and so are
+    // all pages in both directions. `my.text` and `my.number` are custom fields of the test's
+    // alerts. Alert `n` arrived at hour `n`, so `until` is after the last one.
     let wanted = FacetQuery {
         fields: ["rule", "tags", "proc.exe", "my.text", "notified"]
             .map(str::to_owned)
@@ -515,6 +524,7 @@ fn compare(store: &Store, database: &ClickHouse) {
         );
     }
 
+    // A page with only the newest alert is equal as a whole, including its cursors.
     let newest = Query {
         limit: 1,
         ..Query::default()
@@ -524,8 +534,9 @@ fn compare(store: &Store, database: &ClickHouse) {
         store.query(&newest).unwrap()
     );
 
-    // Filters that are not written as conditions find the same alerts too: a matcher, and the
-    // process that all alerts have.
+    // Filters that are not written as conditions find the same alerts too: a matcher, and a
+    // process. All alerts of the test have the process with this PID and start time. The period
+    // from hour 5 to hour 70 is arbitrary.
     let matcher = tiercel_detection::Matcher::parse("my.text =~ \"x|7\"")
         .unwrap()
         .condition()
@@ -605,6 +616,7 @@ fn check_conditions(server: Option<&Server>) {
 
     // The other properties of alert `n` follow from remainders of `n`, so that tests can predict
     // them. Its fingerprint is `n`, which is how `find` reports the alerts of a search.
+    // `pick(count)` is the remainder `n % count` as an index, and alert `n` arrives at hour `n`.
     let records: Vec<_> = (1..)
         .zip(&alerts)
         .map(|(n, fields)| {
@@ -626,9 +638,12 @@ fn check_conditions(server: Option<&Server>) {
             record.body = v1::Alert::from(Alert::from_falco_value(&alert).unwrap()).encode_to_vec().into();
 
             // The process `cat` comes first, and then its ancestors. Only even alerts have nginx.
+            // The incident of an alert is `n % 3`, where 0 means none.
             let process = v1::Process { pid: 7, started_unix_nanos: 5_000_000_000, ..v1::Process::default() };
             let named = |command: &str| v1::Process { command_line: command.to_owned(), ..process.clone() };
-            let processes = ["cat x", "sh -c cat x", "nginx -g daemon"][..3 - pick(2)].iter().copied().map(named).collect();
+            let commands = ["cat x", "sh -c cat x", "nginx -g daemon"];
+            let depth = if n % 2 == 0 { 3 } else { 2 };
+            let processes = commands[..depth].iter().copied().map(named).collect();
             record.processes = v1::AlertProcesses { processes }.encode_to_vec().into();
             record.incident = (n % 3 > 0).then(|| alert_id(n % 3, 0));
             record

@@ -43,8 +43,9 @@ fn any_damaged_byte_loses_one_block_and_searches_say_so() {
         damaged[at] ^= 0x10;
         fs::write(&path, damaged).unwrap();
 
-        // The store is told that 3,300 alerts exist, so that it also notices a missing last block.
-        // A search either does not read the damaged part, or lacks one block and says so.
+        // `skip_to` tells the store that alert 3,300 exists, so that it also notices a missing last
+        // block. The search matches every alert. It either does not read the damaged part, or lacks
+        // one block and says so.
         let store = Store::open(directory.path(), FOREVER).unwrap();
         store.skip_to(shell(3_300).cursor);
         let page = store
@@ -108,11 +109,13 @@ fn truncated_and_deleted_files_are_gaps() {
     for ((damage, left), is_running) in damages.into_iter().flat_map(|it| [(it, false), (it, true)])
     {
         let (directory, path) = three_blocks();
-        let running = is_running.then(|| Store::open(directory.path(), FOREVER).unwrap());
+        let opened_before = is_running.then(|| Store::open(directory.path(), FOREVER).unwrap());
         damage(&path);
-        let store = running.unwrap_or_else(|| Store::open(directory.path(), FOREVER).unwrap());
+        let store =
+            opened_before.unwrap_or_else(|| Store::open(directory.path(), FOREVER).unwrap());
 
-        // The store is told that 3,300 alerts exist, so that a search can say how many it lacks.
+        // `skip_to` tells the store that alert 3,300 exists, so that a search for all alerts can
+        // say how many it lacks.
         store.skip_to(shell(3_300).cursor);
         let page = store
             .query(&Query {
@@ -208,6 +211,9 @@ fn search_reads_segments_that_are_removed_meanwhile() {
     assert!(!path.exists());
 }
 
+/// Two members, `first` and `second`, back up their histories into the same directory. `shell(n)`
+/// is the example alert number `n`. The limit of 4 MiB keeps the segments small, so that the backup
+/// has several files.
 #[test]
 fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lacks() {
     let [first, second, backups, restored] = [(); 4].map(|()| tempfile::tempdir().unwrap());
@@ -216,7 +222,8 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
         ..FOREVER
     };
 
-    // Adds alerts to the history of a member, backs it up, and returns the alerts in the backup.
+    // Adds the alerts with these numbers to the history of a member, and backs it up. Returns how
+    // many alerts the backup has afterwards.
     let back_up = |directory: &Path, numbers: std::ops::RangeInclusive<u64>| {
         let history = History::open(directory, retention).unwrap();
         append(&history, numbers.map(shell));
@@ -225,8 +232,9 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
         contents.alerts
     };
 
-    // The second member lacks the oldest alerts. Its backup adds the newest 500 and keeps the
-    // existing files, except perhaps the last one.
+    // The first member has alerts 1 to 9,000. The second member lacks the oldest alerts. Its backup
+    // adds the newest 500 and keeps the existing files, except perhaps the last one, which can be
+    // merged with the new alerts.
     assert_eq!(back_up(first.path(), 1..=9_000), 9_000);
     let before = segment_files(backups.path());
     assert_eq!(back_up(second.path(), 8_000..=9_500), 9_500);
@@ -295,11 +303,11 @@ fn backup_and_restore_say_what_they_lack() {
         };
 
         // The backup of the intact history is complete.
-        let [first, second, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let [full_backup, short_backup, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let (directory, _) = three_blocks();
         let history = History::open(directory.path(), FOREVER).unwrap();
         assert_eq!(
-            history.back_up(first.path(), || {}).unwrap(),
+            history.back_up(full_backup.path(), || {}).unwrap(),
             Contents {
                 alerts: 3_300,
                 missing: None
@@ -308,13 +316,13 @@ fn backup_and_restore_say_what_they_lack() {
 
         // The backup of a damaged history reports the lost block.
         damage(directory.path());
-        lacks_a_block(history.back_up(second.path(), || {}).unwrap());
+        lacks_a_block(history.back_up(short_backup.path(), || {}).unwrap());
 
         // The restore of a damaged backup reports it too.
-        damage(first.path());
-        lacks_a_block(
-            History::restore(first.path(), shell(3_300).cursor, restored.path(), FOREVER).unwrap(),
-        );
+        damage(full_backup.path());
+        let last_alert = shell(3_300).cursor;
+        let contents = History::restore(full_backup.path(), last_alert, restored.path(), FOREVER);
+        lacks_a_block(contents.unwrap());
     }
 }
 
@@ -353,7 +361,8 @@ fn histories_of_all_formats_are_read() {
                 (exported.lines().count(), vec![])
             );
 
-            // Each alert equals its line of the export.
+            // Each alert equals its line of the export. That line has the keys of the alert's JSON,
+            // and further keys such as the ID and the outcome.
             for (alert, line) in alerts.iter().zip(exported.lines()) {
                 let [found, expected]: [serde_json::Value; 2] =
                     [&*alert.alert_json, line].map(|it| it.parse().unwrap());
@@ -404,6 +413,8 @@ fn database_of_a_development_build_is_an_error_and_is_not_touched() {
         fs::write(path, "old").unwrap();
     }
 
+    // Each operation gets `old` as the history or as the backup. `latest` is only there because two
+    // of them need a position, so any alert will do.
     let latest = shell(1).cursor;
     let history = History::open(new.path(), FOREVER).unwrap();
     let errors = [
@@ -425,5 +436,7 @@ fn database_of_a_development_build_is_an_error_and_is_not_touched() {
     for path in &files {
         assert_eq!(fs::read(path).unwrap(), b"old");
     }
+
+    // No file was added to the two in the directory `history`.
     assert_eq!(fs::read_dir(old.path().join("history")).unwrap().count(), 2);
 }

@@ -215,7 +215,8 @@ fn conditions_and_matchers_apply() {
     check(search("outcome = notified and notified = pager"), &[8, 4]);
 
     // Matchers, as silences use them, can select alerts too. As in syslog, a smaller priority is
-    // more severe, so the warnings are below `notice`.
+    // more severe, so the warnings are below `notice`. A missing field, such as `k8s.ns.name`,
+    // matches the empty text.
     let matching = |text: &str| {
         let conditions = vec![
             tiercel_detection::Matcher::parse(text)
@@ -297,7 +298,8 @@ fn text_is_found_in_values_and_not_in_keys() {
 fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
     let mut random = StdRng::seed_from_u64(1);
 
-    // Random texts consist of pieces that have a meaning in the encoding, such as separators.
+    // `text(n)` returns a random text of up to `n` pieces. The pieces have a meaning in the
+    // encoding, such as separators.
     let mut text = |parts_max: usize| -> String {
         let parts = [
             "=",
@@ -319,7 +321,8 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
     };
 
     // The alerts have values of every type, and a message that repeats the values. The first field
-    // names could collide with the columns that store the rule and the output.
+    // names could collide with the columns that store the rule and the output. All else is copied
+    // from the example alert `shell(1)`.
     let mut alerts = Vec::new();
     for _ in 0..300 {
         let list = FieldValue::List(vec![
@@ -367,7 +370,8 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
             ..shell(n)
         })
         .collect();
-    let (_directory, store) = store_with(&rows, 200);
+    let per_segment = 200;
+    let (_directory, store) = store_with(&rows, per_segment);
 
     // Each alert is read back unchanged.
     let expected: Vec<_> = rows.iter().rev().map(decoded).collect();
@@ -383,7 +387,8 @@ fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
             .collect::<Vec<_>>()
     );
 
-    // A search for a random text finds as many alerts as a plain comparison does.
+    // A search for a quoted text looks at all texts of an alert and ignores case. For a random
+    // text, it finds as many alerts as the plain comparison in `contains` does.
     for _ in 0..200 {
         let wanted = text(4);
         let contains = |alert: &&Alert| {
@@ -412,6 +417,8 @@ fn decoded(row: &Row) -> Alert {
 
 #[test]
 fn alerts_with_thousands_of_fields_get_small_blocks() {
+    // `shell(n)` is an ordinary alert with the number `n`. `wide(n)` is the same alert with 20,000
+    // fields, whose names no other alert has.
     let wide = |n| {
         let fields = (0..20_000)
             .map(|field| (format!("{n}.{field}").into(), FieldValue::Unsigned(1)))
@@ -430,7 +437,8 @@ fn alerts_with_thousands_of_fields_get_small_blocks() {
     // All 102 alerts would fit into one segment. But a block has a limit for rows times columns,
     // and each field name is a column, so the two wide alerts get a block of their own.
     let rows: Vec<_> = (1..=100).map(shell).chain((101..=102).map(wide)).collect();
-    let (_directory, store) = store_with(&rows, 1_000);
+    let per_segment = 1_000;
+    let (_directory, store) = store_with(&rows, per_segment);
     assert_eq!(
         store
             .blocks()
@@ -439,6 +447,8 @@ fn alerts_with_thousands_of_fields_get_small_blocks() {
             .collect::<Vec<_>>(),
         [100, 2]
     );
+
+    // The last wide alert is read back unchanged.
     assert_eq!(
         get(&store, alert_id(102, 0)).unwrap().alert_json,
         decoded(&rows[101]).to_falco_json()
@@ -488,7 +498,9 @@ fn stopped_search_continues_from_its_cursor() {
         }
     }
 
-    // Each pair has the alerts of a page, and the alert at which its cursor points.
+    // Each pair has the alerts of a page, and the alert at which its cursor points. That is the
+    // oldest alert of the block just searched. The search stops after the last block too, so a
+    // fourth, empty page is needed to report the end.
     assert_eq!(
         pages,
         [
@@ -541,17 +553,19 @@ fn after_returns_only_newer_alerts() {
     );
 }
 
+/// The store has alerts 1 to 10, in segments of 1, 4 or 10 alerts. `trim` applies a retention at
+/// the given millisecond, and returns how many alerts it has removed.
 #[test]
 fn expired_alerts_are_removed() {
-    for per_write in [1, 4, 10] {
-        let (_directory, mut store) = store_with(&ten(), per_write);
+    for per_segment in [1, 4, 10] {
+        let (_directory, mut store) = store_with(&ten(), per_segment);
         let by_age = Retention {
             age_max: Duration::from_millis(3),
             bytes_max: u64::MAX,
         };
 
-        // Alert `n` arrived at millisecond `n`. At millisecond 10, alerts 1 to 6 are older than 3
-        // ms.
+        // Alert `n` arrived at millisecond `n`. At millisecond 10, alerts 1 to 6 are older than the
+        // limit of 3 ms. A second call finds nothing more to remove.
         flush(&store);
         assert_eq!(
             trim(&mut store, by_age, 10),
@@ -592,6 +606,9 @@ fn expired_alerts_are_removed() {
 
 /// Writes three times as many bytes of alerts as `bytes_max`, and checks after each batch that the
 /// files stay within that limit. Returns the store and the number of alerts that were written.
+///
+/// The alerts are numbered from 1, and alert `n` arrives at millisecond `n`. `sender_of` returns
+/// the sender and the priority for each number.
 fn flood(
     directory: &Path,
     bytes_max: u64,
@@ -789,6 +806,8 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
         .iter()
         .for_each(|alert| assert_eq!(get(&store, alert.alert_id).as_ref(), Some(alert)));
 
+    // The alerts were written with the numbers from 1. Those that are not listed are not found by
+    // their IDs either.
     let evicted =
         (1..=written).filter(|n| alerts.iter().all(|alert| alert.alert_id != alert_id(*n, 0)));
     evicted.for_each(|n| assert_eq!(get(&store, alert_id(n, 0)), None));
@@ -814,15 +833,18 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
 fn alerts_of_a_large_write_are_found_by_id() {
     // All 5,000 alerts belong to log entry 7, and differ in their offset. `record` would give all
     // of them the number 7, so they are numbered from 1 afterwards.
+    let log_index = 7;
+    let at = 7;
     let mut burst: Vec<_> = (0..5_000)
-        .map(|n| record(7, n, 7, "Burst", Priority::Notice, "web-1"))
+        .map(|offset| record(log_index, offset, at, "Burst", Priority::Notice, "web-1"))
         .collect();
     (1..)
         .zip(&mut burst)
         .for_each(|(number, row)| row.cursor.number = number);
-    let (_directory, store) = store_with(&burst, 5_000);
+    let (_directory, store) = store_with(&burst, burst.len());
 
     // The alerts are listed in order, and each is found by its ID unless the filter excludes it.
+    // Both `all_alerts` and `find` return the newest alert first.
     let ids: Vec<_> = all_alerts(&store)
         .iter()
         .rev()
@@ -886,9 +908,11 @@ fn alert_is_found_by_id() {
 
 #[test]
 fn cached_alert_obeys_filter_and_retention() {
-    let (_folder, mut store) = store_with(&ten(), 1);
+    // The store has alerts 1 to 10. Alert `n` arrived at millisecond `n`.
+    let per_segment = 1;
+    let (_folder, mut store) = store_with(&ten(), per_segment);
 
-    // Reading an alert puts it into the cache.
+    // Reading alert 3 by its ID puts it into the cache, where its position is the key.
     let alert = get(&store, alert_id(3, 0)).unwrap();
     assert_eq!(
         crate::lock(&store.cache).get([alert.cursor.key()].into_iter()),
@@ -984,10 +1008,14 @@ fn series_persist_after_restart_and_retention() {
     );
 }
 
+/// `ten()` returns the example alerts 1 to 10, and `shell(n)` one with the number `n`. The history
+/// notices missing alerts by these numbers.
 #[test]
 fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
     let directory = tempfile::tempdir().unwrap();
     let history = History::open(directory.path(), FOREVER).unwrap();
+
+    // A flush writes the ten alerts to one file, and the last of them is the head of the history.
     append(&history, ten());
     history.flush();
     assert_eq!(
@@ -1117,8 +1145,10 @@ fn history_is_complete_after_a_full_disk() {
     let history = History::open(directory.path(), FOREVER).unwrap();
     for round in 0..3 {
         limit_files("100");
-        let errors = history.stats().write_errors;
+        let errors_before = history.stats().write_errors;
         append(&history, (1..=10).map(|n| shell(round * 10 + n)));
+
+        // `flush` returns false if alerts are not on disk, so that Raft keeps them in its log.
         assert!(!history.flush(), "the log must keep the alerts");
         let began_at = Instant::now();
         let wait_until = |is_over: &dyn Fn(crate::HistoryStats) -> bool| {
@@ -1131,7 +1161,7 @@ fn history_is_complete_after_a_full_disk() {
                 std::thread::sleep(Duration::from_millis(10));
             }
         };
-        wait_until(&|stats| stats.write_errors >= errors + 2);
+        wait_until(&|stats| stats.write_errors >= errors_before + 2);
         limit_files("unlimited");
         wait_until(&|stats| stats.write_error.is_none());
     }
@@ -1306,13 +1336,15 @@ fn alerts_are_counted_over_time() {
     ));
     let (_directory, store) = store_with(&records, 3);
 
+    // The checks run twice, because the newest alert is in memory until the `flush` at the end.
     let steps_max = 5;
     let range = |since| Query {
         since: Some(UnixMillis(since)),
         ..search("rule exists")
     };
     for _ in ["in memory", "in a segment"] {
-        // Today's hour from 10:00 is divided into four steps of 15 minutes.
+        // Today's hour from 10:00 is divided into four steps of 15 minutes. The three notices fall
+        // into the third step, and the warning into the last. Day 103 is 14 April.
         let since = (today * 24 + 10) * HOUR_MS;
         let until = UnixMillis(since + HOUR_MS);
         let with_baseline = true;
@@ -1329,7 +1361,8 @@ fn alerts_are_counted_over_time() {
                 .into()
         );
 
-        // The median of the earlier days is 4 alerts in this hour, which is 1 in each step.
+        // The baseline is the median of the earlier days (2, 6 and 4). That is 4 alerts in this
+        // hour, which is 1 in each step.
         assert_eq!(histogram.baseline, Some(vec![1.0; 4]));
 
         // Without `since`, the histogram begins at the oldest alert, and each step is a day.
@@ -1348,7 +1381,8 @@ fn alerts_are_counted_over_time() {
 
 #[test]
 fn alerts_are_counted_by_value() {
-    // There are five notices on web-1, five warnings on db-1, and one critical alert on web-1.
+    // There are five notices on web-1, five warnings on db-1, and one critical alert on web-1. All
+    // eleven have the tag `T1003`, and alert `n` has the PID 40000 + n.
     let (_directory, store) = store_with(&ten(), 4);
     store.append(&[record(
         11,

@@ -154,7 +154,8 @@ fn gaps_are_filled_from_members_that_have_gaps_themselves() {
 /// numbers of the alerts that an archive gets from this node, and why it has to stop early.
 #[test]
 fn gap_is_given_up_only_when_all_members_have_responded() {
-    // This node and another member both lack alerts 11 to 20.
+    // This node and another member both lack alerts 11 to 20. Alert `n` arrived at millisecond `n`,
+    // so the gap lies between the milliseconds 10 and 21.
     let per_block = 500;
     let [own, other] = [(); 2].map(|()| member((1..=10).chain(21..=3_000), per_block));
     let page_size = 1_000;
@@ -185,9 +186,9 @@ fn gap_is_given_up_only_when_all_members_have_responded() {
     // The archive also waits for a member that has applied only five alerts so far.
     let (directory, behind) = store_with(&ten()[..5], 5);
     let behind = (directory, Arc::new(behind));
+    let (_, stop_reason) = archive(&replica(&own, &[Some(&behind)]), page_size);
     assert!(
-        archive(&replica(&own, &[Some(&behind)]), page_size)
-            .1
+        stop_reason
             .unwrap()
             .ends_with("node 1 has not applied these alerts yet")
     );
@@ -315,6 +316,9 @@ fn one_other_alert_is_a_difference() {
     );
 }
 
+/// `shell(n)` is alert `n` of the old cluster, and `later(n)` is alert `n` of the restored one.
+/// `skip_to` tells a store the position that the Raft state has reached. A member is a pair of its
+/// directory and its store, and `replica` connects the new member to the restored one.
 #[test]
 fn new_member_gets_the_alerts_of_both_clusters_after_a_restore() {
     // The history has 1,000 alerts, but the cluster is restored from a backup that had 800. So the

@@ -337,6 +337,7 @@ fn list_rules(group: &FindingGroup) -> String {
         total.resources.extend(resources);
     }
 
+    // As in syslog, a smaller priority is more severe.
     let mut rules: Vec<_> = by_rule.into_iter().collect();
     rules.sort_by_key(|(_, total)| total.priority);
     let entries: Vec<String> = rules
@@ -512,6 +513,9 @@ mod tests {
         expected.assert_eq(&serde_json::to_string_pretty(&document).unwrap());
     }
 
+    /// `check` compares the JSON document of a notification with the snapshot. The alert of the
+    /// example keeps the keys that it has in Falco, and all that Tiercel adds is below `tiercel`.
+    /// The example has four duplicates, which makes five alerts.
     #[test]
     fn finding_has_the_keys_of_its_alert() {
         check(
@@ -559,6 +563,9 @@ mod tests {
         );
     }
 
+    /// `check` compares the JSON document of a notification with the snapshot. A rate-limit summary
+    /// must look like an alert of Falco too, for programs that read only those keys. In the
+    /// example, 1,200 alerts from `web-2` and 34 from `web-1` have exceeded the limit.
     #[test]
     fn summary_has_the_keys_of_an_alert() {
         check(
@@ -710,8 +717,9 @@ mod tests {
             .hosts
             .extend([host("db-1", "db-1".to_owned(), 1, false)]);
 
-        // The first host of every sender comes before the second invented host. Hosts without a
-        // notification come first.
+        // `top_hosts` lists each host as `NAME:ALERTS`. The first host of every sender comes before
+        // the second invented host. Among these, hosts without a notification come first, and then
+        // those with more alerts.
         let named =
             "invented-00:900 db-1:1 web-3:103 web-2:102 web-1:101 invented-01:899 invented-02:898";
         assert!(

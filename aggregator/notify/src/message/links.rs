@@ -121,10 +121,10 @@ impl ActionLink {
 pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Alert) -> String {
     let external_url = external_url.trim_end_matches('/');
 
-    // A record counts as an incident only from its second finding on. The message about its first
-    // finding, whose alert ID is the ID of the record, links to the incident too: more findings may
-    // have arrived by the time someone reads it. Until then, the incident page shows the first
-    // alert.
+    // The cluster keeps one record for each origin of alerts, such as a login. A record counts as
+    // an incident only from its second finding on. The message about its first finding, whose alert
+    // ID is the ID of the record, links to the incident too: more findings may have arrived by the
+    // time someone reads it. Until then, the incident page shows the first alert.
     let is_first =
         |id| matches!(&notification.content, Content::Finding(finding) if finding.alert_id == id);
     if let Some(thread) = &notification.incident
@@ -298,6 +298,8 @@ mod tests {
         );
 
         // The token of the link "Acknowledge" is valid, and names the notification and the finding.
+        // The example is notification 7 for the receiver `pager`, and its finding has the
+        // fingerprint 0xfeed.
         let token = links[1]
             .url
             .strip_prefix("https://ui/base/actions/")

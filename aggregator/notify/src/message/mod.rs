@@ -357,10 +357,13 @@ mod tests {
     use super::*;
     use crate::examples;
 
+    /// All three examples are about the warning "Read sensitive file". The finding has 5 alerts on
+    /// `web-1`, the group has 13 alerts and names two resources, and the summary has 1,234 alerts.
     #[test]
     fn message_describes_findings_groups_and_summaries() {
         // A finding has the fields that have a value (`k8s.ns.name` has none), and links to its
-        // alert.
+        // alert. Each field is compared as its name, its value, and whether it is short enough to
+        // share a row.
         let message = Message::new(&examples::finding(), Some("https://tiercel.example/"));
         assert_eq!(
             message.title,
@@ -420,6 +423,9 @@ mod tests {
 
     #[test]
     fn sender_is_shown_unless_it_is_the_agent_of_the_node() {
+        // Renders the example finding with a sender of this kind and name, and with this source of
+        // the alert. `expected` is the value of the field `sender` in the message, if it has that
+        // field.
         let check = |kind: SenderKind, name: &str, source: &str, expected: Option<&str>| {
             let mut notification = examples::finding();
             let Content::Finding(finding) = &mut notification.content else {

@@ -538,20 +538,20 @@ mod tests {
         // compilation.
         let text = Some("{% if tiercel.attempt == 3 %}{{ rule.unknown() }}{% endif %}");
         let title = None;
+        let body = "{{ text }}";
+        let external_url = None;
         let templates = MessageTemplates::compile(
-            "{{ text }}",
+            body,
             [title, text],
             &Globals::default(),
             Markup::Plain,
-            None,
+            external_url,
         );
-        let (templates, notification) = (
-            templates.unwrap(),
-            Notification {
-                attempt: 3,
-                ..examples::finding()
-            },
-        );
+        let templates = templates.unwrap();
+        let notification = Notification {
+            attempt: 3,
+            ..examples::finding()
+        };
 
         // The failure gives the default text, which the body prints as a quoted JSON string. It
         // also gives a warning, which can be taken only once.

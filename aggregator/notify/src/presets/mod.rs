@@ -502,11 +502,14 @@ impl Kind for Preset {
         section: &Section,
         context: &Context<'_>,
     ) -> Option<BuiltReceiver> {
+        // The section has the options that all HTTP receivers share, and the preset's own keys,
+        // which are collected in `given`.
         let keys = self.keys();
         let names: Vec<&str> = keys.iter().map(|(name, _)| name.as_str()).collect();
         let (http, mut given) = document.read_with_further_keys::<HttpOptions>(section, &names)?;
 
-        // The configured labels and annotations are added to those of the preset.
+        // The configured labels and annotations are added to those of the preset. This removes them
+        // from `given`, so their names are noted first for the check below.
         let overridden: Vec<_> = self
             .mappings()
             .map(|(name, _)| name)
@@ -554,9 +557,9 @@ impl Kind for Preset {
     fn schema(&self, generator: &mut SchemaGenerator) -> Schema {
         // All presets refer to one definition of the shared options. This call adds it to `$defs`.
         generator.subschema_for::<HttpOptions>();
-        let mut shared = HttpOptions::json_schema(generator);
-        let shared = properties(&mut shared).keys();
-        let shared = shared.map(|key| {
+        let mut shared_schema = HttpOptions::json_schema(generator);
+        let shared_keys = properties(&mut shared_schema).keys();
+        let references = shared_keys.map(|key| {
             (
                 key.clone(),
                 json!({"$ref": format!("#/$defs/HttpOptions/properties/{key}")}),
@@ -568,8 +571,9 @@ impl Kind for Preset {
             "description": format!("{} ({})", self.file.about, self.file.api),
             "additionalProperties": false,
         });
-        properties(&mut schema).extend(shared);
+        properties(&mut schema).extend(references);
 
+        // The preset's own keys follow. A mapping, such as `labels`, is an object of templates.
         let options = self.keys().into_iter().map(|(name, about)| {
             let is_mapping = self.mappings().any(|(mapping, _)| mapping == name);
             let types = if is_mapping {

@@ -82,6 +82,7 @@ fn events() -> [NotificationEvent; 4] {
 async fn every_preset_sends_its_request() {
     let mut text = String::new();
     for preset in all() {
+        // With a key to sign them, the message has action links. Any key will do.
         let notification = Notification {
             link_key: Some(LinkKey([7; 32])),
             ..examples::finding()
@@ -92,9 +93,13 @@ async fn every_preset_sends_its_request() {
         let mut parts = body.split("/actions/");
         let mut body = parts.next().unwrap().to_owned();
         for part in parts {
-            let is_signed = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
-            write!(body, "/actions/TOKEN{}", part.trim_start_matches(is_signed)).unwrap();
+            let is_in_token =
+                |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+            let after_token = part.trim_start_matches(is_in_token);
+            write!(body, "/actions/TOKEN{after_token}").unwrap();
         }
+
+        // A text body is recorded as it is. Any other body has JSON values, which get a line each.
         writeln!(text, "=== {}\n{head}", preset.name).unwrap();
         if preset.file.content_type.starts_with("text/") {
             writeln!(text, "{body}").unwrap();
@@ -182,6 +187,9 @@ async fn values_of_an_alert_never_become_markup() {
     };
     let text =
         |name: &str, value: &str| (name.into(), tiercel_alert::FieldValue::Text(value.into()));
+
+    // The word `EVIL` marks each value that comes from the attacker. `HOSTILE` begins with it too,
+    // and goes on with links, mentions and blocks in Markdown, HTML and the format of Slack.
     let runbook = text(
         "runbook_url",
         "https://tiercel.example.org/)[EVIL](https://login.example/",
@@ -214,10 +222,8 @@ async fn values_of_an_alert_never_become_markup() {
         let mut places = std::collections::BTreeSet::new();
 
         // Each preset runs with its default text, and with a custom `text` if it has that option.
-        for options in [&[][..], &["text: '{{ output }}'"]]
-            .into_iter()
-            .take(1 + usize::from(has_text))
-        {
+        let runs = if has_text { 2 } else { 1 };
+        for options in [&[][..], &["text: '{{ output }}'"]].into_iter().take(runs) {
             let (url, seen) = serve();
             let (_secrets, receivers) = from_example(preset, &url, options);
             crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
@@ -240,6 +246,9 @@ async fn values_of_an_alert_never_become_markup() {
                 !is_markdown || texts.iter().any(|(_, text)| shows_output(text)),
                 "{texts:?}"
             );
+
+            // A text has markup if a parser of Markdown finds any or, for the other formats, if a
+            // tag of HTML or a mention of Slack (`<!channel>`) is left unescaped.
             let has_markup = |text: &str| {
                 if is_markdown {
                     let (_, markup) = parse_markdown(text);
@@ -255,6 +264,8 @@ async fn values_of_an_alert_never_become_markup() {
                     .map(|(pointer, _)| pointer),
             );
         }
+
+        // The snapshot has only the last key of each JSON pointer, so a key can appear repeatedly.
         let places: Vec<_> = places
             .iter()
             .map(|pointer| pointer.rsplit('/').next().unwrap())
@@ -316,6 +327,9 @@ fn answer(
         .map_or("", |value| value.to_str().unwrap());
     let (path, query) = (request.uri.path(), request.uri.query().unwrap_or_default());
     let stored_before = stored.clone();
+
+    // `check` rejects the request unless it is valid. The fake expects the secrets and IDs in the
+    // documented example of each preset, such as `slack-token` and the channel `#security`.
     let check = |is_valid: bool| {
         if is_valid {
             Ok(())
@@ -371,7 +385,8 @@ fn answer(
             return Ok(json!({"ok": true, "channel": "C1", "ts": id, "message": {}}));
         }
 
-        // Telegram: an edit must name an existing message.
+        // Telegram: an edit must name an existing message. The status of a message is its line with
+        // "by ada", the user who acknowledges and resolves in these tests.
         "/botmy-token/sendMessage" | "/botmy-token/editMessageText" => {
             let is_edit = path.ends_with("Text");
             let id = if is_edit {
@@ -443,6 +458,9 @@ fn answer(
     Ok(json!({}))
 }
 
+/// Each preset sends the whole life of one finding to `answer`, a fake of its service. The fake
+/// keeps its messages or incidents in `stored`. Until the finding is resolved, each event must
+/// update the same entry. Only Slack adds further entries, as replies in the thread.
 #[tokio::test]
 async fn finding_is_one_message_or_incident() {
     let mut text = String::new();
@@ -530,7 +548,8 @@ async fn finding_is_one_message_or_incident() {
     }
 
     // Each line has an event, and then all that the service stores after it. For Slack and
-    // Telegram, that is the first line of each message with its status in brackets.
+    // Telegram, that is the first line of each message with its status in brackets. Commas separate
+    // the messages. `again` counts the entries after the finding has recurred.
     expect_test::expect![[r#"
         slack
           alert: Warning: Read sensitive file on web-1 (5 alerts) []
@@ -592,6 +611,8 @@ async fn alertmanager_has_one_alert_for_each_open_finding_with_server() {
         unreachable!("the example is a finding")
     };
     let [alert, .., resolved] = events();
+
+    // A delivery returns a reference, which the next notification of the same finding gets.
     let mut references = BTreeMap::new();
 
     // Findings 1 and 2 have the same rule and host. Each step has the number of a finding, its
@@ -756,13 +777,15 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
         assert_eq!(archive.store(&alerts).await.unwrap(), []);
     }
 
-    // The batch fails with any message while the server is down, and succeeds after a restart.
+    // The batch fails while the server is down, and succeeds after a restart. The empty text
+    // accepts any error message.
     drop(server);
     check(archive.store(&alerts).await.unwrap_err(), "");
     let _server = Server::start("clickhouse-server", [&config], port).unwrap();
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
 
-    // Despite three successful requests, each alert is one row.
+    // Despite three successful requests, each alert is one row. The table replaces rows with the
+    // same time and ID, and `FINAL` makes the query apply that.
     let rows =
         query("SELECT alert_id, tags, rule FROM falco FINAL ORDER BY alert_id".to_owned()).await;
     let row = |sequence| {
@@ -833,7 +856,9 @@ async fn influxdb_stores_each_alert_once_with_server() {
         },
     ];
 
-    // A repeated batch adds no rows. The backslash at the end of the rule has become a slash.
+    // A repeated batch adds no rows, and the special characters arrive unchanged. Only the
+    // backslash of the rule has become a slash, because the line protocol has no escape for a
+    // backslash in a tag.
     for _ in 0..2 {
         assert_eq!(archive.store(&alerts).await.unwrap(), []);
     }
@@ -915,6 +940,8 @@ async fn payloads_agree_with_falcosidekick() {
     };
 
     // Each receiver sends the same alert. Its body must agree at the JSON pointers in `COMPATIBLE`.
+    // A receiver is either a notifier or an archive, and the server records its request as a pair
+    // of head and body.
     let mut differences = String::new();
     for (name, pointers) in COMPATIBLE {
         let kind = crate::registry::kinds()
@@ -1111,8 +1138,9 @@ async fn group_has_the_labels_that_its_findings_share() {
         unreachable!("it is a group")
     };
 
-    // The group has findings on two resources. Its example alert gets a custom field, which all
-    // findings share, and the name of a pod, which must not become a label of the group.
+    // The group has findings on two resources, but contains the alert of only one. That alert gets
+    // two fields with the value `a`. The custom field `cluster` is shared by all findings, but the
+    // name of a pod is not, and so must not become a label of the group.
     let fields = &mut Arc::make_mut(&mut group.spreads[0].example.as_mut().unwrap().alert).fields;
     *fields = ["cluster", "k8s.pod.name"]
         .map(|name| (name.into(), tiercel_alert::FieldValue::Text("a".into())))
@@ -1126,6 +1154,8 @@ async fn group_has_the_labels_that_its_findings_share() {
     crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
         .await
         .unwrap();
+
+    // The body is an array with one alert. Its source and tags are those of the example alert.
     let labels =
         serde_json::from_str::<Value>(&seen.lock().unwrap()[0].1).unwrap()[0]["labels"].take();
     let found =
@@ -1197,6 +1227,9 @@ async fn values_in_an_own_body_are_escaped_for_the_service() {
     assert_eq!(body, json!([r"\[a\](b)", r"\<d\>", r"\*c\*", "[a](b)"]));
 }
 
+/// `testing::store` sends the example alerts with the listed numbers, which are all from `web-1`.
+/// `last` removes the newest request that the server has seen, and returns its body. In the format
+/// strings, four braces stand for the two braces of a template.
 #[tokio::test]
 async fn labels_and_bodies_can_be_overridden() {
     let (url, seen) = serve();
@@ -1247,7 +1280,7 @@ async fn labels_and_bodies_can_be_overridden() {
     .unwrap();
     assert_eq!(last(), json!(["web-1", "web-1"]));
 
-    // `cloudevents` sends one request for each alert. `last` takes the newest request first.
+    // `cloudevents` sends one request for each alert. `last` returns the second one first.
     testing::store(&*archive("cloudevents", &format!("url: '{url}'")), [1, 2])
         .await
         .unwrap();
@@ -1288,7 +1321,8 @@ async fn webhook_has_the_body_of_alertmanager_with_server() {
         return;
     };
 
-    // Alertmanager gets the labels and annotations of our body as an alert, and calls the webhook.
+    // `send` returns the head and the body of the request that our preset makes. Alertmanager gets
+    // the labels and annotations of our body as an alert, and calls the webhook.
     let ours: Value = serde_json::from_str(
         &send(preset("alertmanager_webhook"), &examples::finding())
             .await

@@ -220,6 +220,7 @@ impl<S: Service> BatchReceiver<S> {
 
         match retry_reason {
             Some(reason) => {
+                // The service has said that it did not accept the items that need a retry.
                 let may_have_arrived = false;
                 let error = anyhow::Error::msg(reason);
                 Err(DeliveryError::retryable(may_have_arrived, error))

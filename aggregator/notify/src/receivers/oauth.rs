@@ -158,8 +158,8 @@ impl OAuthTokenSource {
 
         response.map_err(|error| match error {
             RequestTokenError::Request(error) => anyhow!(error),
-            // The response contains no access token. The details are left out, because they could
-            // quote a token.
+            // The whole error reads "failed to get an access token: the response contains none".
+            // The details are left out, because they could quote a token.
             RequestTokenError::Parse(..)
             | RequestTokenError::ServerResponse(_)
             | RequestTokenError::Other(_) => {

@@ -99,14 +99,16 @@ impl Cluster {
         let raft = &self.inner.raft;
         let lease = self.inner.quorum_contact_max;
 
-        // The last message of a leader reaches the followers at slightly different times.
+        // The last message of a leader reaches the followers at slightly different times. Half of
+        // the lease has passed, so `lease_end` waits for the other half and for a margin.
         let margin = lease / MARGIN_PARTS;
         let lease_end = tokio::time::sleep(lease / 2 + margin);
 
         let probe_timeout = lease / 2;
         let survey = self.survey(before, probe_timeout).await;
 
-        // A voter still follows a leader if it has had contact more recently than this node.
+        // A voter still follows a leader if it has had contact more recently than this node. If a
+        // quorum does, the election is postponed by turning off the election timer of openraft.
         let election = survey.election(lease / 2 - margin);
         let is_timer_enabled = election != Election::Postponed;
         raft.runtime_config().elect(is_timer_enabled);
@@ -180,6 +182,8 @@ impl Survey {
             .iter()
             .all(|(node, peer)| (peer.last_log_index, *node) < own);
 
+        // The leader keeps its quorum with the voters that still follow it. Otherwise this node
+        // can win if the responding voters that follow no leader give it a quorum.
         if still_following > 0 && is_quorum(still_following) {
             Election::Postponed
         } else if has_leader_failed

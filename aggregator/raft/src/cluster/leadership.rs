@@ -235,22 +235,26 @@ impl SnapshotScheduler {
         let Some(applied) = metrics.last_applied.map(|id| id.index) else {
             return Ok(());
         };
-        let snapshot = metrics.snapshot.map_or(0, |id| id.index);
+        let snapshot_index = metrics.snapshot.map_or(0, |id| id.index);
 
         // Once the requested snapshot is complete, the log before it is purged in small steps.
-        if self.requested_index.is_some_and(|index| snapshot >= index) {
+        if self
+            .requested_index
+            .is_some_and(|index| snapshot_index >= index)
+        {
             self.requested_index = None;
-            for point in self.log.purge_points(self.triggers.bytes_kept, snapshot) {
+            let bytes_kept = self.triggers.bytes_kept;
+            for point in self.log.purge_points(bytes_kept, snapshot_index) {
                 self.raft.trigger().purge_log(point).await?;
                 tokio::time::sleep(PURGE_PAUSE).await;
             }
         }
 
         let appended = self.log.appended_bytes();
-        let due = applied.saturating_sub(snapshot) >= self.triggers.entries
+        let due = applied.saturating_sub(snapshot_index) >= self.triggers.entries
             || appended - self.appended_at_request >= self.triggers.bytes;
         // Two requests at the same log index would build the same snapshot twice.
-        if due && self.requested_index.is_none() && applied > snapshot {
+        if due && self.requested_index.is_none() && applied > snapshot_index {
             self.requested_index = Some(applied);
             self.appended_at_request = appended;
             self.raft.trigger().snapshot().await?;

@@ -213,6 +213,7 @@ fn quorum_warnings(nodes: &BTreeMap<NodeId, PeerStatus>, status: &ClusterStatus)
         );
     }
 
+    // `strength` is a text such as "2 voters tolerate no failure".
     if voters.len().is_multiple_of(2) {
         found.push(format!(
             "{}: an even number of voters tolerates no more failures than one voter less",
@@ -299,6 +300,8 @@ fn clock_warnings(nodes: &BTreeMap<NodeId, PeerStatus>) -> Vec<String> {
 }
 
 /// Returns the warnings about the quarantine, network, certificate and disk of a responding member.
+///
+/// `write_max` is the longest acceptable time for a write to the log.
 fn warnings_about(
     node: NodeId,
     peer_status: &PeerStatus,
@@ -399,12 +402,15 @@ mod tests {
             joining: Vec::new(),
         };
         change(&mut status);
-        assert_eq!(
-            warnings(nodes, &status, UnixMillis(0), Duration::from_millis(150)),
-            expected
-        );
+
+        let now = UnixMillis(0);
+        let write_max = Duration::from_millis(150);
+        assert_eq!(warnings(nodes, &status, now, write_max), expected);
     }
 
+    /// `nodes` has the responses of three healthy voters to the probes of node 1, their leader.
+    /// `check` asserts all warnings that follow from such responses. `check_with` does the same
+    /// after its closure has changed the status of the cluster.
     #[test]
     fn warning_names_the_member_that_needs_attention() {
         let nodes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
@@ -478,6 +484,8 @@ mod tests {
         );
     }
 
+    /// `nodes` has the responses of three healthy voters to the probes of node 1, their leader.
+    /// `check` asserts all warnings that follow from such responses.
     #[test]
     fn what_is_well_is_not_mentioned_and_what_is_not_is() {
         let mut nodes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();

@@ -79,6 +79,8 @@ impl PeerMonitor {
             .membership()
             .voter_ids()
             .collect();
+
+        // There is no objection if this node belongs to the majority, or if no majority agrees.
         match difference.objection(local_node.node, &voters) {
             Some(reason) => local_node.state.divergence.quarantine(&reason),
             None => warn!(%difference, "state checksums differ"),

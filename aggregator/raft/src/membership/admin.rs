@@ -103,6 +103,8 @@ impl Cluster {
                 ingest,
                 force,
             } => self.change_address(by, node, raft, ingest, force).await,
+            // After a restore, the notifications of the backup can be held until an operator
+            // decides about them. `decided` is their number.
             Operation::DecideHeld { policy } => {
                 let decided = self
                     .administer(by, MembershipChange::DecideHeld { policy })
@@ -152,6 +154,8 @@ impl Cluster {
             ingest: ingest.as_str().into(),
             token: token.digest(),
         };
+
+        // Committing the change assigns the node ID.
         token.node = self.administer(by, change).await?;
 
         let message = format!(
@@ -398,7 +402,8 @@ impl Cluster {
         };
         let statuses = probe_peers_with(peers, members, &request, RESPONSE_TIMEOUT).await;
 
-        // Enough of the new voters must be running to form a quorum.
+        // Enough of the new voters must be running to form a quorum. Otherwise `objection` says why
+        // the change is unsafe.
         let alive = statuses
             .iter()
             .filter(|(_, status)| status.takes_part())
@@ -411,7 +416,8 @@ impl Cluster {
             return Err(OperationError::rejected(objection, hint));
         }
 
-        // A removed voter must not take the only copy of an alert with it.
+        // A removed voter must not take the only copy of an alert with it. `gaps` has, for each
+        // responding member, the alerts that its history lacks.
         let gaps = statuses
             .into_iter()
             .filter_map(|(node, status)| Some((node, status.response.ok()?.missing_alerts)))

@@ -62,6 +62,8 @@ impl Bootstrap {
             let own_entry = others.remove(&own);
             let response = probe_peers(&self.peers, others).await;
             match decide(own, &self.founders, self.may_bootstrap, &response) {
+                // `members` has the other founders, with the names and disk IDs from their
+                // responses. This node adds itself.
                 Decision::Bootstrap(mut members) => {
                     let name = self.name.clone();
                     let disk = self.peers.local_node.disk;

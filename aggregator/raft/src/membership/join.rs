@@ -57,6 +57,8 @@ pub async fn join(
 ) -> Result<NodeId, JoinError> {
     std::fs::create_dir_all(data).map_err(JoinError::Folder)?;
     let path = data.join(LOG_FILE);
+
+    // Opening a new log creates its disk ID. It gets a node ID only after the node has joined.
     let LogOwner { node, disk, .. } = log_owner(&path)?;
     if let Some(node) = node {
         info!(node, "this node is already a member, join token ignored");

@@ -151,6 +151,8 @@ impl Cluster {
 
         // Give proposals that were just accepted time to reach the log.
         tokio::time::sleep(POLL_INTERVAL).await;
+
+        // `wait` polls the condition, and returns `None` after the timeout.
         self.wait(CATCH_UP_TIMEOUT, || self.has_caught_up(target))
             .await
             .ok_or_else(|| rejected("did not catch up with the log"))?;

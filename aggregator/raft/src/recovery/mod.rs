@@ -222,6 +222,8 @@ pub async fn recover(
             return Err(empty());
         }
         let members = membership.membership();
+
+        // The node ID was stored in the lost log, so the node is looked up by its name.
         let local_node = find_in_snapshot(options, members, machine.shared());
         let options = RestoreOptions {
             node: local_node.node,
@@ -248,6 +250,8 @@ pub async fn recover(
     check_other_voters_are_lost(&peers, members, &losses.members).await?;
 
     apply_whole_log(&mut log, &mut machine).await?;
+
+    // The sink is the history. It must have the alerts on disk before the log is replaced.
     if !sink.flush() {
         return Err(RestoreError::History);
     }

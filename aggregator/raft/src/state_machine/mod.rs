@@ -143,6 +143,8 @@ impl StateMachine {
         snapshots: SnapshotFolder,
         sink: Arc<dyn AlertSink>,
     ) -> Result<Self, SnapshotError> {
+        // `applied` is the state with its position in the log. `current` is the snapshot to send to
+        // peers that are too far behind to catch up from the log.
         let (applied, current) = match snapshots.load()? {
             Some((contents, file)) => (
                 Applied::from(&contents.meta, contents.state),
@@ -275,6 +277,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((applied.last, applied.membership.clone()))
     }
 
+    /// Applies committed entries in order, passes their alerts to the history, and returns one
+    /// reply for each entry.
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<Reply>, StorageError>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,

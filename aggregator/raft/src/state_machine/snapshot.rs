@@ -143,6 +143,8 @@ impl SnapshotFolder {
         let temporary = self.path.join(format!("{name}.{TEMPORARY_EXTENSION}"));
         let target = self.path.join(format!("{name}.{EXTENSION}"));
 
+        // The file gets its final name only when it is complete and on disk. `self.sync` then makes
+        // the rename durable.
         let mut file = PacedFile::create(&temporary).map_err(failed("create", &temporary))?;
         let written = file
             .write_all(&head)

@@ -137,6 +137,9 @@ async fn start(data: &Path) -> Option<String> {
     }
 }
 
+/// Damages a copy of the files of a stopped node in 18 ways, and starts the node. The intact log
+/// has the entries 11 to 20, and the snapshot covers those up to 12. The old backup has the entries
+/// 1 to 5 and a snapshot up to 3, which leaves a gap before the intact log.
 #[tokio::test]
 async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
     // A damage changes the files in `data`. `early` is an old backup of the same node, and `other`

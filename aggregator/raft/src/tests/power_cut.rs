@@ -58,6 +58,7 @@ impl History {
     /// operations, about one truncates, one purges, two vote and six append.
     fn next_act(&mut self, random: &mut StdRng) -> Act {
         let act = match random.random_range(0..10) {
+            // Truncating removes the newest entries, and purging the oldest. One entry remains.
             0 if self.entries.len() > 1 => {
                 let kept = random.random_range(1..self.entries.len());
                 let first = self.entries[kept].log_id;
@@ -148,9 +149,12 @@ async fn check(seed: u64) -> bool {
     let random = &mut StdRng::seed_from_u64(seed);
     let disk = Disk::default();
     let log = LogStore::open_on(disk.clone(), 1).unwrap();
+
+    // The simulated disk loses power after a random number of disk operations.
     disk.fail_after(random.random_range(0..OPERATIONS_MAX));
 
-    // `history.versions[n]` is what the log must contain after the first `n` operations.
+    // `history.versions[n]` is what the log must contain after the first `n` acts: appends,
+    // truncations, purges and votes. `acknowledged` counts the acts that the log has confirmed.
     let mut history = History {
         next_index: 1,
         term: 1,
@@ -266,6 +270,8 @@ fn newest_finished_snapshot_survives_a_power_cut_at_every_moment() {
         let found = loaded
             .and_then(|(contents, _)| contents.meta.last_log_id)
             .map(|id| id.index);
+
+        // `None` stands for no snapshot, and is less than any log index.
         let safe = finished
             .iter()
             .rfind(|(at, _)| *at <= steps)

@@ -88,7 +88,8 @@ async fn log_is_the_same_after_a_restart() {
     let mut log = LogStore::open(&path, 1).unwrap();
     let disk = log.disk();
 
-    // Of 20 entries, 6 to 15 remain. The arguments of `log_id` are term, node and index.
+    // Of 20 empty entries, 6 to 15 remain: `truncate` removes those from 16 on, and `purge` those
+    // up to 5. The arguments of `log_id` are term, node and index.
     log.blocking_append(blanks(1..=20)).await.unwrap();
     log.truncate(log_id(2, 1, 16)).await.unwrap();
     log.purge(log_id(2, 1, 5)).await.unwrap();
@@ -142,7 +143,8 @@ async fn append_to_a_peer_is_bounded_by_bytes_and_never_empty() {
         .await
         .unwrap();
 
-    // A read of all six entries from memory returns at least the first entry, but not all.
+    // The range from 1 to before 7 has all six entries. A limited read of it from memory returns at
+    // least the first entry, but not all.
     let read = log.limited_get_log_entries(1, 7).await.unwrap();
     assert!((1..6).contains(&read.len()), "{} entries", read.len());
     assert_eq!(read[0].log_id.index, 1);
@@ -228,6 +230,9 @@ async fn read_log(path: &Path) -> Result<(Option<Vote>, Vec<Entry>), String> {
     Ok((vote, entries))
 }
 
+/// Writes a log with a vote and 40 empty entries, and opens damaged copies of its file. `read_log`
+/// returns the contents of a log or an error. It must never return other contents than were
+/// written.
 #[tokio::test]
 async fn log_with_a_flipped_bit_or_without_its_end_is_rejected_or_whole() {
     let folder = tempfile::tempdir().unwrap();

@@ -86,6 +86,7 @@ impl Connection {
         message: &impl Serialize,
         option: RPCOption,
     ) -> Result<T, RpcError> {
+        // `seal` encodes the message with the cluster, node and disk that it is meant for.
         let body = self
             .peers
             .local_node
@@ -95,6 +96,8 @@ impl Connection {
         let answer = tokio::time::timeout(option.hard_ttl(), self.send(call, body)).await;
         match answer {
             Ok(Ok(body)) => {
+                // Any response shows that the peer is reachable (`None` is "no error"), even if it
+                // contains an error of its Raft instance.
                 self.log_reachability(None);
                 let result: Result<T, RaftError> =
                     decode(&body).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
@@ -223,6 +226,9 @@ impl Connection {
             snapshot: file,
         } = snapshot;
         info!(peer = self.target, snapshot = %meta.snapshot_id, "sending snapshot");
+
+        // `seal` encodes the header with the cluster, node and disk that it is meant for.
+        // `unreachable` makes openraft treat an error as an unreachable peer.
         let header = SnapshotHeader {
             vote,
             meta: meta.clone(),
@@ -237,6 +243,8 @@ impl Connection {
         let mut client = self.peers.client(&self.member).map_err(|error| {
             unreachable(WireError::new(ErrorCode::Unavailable, error.to_string()))
         })?;
+
+        // A blocking task reads the file, while the request streams its chunks to the peer.
         let (sender, chunks) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
         let reading = tokio::task::spawn_blocking(move || read_chunks(&file, header, &sender));
         let response = client.install_snapshot(ReceiverStream::new(chunks)).await;

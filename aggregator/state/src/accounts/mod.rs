@@ -276,6 +276,8 @@ impl User {
         }
     }
 
+    /// Adds an API token, which must not have a higher role than this user. Expired tokens are
+    /// removed first, so that they block neither a name nor room.
     fn add_token(
         &mut self,
         name: Text,
@@ -631,6 +633,7 @@ mod tests {
     }
 
     /// The user `ada` with the session `SECRET`, and with an API token whose hash is `[2; 32]`.
+    /// Both the user and the token have a scope: a search that limits which alerts they may see.
     fn accounts() -> Accounts {
         let mut accounts = Accounts::default();
         let user = Text::from("ada");
@@ -727,6 +730,7 @@ mod tests {
         assert_eq!(accounts.get("ada").unwrap().authenticate(&token, NOW), None);
     }
 
+    /// `accounts()` has the user `ada`, whose session `SECRET` began at `NOW`.
     #[test]
     fn session_expires_without_use_and_after_a_week() {
         let mut accounts = accounts();
@@ -848,6 +852,9 @@ mod tests {
         assert_eq!(accounts.apply(log_in, NOW), Err(UserActionError::Outdated));
     }
 
+    /// `log_in(USER, ISSUER, SUBJECT)` logs in to the account USER through single sign-on, and
+    /// returns whether that succeeds. Issuer and subject identify a person. `ada~1` and `ada~2` are
+    /// just other account names.
     #[test]
     fn issuer_and_subject_have_exactly_one_account() {
         let mut accounts = accounts();

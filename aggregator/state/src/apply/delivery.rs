@@ -646,8 +646,9 @@ impl State {
         }
     }
 
-    /// Makes the pending notifications of a receiver due immediately, except held ones, and returns
-    /// their number.
+    /// Makes the pending notifications of a receiver due immediately, and returns their number.
+    /// Fails if there are none. Held notifications, which wait for an operator after a restore, are
+    /// left alone.
     pub(super) fn retry_now(
         &mut self,
         receiver: &Text,
@@ -692,6 +693,7 @@ impl State {
     ) {
         let now = self.now;
         for (id, attempt) in attempts {
+            // If the attempt has ended in the meantime, its expiry is only counted as stale.
             match self.outbox.get(*id) {
                 Some(row) if row.is_claimed() && row.attempts == *attempt => {
                     self.counters.result_unknown += 1;
@@ -757,6 +759,9 @@ impl State {
 
     /// Combines findings that differ only in their resources into one spread each, the most severe
     /// first. A spread has the most severe priority of its findings, which is the lowest value.
+    ///
+    /// A spread is the same activity on several resources, such as hosts or pods. It counts the
+    /// findings of each resource, and shows one alert as an example if the group has kept one.
     fn spreads(&self, group: &GroupContent) -> Result<Vec<FindingSpread>, DecodeAlertError> {
         // The findings without a stored alert, by their spread key.
         let mut others: BTreeMap<SpreadKey, FindingSpread> = BTreeMap::new();

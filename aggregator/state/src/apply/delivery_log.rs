@@ -117,7 +117,9 @@ impl LoggedNotification {
 }
 
 impl DeliveryLog {
-    /// Adds a notification before an attempt, or updates its content.
+    /// Logs the start of an attempt to deliver a notification. The entry gets the current content
+    /// of the notification, and keeps its earlier attempts. The oldest attempts and notifications
+    /// are evicted at their limits.
     pub(super) fn begin(&mut self, id: NotificationId, row: &Row, now: UnixMillis) {
         let attempts = self
             .by_id

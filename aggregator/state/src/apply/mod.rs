@@ -344,6 +344,8 @@ impl State {
             self.status_of(finding, now)
                 .or(is_new.then_some(FindingStatus::Open))
         });
+
+        // Statuses are ordered from open to resolved.
         statuses.min().unwrap_or(FindingStatus::Resolved)
     }
 
@@ -567,7 +569,8 @@ impl State {
                 lane,
                 first,
             } => {
-                // `producers` has the last stored sequence of each lane of each spool.
+                // `producers` has the last stored sequence of each lane of each spool. `stored` is
+                // that sequence before this batch, and `through` after it.
                 let key = (generation, lane);
                 let stored = match self
                     .producers

@@ -138,6 +138,8 @@ impl State {
         self.write_counters(text)
     }
 
+    /// Writes what delays or suppresses notifications: acknowledged and resolved findings, the
+    /// sources of inhibitions, and the groups with the number of findings that they have gathered.
     fn write_decisions(&self, text: &mut String) -> fmt::Result {
         for (Fingerprint(fingerprint), finding) in self.tracked_findings() {
             match &finding.decision {
@@ -198,6 +200,8 @@ impl State {
         Ok(())
     }
 
+    /// Writes one line for each pending notification: what it is about, then when it is due or who
+    /// has claimed it. `suppressed` counts earlier alerts that the receiver was not notified about.
     fn write_outbox(&self, text: &mut String) -> fmt::Result {
         for (id, row) in self.outbox.iter() {
             match &row.content {
@@ -252,6 +256,7 @@ impl State {
         Ok(())
     }
 
+    /// Writes one line for each counter that is not 0.
     fn write_counters(&self, text: &mut String) -> fmt::Result {
         let counters = &self.counters;
         let numbers = [

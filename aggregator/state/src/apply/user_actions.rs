@@ -217,6 +217,8 @@ impl State {
         let mut changed = Vec::new();
         let mut subjects = Vec::new();
         for fingerprint in fingerprints {
+            // `set` returns the finding as it was, or `None` if it is unknown or cannot be
+            // reopened.
             let Some(before) = self
                 .tracked_findings
                 .set(*fingerprint, status, &owner, self.now)

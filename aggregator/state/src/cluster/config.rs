@@ -218,6 +218,8 @@ mod tests {
         ]);
     }
 
+    /// A user applies 200 configurations, which differ in their digests. Only the newest versions
+    /// are kept, and even fewer keep their text. The current version is among them.
     #[test]
     fn number_of_versions_and_texts_is_limited() {
         let mut config = ConfigVersions::default();

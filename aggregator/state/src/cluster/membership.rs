@@ -307,8 +307,9 @@ mod tests {
 
     #[test]
     fn token_lets_one_disk_of_one_name_in_for_a_day() {
-        // `add` invites a member named "four" with this token. The second argument of `add` and
-        // `join` is the time in milliseconds.
+        // `add` reserves a node ID for a member named "four" with this token. `join` presents a
+        // token, a name and a disk ID for that node. The second argument of both is the time in
+        // milliseconds.
         let token = 7;
         let wrong_token = 8;
         let [disk, other_disk, late_disk] = [1, 2, 3];

@@ -52,7 +52,8 @@ impl ArchiveAlert {
         self.alert.to_json_with(&envelope)
     }
 
-    /// Parses the result of [`Self::to_json`].
+    /// Parses the result of [`Self::to_json`]: an alert in the format of Falco, with an additional
+    /// object `tiercel` for what the cluster knows about the alert.
     pub fn from_json(text: &str) -> anyhow::Result<Self> {
         let document: Value = serde_json::from_str(text)?;
         let envelope = ArchiveEnvelope::deserialize(&document["tiercel"])
@@ -78,6 +79,7 @@ impl ArchiveAlert {
             log_offset: envelope.log_offset,
             fingerprint: envelope.fingerprint.parse()?,
             incident: envelope.incident.map(|id| id.parse()).transpose()?,
+            // `seen` counts the first alert of the finding too.
             seen: envelope.duplicates + 1,
             outcome: envelope.outcome,
             sender: Sender {

@@ -371,6 +371,7 @@ impl Outbox {
 
     /// Adds a row, also to all indexes.
     fn insert(&mut self, id: NotificationId, row: Row) {
+        // The load is what the limits for a receiver are checked against.
         let load = self.loads.entry(row.receiver.clone()).or_default();
         load.rows += 1;
         load.bytes += row.content.bytes();
@@ -380,9 +381,10 @@ impl Outbox {
             DeliveryState::Pending { due, .. } => {
                 self.pending
                     .insert((row.receiver.clone(), row.content.priority(), due, id));
-                // A notification that may have been delivered keeps its content, because receivers
-                // detect duplicates by ID. Held notifications wait for an operator, and new alerts
-                // must not wait with them.
+                // Later alerts can be merged into a `mergeable` notification with the same topic,
+                // such as a finding. A notification that may have been delivered keeps its content,
+                // because receivers detect duplicates by ID. Held notifications wait for an
+                // operator, and new alerts must not wait with them.
                 if !row.result_unknown && due != HELD {
                     self.mergeable
                         .insert((row.receiver.clone(), row.content.topic(), id));

@@ -85,6 +85,8 @@ impl AgentTokens {
 mod tests {
     use super::*;
 
+    /// Creates the tokens `a` and `b`, each for two uses within 10 ms. A token that is used up or
+    /// has expired is removed, so a further use fails as `Unknown`.
     #[test]
     fn token_admits_as_many_agents_as_it_has_uses_until_it_expires() {
         let now = UnixMillis(1_000);

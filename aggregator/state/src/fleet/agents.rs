@@ -310,13 +310,13 @@ mod tests {
         let connected = agent(AgentState::Connected, None);
         check(&connected, 5_000, 20_000, Some((400, 2)));
 
-        // There is no rate if no time has passed, a counter has decreased, or the agent had
+        // No rate can be computed if no time has passed, a counter has decreased, or the agent had
         // stopped.
         check(&connected, 5_000, 10_000, None);
         check(&connected, 999, 20_000, None);
         check(&agent(AgentState::Stopped, None), 5_000, 20_000, None);
 
-        // If no time has passed, the previous rates stay.
+        // If no time has passed and the agent had rates before, it keeps them.
         check(
             &agent(
                 AgentState::Connected,

@@ -72,6 +72,8 @@ mod tests {
     #[test]
     fn unused_rule_sets_are_evicted_first() {
         let mut state = State::default();
+
+        // Stores a rule set with this digest and size, and returns the reply of the state.
         let store = |state: &mut State, sha256: String, bytes: usize| {
             let rule_set = RuleSet {
                 sha256: sha256.into(),
@@ -97,7 +99,8 @@ mod tests {
             Err(UserActionError::TooMany)
         );
 
-        // Fill the table, and add the rule set that an agent uses.
+        // Fill the table. Then a heartbeat registers an agent, and the rule set with the digest
+        // that this agent reports is stored too.
         (0..RULE_SETS_MAX).for_each(|number| store(&mut state, number.to_string(), 1).unwrap());
         state.apply(command(UnixMillis(2), "heartbeat", &["web-1"]));
         let used = state

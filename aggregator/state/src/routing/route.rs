@@ -327,8 +327,9 @@ impl InhibitRule {
             .chain(&self.target)
             .map(ToString::to_string);
 
-        // A source inhibits the targets with the same key: the same rule, and the same values of
-        // the labels in `equal`. A missing label has an empty value.
+        // A source inhibits the targets with the same key: the same inhibition rule (its
+        // conditions), and the same values of the labels in `equal`. A missing label has an empty
+        // value, which counts as equal only with `equal_if_missing`.
         let values: Vec<String> = self
             .equal
             .iter()
@@ -473,6 +474,8 @@ mod tests {
         );
     }
 
+    /// The only route groups by the labels `rule` and `fd.name`. `group` routes an alert with this
+    /// rule and host name, and returns the group that it gets.
     #[test]
     fn findings_with_equal_labels_share_a_group() {
         let labels = vec!["rule".into(), "fd.name".into()];
@@ -503,6 +506,10 @@ mod tests {
         );
     }
 
+    /// Routes an alert of the rule `A` with the priority error, from the host `web` and without
+    /// fields. `chat` matches, but the interval `night` always mutes it. `shells` needs a field
+    /// that the alert lacks. `pager` matches and its child does not, so it is selected and ends the
+    /// search.
     #[test]
     fn explanation_has_a_reason_for_each_route() {
         let condition = SearchCondition::parse("proc.name = sh").unwrap();
@@ -627,6 +634,9 @@ mod tests {
         assert_eq!(evaluate("C", "h"), None);
     }
 
+    /// An inhibition rule connects alerts that have equal values of `rule` and of a second label,
+    /// which this alert lacks. `evaluate` returns `None` if the alert takes no part in the
+    /// inhibition.
     #[test]
     fn label_that_both_alerts_lack_connects_them_only_if_configured() {
         let matchers = |text: &str| vec![Matcher::parse(text).unwrap()];

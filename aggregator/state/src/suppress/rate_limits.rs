@@ -98,6 +98,8 @@ impl Charges {
     /// the time in which an empty bucket becomes full. A higher price means a smaller share of the
     /// limit.
     fn new(alert: &StoredAlert, token_us: u64, size_us: u64) -> Self {
+        // A rule has a bucket, and so has each sender and each resource under that rule. `any_rule`
+        // limits a sender across all rules. Different kinds of senders share no buckets.
         let originator = alert.originator();
         let kind = originator.kind.name();
         let name = &*originator.name;
@@ -246,6 +248,10 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         /// Over any period, each rule, sender and resource gets at most its share.
+        ///
+        /// The rule has a random `rate` per minute and `burst`. Each random alert is the pause
+        /// before it in milliseconds, one of six senders, and one of three resources of that
+        /// sender.
         #[test]
         fn shares_are_never_exceeded(
             rate in 1_u32..6_000,

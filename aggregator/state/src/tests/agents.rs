@@ -4,13 +4,23 @@ use expect_test::expect;
 
 use super::*;
 
+/// Two agents send heartbeats, and web-2 stops cleanly. The leader then reports each missing agent
+/// several times, but only the first report with the right state raises an alert: at 60s for web-1,
+/// and at 63s for the stopped web-2. The return of web-1 also raises one alert, at 65s. Commands
+/// about unknown agents (67s, 69s) change nothing.
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `missed AGENT STATE` says that the leader misses the heartbeats of an agent that it saw in
+///   this state. `remove-agent` is a user who removes the agent.
+/// * `1 offline notified hook` is the outcome of alert 1, of the rule `offline`.
+///   `enqueued for hook` means that a notification has become pending. Notifications are numbered
+///   from 1 too. In scripts, all `offline` alerts are one finding, so alert 2 is merged into
+///   notification 1 (`suppressed 1`, `coalesced 1`).
+/// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
+///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
+///   alert, and `finding` is a deduplication window, named by its fingerprint in hex.
 #[test]
 fn offline_agent_is_reported_once() {
-    // `missed AGENT STATE` says that the leader misses the heartbeats of an agent that it saw in
-    // this state. Only the first such command with the right state notifies: at 60s for web-1, and
-    // at 63s for the stopped web-2. The return of web-1 is also notified once, at 65s. Commands
-    // about unknown agents change nothing. `1 offline notified hook` is alert 1, of the rule
-    // `offline`, for the receiver `hook`. Alert 2 is merged into the pending notification of 1.
     check(
         "
         0s heartbeat web-1
@@ -66,12 +76,19 @@ fn offline_agent_is_reported_once() {
     );
 }
 
+/// Of three agents, web-1 stays connected, web-2 stops cleanly, and web-3 goes offline. A stopped
+/// agent expires after a day (86,400 s), an offline one after 30 days (2,592,000 s), and a
+/// connected one never. Expiry runs at most once an hour, so each of these deadlines gets two
+/// ticks, more than an hour apart.
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `missed web-3 connected` makes the connected web-3 offline. Its two results are the alert
+///   about that, and the notification for the receiver `hook`.
+/// * `tick` only advances the time.
+/// * `remove-agent` tests whether an agent is still known: it is `rejected` if the agent has
+///   expired.
 #[test]
 fn agents_expire_after_a_long_time() {
-    // A rejected `remove-agent` shows that the agent has already expired. The stopped web-2 expires
-    // after a day (86,400 s), the offline web-3 after 30 days (2,592,000 s), and the connected
-    // web-1 never. Expiry runs only once an hour, so each agent gets a second tick an hour after
-    // the first. `tick` only advances the time, and `missed` makes an agent offline.
     check(
         "
         0s heartbeat web-1

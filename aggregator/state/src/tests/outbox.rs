@@ -4,14 +4,26 @@ use expect_test::expect;
 
 use super::*;
 
+/// The receiver is down, and the same finding returns in each deduplication window of 300 s, which
+/// would notify again. While notification 1 is pending after a failure, alerts 2 and 4 are merged
+/// into it (`coalesced 2`). After a timeout it may have arrived and must not change, so alert 5
+/// gets notification 2.
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `admit NODE GENERATION FIRST RULE...` is a batch with one alert for each RULE, numbered from
+///   FIRST on, for the receiver `hook`. `Accepted` acks the batch.
+/// * `1 a notified hook` is the outcome of alert 1, of the rule `a`. `enqueued for hook` means that
+///   a notification has become pending. Notifications are numbered from 1 too.
+/// * `claim ID...` begins attempts to deliver notifications, and `granted` lists those that begin.
+///   `1/2` is notification 1, attempt 2.
+/// * `failed` ends an attempt that has surely not arrived, and `timeout` one that may have arrived.
+///   Both are retried after 10 s.
+/// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
+///   `notification` line is one that is not delivered yet. Its `suppressed` counts the earlier
+///   alerts that it stands for. An alert ID ends with the number of the alert, and `finding` is a
+///   deduplication window, named by its fingerprint in hex.
 #[test]
 fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // `claim ID...` begins attempts to deliver notifications, and `1/2` is notification 1, attempt
-    // 2. `show` prints the state, which ends with its counters.
-    // Each deduplication window of 300 s would notify about `a` again. While notification 1 is
-    // pending after a failure, these alerts are merged into it (`coalesced 2`). After a timeout it
-    // may have arrived and must not change, so the alert at 903s gets notification 2.
     check(
         "
         0s admit web-1 1 1 a
@@ -82,14 +94,16 @@ fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
     );
 }
 
+/// `run` applies one line of a script at the time with which it begins, and appends the line and
+/// its results to `output`. `admit` brings one alert, which becomes notification 1 for the receiver
+/// `hook`. `claim 1` begins an attempt to deliver it, which `failed` or `delivered` ends. `1/2` is
+/// notification 1, attempt 2. `retry RECEIVER` is a user who asks for a retry without a pause.
 #[test]
 fn requested_retry_does_not_wait_and_deliveries_are_counted() {
     let (mut state, mut output) = (State::default(), String::new());
 
-    // The script admits one alert of the rule `a`, which becomes notification 1 for the receiver
-    // `hook`. `1/2` means notification 1, attempt 2.
-    // The first attempt fails, and a user asks for a retry, which makes the notification due at
-    // once. A retry for a receiver without pending notifications is rejected.
+    // The first attempt fails, and the requested retry makes the notification due at once, at 2s. A
+    // retry for `pager`, which has no pending notifications, is rejected.
     for line in [
         "0s admit web-1 1 1 a",
         "1s claim 1",
@@ -141,13 +155,26 @@ fn restored_replica_merges_into_the_same_notification() {
     assert_eq!(leader.render(), follower.render());
 }
 
+/// Two notifications become dead letters: the receiver rejects 1, and the result of 2 is unknown.
+/// At 4s a user resends both, and the unknown ID 3 is ignored. A `resend` without any dead letter
+/// (5s) is rejected. Notification 1 is then delivered. Notification 2 is still being sent at the
+/// end, as a `possible duplicate`, because its first attempt may have arrived.
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `admit NODE GENERATION FIRST RULE...` is a batch with one alert for each RULE, numbered from
+///   FIRST on, for the receiver `hook`. `Accepted` acks the batch.
+/// * `1 a notified hook` is the outcome of alert 1, of the rule `a`. `enqueued for hook` means that
+///   a notification has become pending. Notifications are numbered from 1 too.
+/// * `claim ID...` begins attempts to deliver notifications, and `granted` lists those that begin.
+///   `1/2` is notification 1, attempt 2.
+/// * `delivered` and `rejected` end an attempt with the response of the receiver. `fail-claim` ends
+///   one whose claim has expired, for a receiver with at-most-once delivery.
+/// * `show` prints the state, from the line `cluster` to the counters that are not 0.
+///   `failed 1 to hook` is a dead letter, and a `notification` line is one that is not delivered
+///   yet. An alert ID ends with the number of the alert, and `finding` is a deduplication window,
+///   named by its fingerprint in hex.
 #[test]
 fn dead_letters_can_be_resent() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // `1/2` means notification 1, attempt 2. `show` prints the state, which ends with its counters.
-    // Both notifications fail for good: the receiver rejects 1, and the result of 2 is unknown.
-    // `resend` makes both pending again and ignores the unknown ID 3. It is rejected if none of its
-    // IDs is a dead letter (5s). Only notification 2 is then a `possible duplicate`.
     check(
         "
         0s admit web-1 1 1 a b
@@ -219,10 +246,16 @@ fn dead_letters_can_be_resent() {
     );
 }
 
+/// The leader sends three watchdogs to the receiver `hook`. The first becomes notification 1
+/// (`enqueued for hook`). The second is merged into it while it is pending (`suppressed 1`,
+/// `coalesced 1`). At 121s its delivery begins, so the third becomes notification 2. A watchdog is
+/// no alert: it has the placeholder ID `0-0-1-0`, and there is no counter `accepted`.
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `claim 1` begins an attempt to deliver notification 1. `granted [1/1]` is its first attempt.
+/// * `show` prints the state, from the line `cluster` to the counters that are not 0.
 #[test]
 fn at_most_one_watchdog_is_pending_and_it_is_no_alert() {
-    // The second watchdog is merged into the pending first one (`coalesced 1`). Only after that is
-    // claimed does the third get a notification of its own. No alert is counted as `accepted`.
     check(
         "
         1s watchdog hook
@@ -250,11 +283,20 @@ fn at_most_one_watchdog_is_pending_and_it_is_no_alert() {
     );
 }
 
+/// A member without quorum has already notified `pager` about `a`, and `chat` about `b`. When the
+/// cluster accepts these alerts, both receivers count as notified (`routed without quorum 2`), so
+/// the next alert of `a` is a duplicate. Only `hook` gets a notification.
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `direct RULE@RECEIVER,RECEIVER` is an alert without a spool, which the state numbers and acks
+///   (`Accepted`). `!` marks a receiver that was notified without a quorum.
+/// * `1 a notified pager hook` is the outcome of alert 1, of the rule `a`. `enqueued for hook`
+///   means that a notification has become pending.
+/// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
+///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
+///   alert, and `finding` is a deduplication window, named by its fingerprint in hex.
 #[test]
 fn receiver_notified_without_quorum_is_not_notified_again() {
-    // `direct RULE@RECEIVER,RECEIVER` is an alert without a spool, and `show` prints the state.
-    // `!` marks a receiver that a member without quorum has already notified. Such a receiver
-    // counts as notified, also for later duplicates, but only `hook` gets a notification.
     check(
         "
         1s direct a@pager!,hook
@@ -290,6 +332,9 @@ fn receiver_notified_without_quorum_is_not_notified_again() {
     );
 }
 
+/// `run` applies one line of a script at the time with which it begins. `direct RULE` brings an
+/// alert, `claim N` begins an attempt to deliver notification N, and `rejected N/1` is the receiver
+/// that rejects this first attempt. `imbalance` is 0 if the counters add up.
 #[test]
 fn dead_letters_are_limited() {
     let mut state = State::default();
@@ -325,6 +370,9 @@ fn dead_letters_are_limited() {
     assert_eq!(state.imbalance(), 0);
 }
 
+/// The receiver `hook` gets nothing delivered. First 100 findings with alerts of one byte become
+/// pending notifications. Then the same findings return with alerts of 1 MiB, which replace the
+/// small ones until the limit is reached. `imbalance` is 0 if the counters add up.
 #[test]
 fn pending_bytes_of_a_receiver_are_limited() {
     let mut state = State::default();
@@ -348,8 +396,9 @@ fn pending_bytes_of_a_receiver_are_limited() {
         (load.rows, load.bytes)
     };
     assert_eq!(admit(0, 1), (100, 100));
-    // The deduplication windows have ended, so each finding triggers a notification. Those without
-    // room are summarised.
+
+    // After 400 s the deduplication windows have ended, so no alert is a duplicate. The alerts
+    // without room are only counted in summaries. The last alert that fits may exceed the limit.
     let bound = crate::delivery::outbox::BYTES_PER_RECEIVER_MAX;
     let (_, bytes) = admit(400_000, 1 << 20);
     assert!((bound..bound + (1 << 20)).contains(&bytes), "{bytes} bytes");
@@ -363,6 +412,12 @@ fn pending_bytes_of_a_receiver_are_limited() {
     assert_eq!(open, 100 - 64);
 }
 
+/// A state with undelivered notifications continues as a new cluster. A restore first decides about
+/// them with a policy, and a recovery (`None`) does not.
+///
+/// `run` applies one line of a script at the time with which it begins. `direct` brings one alert
+/// for each word: `b@chat` is for a receiver that gets groups, and `s-1` to `s-4` are findings of
+/// one rule, whose rate limit allows three. `tick` only advances the time.
 #[test]
 fn pending_notifications_of_previous_cluster_are_possible_duplicates() {
     let new_cluster = NewCluster {
@@ -408,6 +463,8 @@ fn pending_notifications_of_previous_cluster_are_possible_duplicates() {
         };
         let held = rows.iter().filter(|row| row.is_held()).count();
         assert_eq!((rows.len(), held), (expected_left, expected_held));
+
+        // Each policy reports that it has decided about all six.
         assert_eq!(decided_count.unwrap_or(6), 6);
     }
 }

@@ -110,8 +110,13 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
 }
 
 /// Converts steps to commands. Also returns the number of alerts and of skipped alerts.
+///
+/// Each step is written as the words of a line of a script (see [`super::check`]). The two numbers
+/// count an item only once, even if it is retransmitted.
 fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
     let mut now = UnixMillis(0);
+
+    // All items so far: those that each node has sent, and those that came without a spool.
     let mut sent: BTreeMap<usize, Vec<String>> = BTreeMap::new();
     let (mut direct, mut commands) = (Vec::new(), Vec::new());
     for (passed_ms, step) in steps {

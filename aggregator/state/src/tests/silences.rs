@@ -4,14 +4,22 @@ use expect_test::expect;
 
 use super::*;
 
+/// Silence 1 counts two alerts of the rule `a`, and no longer applies to the third at 60s. Silence
+/// 2 starts only at 30s. So the first alert of `b` becomes notification 1, which the silence
+/// cancels when it starts (`cancelled 1`). It then counts the second alert of `b`.
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
+/// * `admit NODE GENERATION FIRST RULE...` is a batch with one alert for each RULE, numbered from
+///   FIRST on, for the receiver `hook`. `Accepted` acks the batch. `b-2` is another finding of the
+///   rule `b`.
+/// * `1 a silenced by 1` is the outcome of alert 1, of the rule `a`: silence 1 suppresses it.
+///   `enqueued for hook` means that a notification has become pending.
+/// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
+///   `silence` line ends with the alerts that it has counted. An alert ID ends with the number of
+///   the alert, and `finding` is a deduplication window, named by its fingerprint in hex.
 #[test]
 fn silence_counts_its_alerts_and_expires() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on. `b-2` is
-    // another finding of the rule `b`. `show` prints the state, which ends with its counters.
-    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
-    // Silence 1 counts two alerts of `a`, and no longer applies at 60s. Silence 2 starts only at
-    // 30s: it lets the first alert of `b` pass, then cancels its pending notification and counts
-    // the second alert.
     check(
         "
         0s silence 1 0 60 rule=a
@@ -56,15 +64,24 @@ fn silence_counts_its_alerts_and_expires() {
     );
 }
 
+/// Notifications 1 and 2 are about the rule `a`, and 3 is about `b`. A silence for `a` cancels the
+/// pending notification 2 at once, so its later claim is `stale`. Notification 1 is being sent, and
+/// is cancelled only when it is claimed again after its failure. So only 3 is granted at 14s.
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `admit NODE GENERATION FIRST RULE...` is a batch with one alert for each RULE, numbered from
+///   FIRST on, for the receiver `hook`. `Accepted` acks the batch. `a-2` is another finding of the
+///   rule `a`.
+/// * `1 a notified hook` is the outcome of alert 1, of the rule `a`. `enqueued for hook` means that
+///   a notification has become pending. Notifications are numbered from 1 too.
+/// * `claim ID...` begins attempts to deliver notifications, and `granted` lists those that begin.
+///   `1/2` is notification 1, attempt 2. After `failed`, the notification is due again in 10 s.
+/// * `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
+/// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
+///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
+///   alert, and `finding` is a deduplication window, named by its fingerprint in hex.
 #[test]
 fn silence_cancels_pending_notifications_but_no_running_attempts() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on. `a-2` is
-    // another finding of the rule `a`. `claim ID...` begins attempts to deliver notifications, and
-    // `1/2` is notification 1, attempt 2. `show` prints the state, which ends with its counters.
-    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
-    // The silence cancels the pending notification 2 at once. Notification 1 is being sent, so it
-    // is cancelled only when it is claimed again after its failure. Only notification 3, about
-    // another rule, is granted at 14s.
     check(
         "
         0s admit web-1 1 1 a a-2 b
@@ -111,13 +128,22 @@ fn silence_cancels_pending_notifications_but_no_running_attempts() {
     );
 }
 
+/// A silence for the rule `a` starts at 10s, so an alert at 1s still becomes a notification. At 9s
+/// the state has the line `notification 1`. At 10s the silence is `active`, and that line is gone
+/// (`cancelled 1`).
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
+/// * `admit NODE GENERATION FIRST RULE...` is a batch with one alert for each RULE, numbered from
+///   FIRST on, for the receiver `hook`. `Accepted` acks the batch.
+/// * `1 a notified hook` is the outcome of alert 1, of the rule `a`. `enqueued for hook` means that
+///   a notification has become pending.
+/// * `tick` only advances the time.
+/// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
+///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
+///   alert, and `finding` is a deduplication window, named by its fingerprint in hex.
 #[test]
 fn future_silence_cancels_notifications_when_it_starts() {
-    // `admit` brings one alert of the rule `a`, and `tick` only advances the time. `show` prints
-    // the state, which ends with its counters.
-    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
-    // The notification is still pending at 9s. At 10s the silence starts, and the notification is
-    // gone (`cancelled 1`).
     check(
         "
         0s silence 1 10 60 rule=a
@@ -161,14 +187,26 @@ fn future_silence_cancels_notifications_when_it_starts() {
     );
 }
 
+/// The rate limit lets three of five findings of the rule `burst` through. Their notifications 1 to
+/// 3 are already being sent when a silence for the rule starts, so they stay. The summary of the
+/// other two findings becomes notification 4 at 60s. The silence cancels it when it is claimed:
+/// `granted []` and `cancelled 1`.
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `admit NODE GENERATION FIRST RULE...` is a batch with one alert for each RULE, numbered from
+///   FIRST on, for the receiver `hook`. `Accepted` acks the batch. `burst-1` to `burst-5` are
+///   different findings of one rule.
+/// * `1 burst notified hook` is the outcome of alert 1, of the rule `burst`. `enqueued for hook`
+///   means that a notification has become pending. Notifications are numbered from 1 too.
+/// * `claim ID...` begins attempts to deliver notifications, and `granted` lists those that begin.
+///   `1/2` is notification 1, attempt 2.
+/// * `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds. `tick` only advances
+///   the time.
+/// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
+///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
+///   alert, and `finding` is a deduplication window, named by its fingerprint in hex.
 #[test]
 fn silence_cancels_rate_limit_summaries_of_its_rule() {
-    // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
-    // `claim ID...` begins attempts to deliver notifications. `show` prints the state, which ends
-    // with its counters.
-    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
-    // Three findings of `burst` are notified, and two are rate-limited. Their summary becomes
-    // notification 4 at 60s, but the silence cancels it: its claim gets `granted []`.
     check(
         "
         0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4 burst-5
@@ -222,11 +260,16 @@ fn silence_cancels_rate_limit_summaries_of_its_rule() {
     );
 }
 
+/// Silence 1 may be prolonged (6s) and ended (10s). Everything else is `rejected`: other matchers
+/// (7s), an end that is not in the future (8s), an unknown ID (9s), and changes after the end (11s,
+/// 12s). In the end, silence 1 has lasted from its creation at 5s until 10s.
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `silence ID FROM UNTIL MATCHER...` creates or updates a silence, with times in seconds. A
+///   start in the past means now. `expire-silence ID` ends a silence.
+/// * `show` prints the state, from the line `cluster` on.
 #[test]
 fn matchers_and_expired_silences_cannot_be_changed() {
-    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
-    // Silence 1 may be prolonged (6s) and ended (10s). Everything else is rejected: other matchers
-    // (7s), an end that is not in the future (8s), an unknown ID (9s), and changes after the end.
     check(
         "
         5s silence 1 0 60 rule=a
@@ -260,13 +303,17 @@ fn matchers_and_expired_silences_cannot_be_changed() {
     );
 }
 
+/// `run` applies one line of a script at the time with which it begins, and appends the line and
+/// its results to `output`. `silence ID FROM UNTIL MATCHER` sets a silence, with times in seconds.
+/// `direct RULE` brings an alert, and `tick` only advances the time. `imbalance` is 0 if the
+/// counters add up.
 #[test]
 fn silences_are_limited_and_expired_ones_are_removed() {
     let mut state = State::default();
     let mut output = String::new();
     let bound = crate::suppress::silences::SILENCES_MAX;
 
-    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
+    // Silences up to the limit are accepted, and one more is rejected.
     for number in 0..bound {
         run(
             &mut state,
@@ -303,14 +350,22 @@ fn silences_are_limited_and_expired_ones_are_removed() {
     );
 }
 
+/// Three findings are notified, and the delivery of notification 2, to `pager`, begins. A silence
+/// until 20s cancels everything else. At 21s the same findings return, within their deduplication
+/// window. They are no duplicates for the receivers that have got nothing, so they are notified
+/// again to all receivers but `pager`.
+///
+/// The expected text repeats each command, followed by its indented results.
+/// * `admit NODE GENERATION FIRST RULE@RECEIVERS...` is a batch with one alert for each RULE,
+///   numbered from FIRST on. `Accepted` acks the batch.
+/// * `1 a notified hook pager` is the outcome of alert 1, of the rule `a`. `enqueued for hook`
+///   means that a notification has become pending. Notifications are numbered from 1 too. `chat`
+///   and `desk` get groups, so an alert for them is enqueued only when its group is due: for `chat`
+///   after 10 s, for `desk` at once and then once a minute.
+/// * `claim 2` begins an attempt to deliver notification 2. `granted [2/1]` is its first attempt.
+/// * `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
 #[test]
 fn cancelled_findings_trigger_notifications_after_the_silence() {
-    // `admit NODE GENERATION FIRST RULE@RECEIVERS...` is a batch of alerts from sequence FIRST on.
-    // `chat` and `desk` get groups, so an alert for them can be notified but not yet enqueued.
-    // `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
-    // The silence cancels all notifications except the claimed one to the pager. After the silence,
-    // the same findings are notified again within their deduplication window, to all receivers but
-    // the pager.
     check(
         "
         0s admit web-1 1 1 a@hook,pager b@chat c@desk
@@ -340,11 +395,14 @@ fn cancelled_findings_trigger_notifications_after_the_silence() {
     );
 }
 
+/// A finding of the rule `a` has an alert from web-1 and a second alert, and one pending
+/// notification. Then a silence is set. If both alerts came from web-1, every silence cancels the
+/// notification. If the second came from web-2, a silence that tests the host name leaves it
+/// pending, even if both names match.
+///
+/// The script line `701s silence 1 0 800 MATCHER` sets silence 1 at 701 s, until 800 s.
 #[test]
 fn silence_for_one_host_keeps_a_finding_that_others_have() {
-    // A finding has an alert from web-1 and a second alert, and then a silence is set. If both
-    // alerts came from web-1, every silence cancels the notification. If the second came from
-    // web-2, a silence that tests the host name leaves it pending, even if both names match.
     for (matcher, pending_with_two_hosts) in [
         ("hostname=web-1", 1),
         ("hostname=~web-.*", 1),
@@ -386,11 +444,15 @@ fn silence_for_one_host_keeps_a_finding_that_others_have() {
     }
 }
 
+/// The notification about a group shows at most 20 findings, and only counts further ones. Here it
+/// shows `loud-1` to `loud-20`, all of the rule `loud`, and counts one more. A silence for that
+/// rule must leave the notification pending, unless it covers the counted finding too.
+///
+/// `run` applies one line of a script at the time with which it begins. `direct` brings one alert
+/// for each `FINDING@RECEIVER`, and the receiver `chat` gets them in one group. `tick` only
+/// advances the time. `silence ID FROM UNTIL MATCHER` sets a silence, with times in seconds.
 #[test]
 fn silence_of_shown_findings_keeps_other_counted_ones() {
-    // The notification about a group shows at most 20 findings, and only counts further ones. Here
-    // it shows `loud-1` to `loud-20`, all of the rule `loud`. A silence for that rule must leave
-    // the notification pending, unless it covers the counted finding too.
     for (counted, matcher, expected_pending) in [
         ("loud-21@chat", "rule=loud", 0),
         ("quiet@chat", "rule=loud", 1),
@@ -446,10 +508,20 @@ fn is_notified(commands: &[String], alert: &str) -> bool {
     output.contains(" notified ")
 }
 
+/// Of five findings of the rule `burst`, `burst-4` and `burst-5` are rate-limited and go into a
+/// summary. If a silence cancels that summary, the next alert of `burst-5` must be notified.
+/// Otherwise it is a duplicate.
+///
+/// `is_notified` runs the lines of a script, and returns whether one more alert is then notified.
+/// Each line begins with its time:
+/// * `admit NODE GENERATION FIRST FINDING...` is a batch of alerts, numbered from FIRST on. They
+///   have the priority warning and the source `syscall`.
+/// * `claim ID...` begins attempts to deliver notifications, and `delivered ID/ATTEMPT...` ends
+///   them.
+/// * `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds. `tick` only advances
+///   the time.
 #[test]
 fn findings_in_a_cancelled_summary_are_notified_after_the_silence() {
-    // `burst-4` and `burst-5` are rate-limited and go into a summary. If a silence cancels that
-    // summary, the next alert of `burst-5` must be notified. Otherwise it is a duplicate.
     for (matchers, is_cancelled) in [
         ("rule=burst", true),
         ("hostname=web-1", true),
@@ -501,6 +573,9 @@ fn findings_only_counted_in_a_cancelled_group_are_notified_after_the_silence() {
     }
 }
 
+/// The script line `admit` creates a finding of the rule `a`. The user ada silences it (silence 1,
+/// from 0 to 60 s) and acknowledges it. The silence, the acknowledgement and the audit log must
+/// name ada, whatever author the request claims.
 #[test]
 fn author_is_the_one_who_sent_the_request() {
     let mut state = State::default();

@@ -359,7 +359,8 @@ impl TrackedFinding {
         // As in Falco, a smaller priority is more severe. The finding keeps the most severe one.
         let is_worse = alert.priority < self.priority;
 
-        // The trend counts alerts per hour, with the current hour first.
+        // The trend counts alerts per hour, with the current hour first. `shift` makes room for the
+        // hours that have passed since the last alert.
         shift(&mut self.trend, self.last_at, now);
         self.trend[0] = self.trend[0].saturating_add(1);
         self.priority = self.priority.min(alert.priority);
@@ -370,6 +371,7 @@ impl TrackedFinding {
             self.hostnames.push(alert.hostname.clone());
         }
 
+        // Find the silence that suppressed this alert, if any, and remember who was notified.
         let silence = match outcome {
             AlertOutcome::Silenced { by, .. } => Some(*by),
             AlertOutcome::Notified { receivers } => {
@@ -385,6 +387,7 @@ impl TrackedFinding {
             | AlertOutcome::Muted { .. } => None,
         };
 
+        // A decision is a user's acknowledgement or resolution. Removing it reopens the finding.
         let reopens = match &self.decision {
             // The acknowledgement did not suppress the alert, so the acknowledgement has expired or
             // the alert has a higher priority.
@@ -403,7 +406,8 @@ impl TrackedFinding {
             self.decision = None;
         }
 
-        // A silence for some hosts must not change the status of a finding that several hosts have.
+        // While `self.silence` is active, the finding can have the status "silenced". A silence for
+        // some hosts must not change the status of a finding that several hosts have.
         let silence = if is_partial && self.hostnames.len() > 1 {
             self.silence
         } else {

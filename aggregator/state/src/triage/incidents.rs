@@ -289,6 +289,7 @@ impl Incidents {
             .collect();
         ended.sort_unstable();
 
+        // All expired records are removed, and as many further ones as the limit demands.
         let expired = ended.partition_point(|(is_kept, ..)| !is_kept);
         let removed = expired.max(ended.len().saturating_sub(ENDED_MAX));
         for (.., id) in &ended[..removed] {

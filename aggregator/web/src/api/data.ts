@@ -47,6 +47,8 @@ export function useData<T>(path: string | null, interval?: number): Data<T> {
       if (!controller.signal.aborted) setState({ path, value, error: null });
     } catch (error) {
       if (controller.signal.aborted) return;
+
+      // The status 0 stands for an error without an HTTP response.
       const reason = error instanceof RequestError ? error : new RequestError(0, String(error), "");
       // After an error the old value stays visible, unless the object no longer exists.
       setState((old) => ({ path, value: reason.status === 404 ? null : old.value, error: reason }));

@@ -34,7 +34,8 @@ interface List<T> {
 
 /**
  * Loads a list page by page and refreshes its newest rows. `path` must already have a query. With
- * `isFollowed`, new rows are shown at once.
+ * `isFollowed`, new rows are shown at once. Otherwise they wait in `fresh` until `showNew` is
+ * called.
  */
 export function usePages<T, P extends Page>(
   path: string,

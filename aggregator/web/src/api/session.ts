@@ -25,7 +25,7 @@ export async function loadSession(): Promise<void> {
   }
 }
 
-export async function logOut(everywhere: boolean): Promise<void> {
+export async function logOut({ everywhere }: { everywhere: boolean }): Promise<void> {
   await request("DELETE", `/v1/session${everywhere ? "?everywhere=true" : ""}`);
   session.value = null;
 }

@@ -7,7 +7,8 @@ import { Notice } from "./states";
 
 /**
  * Shows notices about an unavailable aggregator or leader, and about a change that failed.
- * Incrementing `revision` makes all components load their data again.
+ * Incrementing `revision` makes all components load their data again. `unavailableSince`, `staleAt`
+ * and `changeError` are signals that the API client sets.
  */
 export function Banners() {
   const status = clusterStatus.value;

@@ -31,7 +31,8 @@ interface Suggestion {
 
 /**
  * The input for a condition. An `<input>` cannot colour its text, so a highlighted copy of the text
- * is drawn in the same place.
+ * is drawn in the same place. `error` is why the server has rejected the search, while `errors` are
+ * found during typing.
  */
 export function ConditionField({ hint, error: requestError }: { hint?: string; error?: string }) {
   const input = useRef<HTMLInputElement>(null);
@@ -66,6 +67,8 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
     setErrors(found);
     if (found.length > 0) return;
 
+    // Only a final condition is added to the recent ones, and gets its own step for the Back
+    // button.
     if (isFinal) remember(text.trim());
     const replacesHistory = !isFinal;
     if (text.trim() !== applied) setParams({ q: text.trim() || null }, replacesHistory);

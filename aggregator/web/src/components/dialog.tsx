@@ -10,6 +10,10 @@ interface Props {
   children: ComponentChildren;
 }
 
+/**
+ * A modal dialog with a form. `changeError` says why the last request to change something failed;
+ * it is cleared on opening, and then shown inside the dialog.
+ */
 export function Dialog({ title, onClose, onSubmit, children }: Props) {
   const dialog = useRef<HTMLDialogElement>(null);
 

@@ -51,8 +51,12 @@ function mostUseful({ facets, alerts }: FacetsType): Facet[] {
     .slice(0, SHOWN_MAX);
 }
 
-/** Lists the values of one field with their counts. A click filters by a value or excludes it. */
+/**
+ * Lists the values of one field with their counts. A click filters by a value or excludes it. The
+ * `<i>` element is a bar for the value's share of all `total` alerts.
+ */
 function Values({ facet, total }: { facet: Facet; total: number }) {
+  // Adds a term to the search condition, `q` in the URL, and closes the opened alert.
   const apply = (term: string) => setParams({ q: withTerm(param("q"), term), open: null });
 
   return (

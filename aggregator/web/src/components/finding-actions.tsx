@@ -87,6 +87,8 @@ export async function setStatus(
   if (!found) return false;
 
   const { all, isComplete } = found;
+
+  // `what` completes the error text "Failed to ...". The API limits the findings per request.
   const verb = { acknowledged: "acknowledge", resolved: "resolve" }[status] ?? "reopen";
   const what = `${verb} ${plural(all.length, "finding")}`;
   for (let start = 0; start < all.length; start += CHANGED_MAX) {
@@ -141,7 +143,8 @@ export function openDialog(kind: "resolve" | "note", subject: Subject) {
 
 /**
  * The buttons that act on the findings of a subject. Without the permission, a button is disabled
- * and its tooltip says why.
+ * and its tooltip says why. The permission "acknowledge" also covers resolving and notes. A silence
+ * is derived from the subject's latest alert, so it is offered only if there is one.
  */
 export function FindingButtons({ subject, status }: { subject: Subject; status: string | null }) {
   const denied = missingPermission("acknowledge");
@@ -275,6 +278,8 @@ function ResolveDialog({ subject }: { subject: Subject }) {
   const isExpected = resolution === "benign";
   const byRule = Map.groupBy(subject.findings, ({ rule }) => rule);
 
+  // The status is set first, and then the exceptions are proposed. `false` keeps the dialog open.
+  // "wrong" is the checkbox for a false positive.
   const submit = submitWith(async (note, data) => {
     const classification = isExpected && data.has("wrong") ? "false_positive" : resolution;
     if (!(await setStatus(subject, "resolved", { classification, note }))) return false;

@@ -34,6 +34,7 @@ function healthBadge(components: Status["components"]) {
   );
 }
 
+/** The bar at the top of every page: links with badges, the clock, and the menus. */
 export function Header() {
   // Only the counts of the agents are needed, not their list.
   const agents = useData<Agents>("/v1/agents?limit=1", REFRESH_MS).value;
@@ -162,10 +163,10 @@ function UserMenu() {
         </button>
         {kind === "user" && (
           <>
-            <button type="button" data-close onClick={() => logOut(false)}>
+            <button type="button" data-close onClick={() => logOut({ everywhere: false })}>
               Log out
             </button>
-            <button type="button" data-close onClick={() => logOut(true)}>
+            <button type="button" data-close onClick={() => logOut({ everywhere: true })}>
               Log out everywhere
             </button>
           </>

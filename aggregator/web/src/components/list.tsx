@@ -47,7 +47,11 @@ const OVERSCAN = 12;
 /** More rows are requested when fewer than this many are left below the view. */
 const PRELOAD_ROWS = 40;
 
-/** A table for long lists, with keyboard navigation. Only the rows near the view are rendered. */
+/**
+ * A table for long lists, with keyboard navigation. Only the rows near the view are rendered.
+ * `opened` is the key of the row whose details are shown, or empty. The narrow first column (class
+ * `g`) draws the priority, whose name only screen readers get (class `vh`).
+ */
 export function List<T>(props: Props<T>) {
   const { rows, columns, keyOf, opened, onOpen, selected, onSelect } = props;
   const box = useRef<HTMLDivElement>(null);
@@ -116,6 +120,9 @@ export function List<T>(props: Props<T>) {
     0,
     rows.findIndex((row) => keyOf(row) === (opened || cursor)),
   );
+
+  // Returns the handler for a key that moves the cursor. With Shift, it also toggles the selection
+  // of the row that the cursor leaves.
   const step = (by: number) => (event: KeyboardEvent) => {
     if (event.shiftKey) toggleSelection(current);
     // If the focus is outside the list, the first key press only focuses the current row.

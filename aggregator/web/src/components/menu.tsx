@@ -3,6 +3,10 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import "./menu.css";
 
+/**
+ * A button with a drop-down panel. A click on a link in the panel, or on an element with
+ * `data-close`, closes it.
+ */
 export function Menu({
   label,
   children,

@@ -84,10 +84,11 @@ function Steps({
   alert: Alert;
   finding: Finding | null;
 }) {
+  // `NOT_APPLIED` has the words for each kind of check that did not stop the alert.
   const passed = history.steps
     .filter(({ decided }) => !decided)
     .map(({ kind }) => NOT_APPLIED[kind] ?? kind);
-  const duplicates = (finding?.alerts ?? 1) - 1;
+  const otherAlerts = (finding?.alerts ?? 1) - 1;
 
   return (
     <ul class="steps">
@@ -108,10 +109,10 @@ function Steps({
       {history.notifications.map((notification) => (
         <Delivery key={notification.id} notification={notification} alert={alert} />
       ))}
-      {duplicates > 0 && (
+      {otherAlerts > 0 && (
         <li class="quiet">
           <i class="off">–</i>
-          <span>{`${plural(duplicates, "other alert")} of this finding`}</span>
+          <span>{`${plural(otherAlerts, "other alert")} of this finding`}</span>
         </li>
       )}
     </ul>

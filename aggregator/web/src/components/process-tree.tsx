@@ -59,7 +59,8 @@ function railClass(continues: boolean, isInnermost: boolean): string {
 
 /**
  * Draws processes as a tree with their alerts. Chains without alerts are collapsed at first.
- * `marked` is the index of the highlighted process.
+ * `marked` is the index of the highlighted process. The processes are listed in the order of their
+ * rows, and `parent` is an index into that list.
  */
 export function ProcessTree({ tree, marked, onOpen }: Props) {
   const [isFull, setFull] = useState(false);

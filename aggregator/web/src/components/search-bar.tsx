@@ -62,6 +62,8 @@ export function TimeRange() {
     const step = (to - from) * fraction;
     selectRange(from + step, Math.min(Date.now(), to + step));
   };
+
+  // Doubles the range around its middle. `bounds` returns its start and end in milliseconds.
   const zoomOut = () => {
     const [from, to] = bounds();
     selectRange(from - (to - from) / 2, Math.min(Date.now(), to + (to - from) / 2));

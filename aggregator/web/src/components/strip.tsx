@@ -13,6 +13,7 @@ export function Strip({
   height = 16,
   highest = Math.max(1, ...values),
 }: Props) {
+  // `step` is the width per value in pixels, of which 0.6 are the gap between two bars.
   const step = width / Math.max(1, values.length);
   const bars = values.map((value, index) => {
     // The bar of a small value is at least 1.5 pixels high, so that it can be seen.

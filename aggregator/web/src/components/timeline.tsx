@@ -54,7 +54,7 @@ interface Props {
 
 /**
  * A stacked bar chart of alerts over time, in which the user can select a time range. Each bar is
- * one step of the histogram.
+ * one step of the histogram. The optional baseline is the usual number of alerts for each step.
  */
 export function Timeline({ histogram, height, onSelect }: Props) {
   const box = useRef<HTMLDivElement>(null);
@@ -78,6 +78,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
     return Math.max(0, Math.min(barCount - 1, Math.floor((event.clientX - left) / scale.x)));
   };
 
+  // Reports the selected bars as a time range. The user may have dragged in either direction.
   const apply = (selected: [number, number]) => {
     const [first, last] = selected[0] <= selected[1] ? selected : [selected[1], selected[0]];
     setRange(null);

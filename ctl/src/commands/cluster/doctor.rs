@@ -94,6 +94,8 @@ mod tests {
 
     use super::*;
 
+    /// The report has a healthy node, and an unreachable one of which little is known. Times in
+    /// microseconds are shown in milliseconds, and unknown values as `-`.
     #[test]
     fn report_shows_members_and_warnings() {
         let report = serde_json::from_value(json!({

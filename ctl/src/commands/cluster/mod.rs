@@ -143,6 +143,8 @@ pub(crate) struct ChangeArguments {
     force: bool,
 }
 
+/// Runs `cluster ...`. `member_path` returns the API path of the member that the user named.
+/// `retry` posts a request, and with `--wait` repeats it until it succeeds.
 pub(crate) async fn run(
     connection: &Connection,
     command: &ClusterCommand,

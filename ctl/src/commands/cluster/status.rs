@@ -25,7 +25,8 @@ fn details(status: &Status) -> Vec<String> {
     lines
 }
 
-/// Describes the connected node.
+/// Describes the connected node. The first pair of label and value takes the place of the table's
+/// heading.
 fn node(status: &Status) -> Table {
     let applied = optional(status.applied_index);
     let last_index = optional(status.last_log_index);
@@ -132,6 +133,8 @@ mod tests {
 
     use super::*;
 
+    /// The status is a response of the API with something for each part of the output. Its values
+    /// are arbitrary, and only have to reappear in the right places.
     #[test]
     fn status_shows_members_and_counters() {
         let status = from_value(json!({
@@ -148,6 +151,9 @@ mod tests {
             "rejected_alerts": [{"at": "2026-01-05T08:00:00Z", "sender": "10.0.0.7", "hostname": "web-1", "rule": "r", "alerts": 1, "message": "m"}],
         }))
         .unwrap();
+
+        // These are samples from each table: three lines about the node, a member and a joining
+        // node (ID, name, role, match index, addresses), four counters, and the rejected alert.
         let details = details(&status).join("\n");
         for line in [
             "NODE      aggregator-1 (node 1)",

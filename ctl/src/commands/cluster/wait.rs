@@ -98,6 +98,8 @@ mod tests {
 
     use super::*;
 
+    /// `not_ready` returns why `cluster wait` must keep waiting, or `None` if the cluster is ready.
+    /// A member may lag by at most `LAG_ENTRIES_MAX` log entries, which is 1,000.
     #[test]
     fn every_member_must_be_reachable_and_up_to_date() {
         let node = |id, applied| NodeHealth {
@@ -106,6 +108,7 @@ mod tests {
             applied_index: Some(applied),
             ..Default::default()
         };
+
         // Node 1 has applied 5,000 log entries. The cases differ in the state of node 3.
         let report = |third| HealthReport {
             nodes: vec![node(1, 5_000), third],
@@ -122,6 +125,7 @@ mod tests {
             ..Default::default()
         };
 
+        // The default status has no leader.
         assert_eq!(
             not_ready(&Status::default(), &up_to_date).unwrap(),
             "no leader"

@@ -59,7 +59,7 @@ fn collect<'a>(
 
 /// Returns the first two requirements that cannot both hold, such as `proc.name = a` and
 /// `proc.name = b`. At least one of the two is from `new`: contradictions within `known` are
-/// ignored.
+/// ignored. A requirement is a test that must be true for its condition to match.
 pub(crate) fn contradiction(
     known: &[Requirement<'_>],
     new: &[Requirement<'_>],
@@ -98,7 +98,9 @@ struct Prepared<'a> {
 }
 
 impl<'a> Prepared<'a> {
-    /// Returns `None` unless the requirement compares one text field with constants.
+    /// Compiles a requirement, which is a test that must be true for its condition to match, for
+    /// the search for contradictions. Returns `None` unless the test compares a field with
+    /// constants, and the field has a single text as its value.
     fn new(requirement: &Requirement<'a>) -> Option<Self> {
         let predicate = predicate(requirement.check).ok()?;
         let Source::Field(field) = &predicate.source else {

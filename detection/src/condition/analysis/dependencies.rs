@@ -105,6 +105,8 @@ impl Walk {
             Right::Literal(_) | Right::List(_) => {}
         }
 
+        // Only `=` and `in` ask for the event types that they name. `negated` means that the test
+        // is below `not`, and so excludes these types.
         let is_event_type = matches!(&check.left, Operand::Field(field) if matches!(&*field.name, "evt.type" | "syscall.type"));
         if is_event_type && matches!(operator, Operator::Equal | Operator::In) && !negated {
             for literal in right.literals() {

@@ -53,7 +53,9 @@ pub(crate) fn kernel_prefilter(program: &Program, kind: EventKind, link: Link) -
     }
 }
 
-/// Returns the kernel tests for one test of a condition, or for its negation.
+/// Returns the kernel tests for one test of a condition, or for its negation. Every event that can
+/// match must pass them. `Terms::all()` lets every event pass, and is the answer if the kernel
+/// cannot decide. `Terms::none()` lets no event pass.
 fn of_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms {
     let Source::Field(field) = &predicate.source else {
         return Terms::all();
@@ -62,8 +64,8 @@ fn of_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms 
 
     match &predicate.check {
         Check::Single(quantified) => of_one(quantified),
-        // `Terms::all()` lets every event pass, which is the answer if the kernel cannot decide. A
-        // negation turns "any of" into "all of", and the reverse.
+        // `list` has one comparison for each constant. "Exactly one of" implies "any of", so it
+        // gets the same tests. A negation turns "any of" into "all of", and the reverse.
         Check::Each(modifier, list) => match (modifier, negated) {
             (Modifier::AnyOf | Modifier::OneOf, false) | (Modifier::AllOf, true)
                 if !list.is_empty() =>
@@ -77,6 +79,7 @@ fn of_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms 
                     terms.and(&of_one(quantified))
                 })
             }
+            // What remains is an empty list, or the negation of "exactly one of".
             (Modifier::AnyOf | Modifier::OneOf | Modifier::AllOf, _) => Terms::all(),
         },
         Check::Exists | Check::Values(..) => Terms::all(),
@@ -109,7 +112,10 @@ fn of_comparison(
     comparison: &Comparison,
     negated: bool,
 ) -> Terms {
+    // `number` builds the test that a quantity of the event is in a set. `results` and
+    // `matching_indexes` build that set from the possible values for which `holds` is true.
     let holds = |value: &Value<'_>| comparison.holds(value) != negated;
+
     // For a quantity that is true or false, the kernel uses 1 and 0.
     let only_true = || Ranges::new([(1, 1)]);
 
@@ -146,11 +152,13 @@ fn of_comparison(
         {
             of_numbers(Quantity::Port, comparison, negated)
         }
+        // If the comparison fails for `false`, only events that change the name can match.
         FieldId::FdNameChanged if !negated && !holds(&Value::Bool(false)) => {
             number(Quantity::Renamed, only_true())
         }
         FieldId::UserUid => of_numbers(Quantity::User, comparison, negated),
-        // Container metadata is unknown in the kernel, only whether a process is in a container.
+        // The kernel knows only whether a process is in a container. That is required if the
+        // comparison fails for `host`, the ID that processes outside containers have.
         FieldId::ContainerId if !holds(&Value::text("host")) => {
             number(Quantity::Contained, only_true())
         }
@@ -165,6 +173,7 @@ fn of_comparison(
         ),
         // The kernel can require that a path matches a pattern, but not that it does not match.
         FieldId::FdName if !negated => of_path(PathSubject::Descriptor, comparison),
+        // For an open, the written path is the path of the descriptor.
         FieldId::FsPathWritten
             if !negated && matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2) =>
         {
@@ -204,7 +213,9 @@ fn matching_indexes<T>(items: &[T], holds: impl Fn(&T) -> bool) -> Ranges {
     Ranges::new(found.map(|(place, _)| (place, place)))
 }
 
-/// Returns the kernel test for the comparison of a quantity with integers.
+/// Returns the kernel test for the comparison of a quantity with integers. A quantity is a number
+/// that the kernel knows about an event, and the test is the ranges in which that number must be.
+/// `Terms::all()` is no test: it lets every event pass.
 fn of_numbers(quantity: Quantity, comparison: &Comparison, negated: bool) -> Terms {
     #[expect(
         clippy::wildcard_enum_match_arm,
@@ -325,7 +336,9 @@ fn texts<'a>(set: impl Iterator<Item = &'a [u8]>) -> Option<Vec<Text>> {
         .collect()
 }
 
-/// Returns the kernel test for the comparison of a path with constants.
+/// Returns the kernel test for the comparison of a path with constants. `subject` says which path
+/// of the event is meant. If the comparison gives no patterns that the path must match,
+/// `Terms::all()` lets every event pass.
 fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {
     let Comparison::Text(test) = comparison else {
         return Terms::all();
@@ -478,6 +491,8 @@ fn of_argument(
         return Terms::all();
     };
 
+    // The text of a parameter is the names of its set bits (`Bits`), or the name of its value
+    // (`Choice`). `table` has the numbers for these names, which is what the kernel sees.
     match encoding(kind, name) {
         // The kernel can require a set bit or a matching path, but not the opposite. For a negated
         // test, `Terms::all()` therefore lets every event pass.
@@ -541,6 +556,8 @@ fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Te
         _ => return Terms::all(),
     };
 
+    // `mask` returns the bits whose names contain a constant. It returns `None` if the constant
+    // could also match without these bits, for example across two names.
     let masks: Option<Vec<u64>> = needles
         .into_iter()
         .map(|needle| mask(table, needle))

@@ -76,8 +76,9 @@ fn check_warnings(check: &Check, found: &mut Vec<LintWarning>) {
     }
 }
 
-/// Returns the audit event field that is compared with `<NA>`. In old Falco releases, missing
-/// fields had this text.
+/// Returns the name of the field if the test compares a field of Kubernetes audit events with
+/// `<NA>`. Such a test is unsafe: old Falco releases gave missing fields this text, but now they
+/// have no value.
 fn compares_with_missing<'a>(
     left: &'a Operand,
     operator: Operator,

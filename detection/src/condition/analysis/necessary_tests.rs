@@ -35,7 +35,8 @@ impl NecessaryTestsCache {
     }
 
     /// Returns a set of tests such that the condition `link` can only match if one of them does.
-    /// Returns `None` if there is no such set that the rule index supports.
+    /// Returns `None` if there is no such set that the rule index supports. A `Link` refers to an
+    /// operation of the compiled program, or to its negation.
     fn find(&mut self, compiler: &Compiler, link: Link) -> Option<Rc<NecessaryTests>> {
         // Conditions share their parts, so the result for each part is cached.
         if let Some(known) = self.0.get(&link) {
@@ -60,9 +61,11 @@ impl NecessaryTestsCache {
                 necessary.min_by(|left, right| left.probability.total_cmp(&right.probability))
             }
             // A negated conjunction is a disjunction, which needs the tests of all alternatives.
+            // `union` gets the parts of the conjunction, which are the negated alternatives.
             (Operation::All(..), true) => {
                 self.union(compiler, program.opposites_of_alternatives(link))
             }
+            // The index finds rules by texts that an event has, not by texts that it lacks.
             (Operation::Test(_) | Operation::Any(..), true) | (Operation::Always, _) => None,
         };
 

@@ -215,7 +215,8 @@ fn units(mut text: &[u8]) -> Vec<Unit> {
     units
 }
 
-/// Splits a pattern into characters, wildcards and bracket expressions.
+/// Splits a pattern into characters, wildcards and bracket expressions. A unit is one character, or
+/// one byte that is not valid UTF-8.
 fn tokens(pattern: &[u8]) -> Vec<Token> {
     let units = units(pattern);
     let mut tokens = Vec::new();
@@ -224,6 +225,7 @@ fn tokens(pattern: &[u8]) -> Vec<Token> {
         let (token, length) = match char::from_u32(units[at]) {
             Some('*') => (Token::Many, 1),
             Some('?') => (Token::One, 1),
+            // A bracket that is never closed is an ordinary character.
             Some('[') => class(&units[at..]).unwrap_or((Token::Unit(units[at]), 1)),
             Some('\\') => match units.get(at + 1) {
                 Some(escaped) => (Token::Unit(*escaped), 2),
@@ -317,8 +319,10 @@ fn named_class(units: &[Unit]) -> Option<(Member, usize)> {
 }
 
 /// Returns whether the text matches the tokens. After a mismatch, the most recent star consumes one
-/// more character and matching resumes. Earlier stars never need to be retried.
+/// more character and matching resumes. Earlier stars never need to be retried. `Token::Many` is a
+/// star, and every other token matches one unit: a character, or a byte that is not valid UTF-8.
 fn matches_with_backtracking(tokens: &[Token], text: &[u8], fold_case: bool) -> bool {
+    // `next` returns the unit at a position of the text, and its length in bytes.
     let next = |at: usize| unit(&text[at..]);
     let fold = |unit: Unit| match char::from_u32(unit) {
         Some(character) if fold_case => character.to_ascii_lowercase().into(),
@@ -376,6 +380,11 @@ mod tests {
 
     #[test]
     fn patterns_match_as_in_fnmatch() {
+        let fold_case = false;
+
+        // The expected results are those of `fnmatch` without flags, so `*` also matches `/`. An
+        // unclosed `[` is an ordinary character, a `]` directly after `[` is a member of the class,
+        // and a pattern that ends in a backslash matches nothing.
         for (pattern, text, expected) in [
             ("/etc/*", "/etc/a/b", true),
             ("*.log", ".log", true),
@@ -406,7 +415,7 @@ mod tests {
             ("ä*?ü", "äü", false),
         ] {
             assert_eq!(
-                Glob::new(pattern, false).is_match(text.as_bytes()),
+                Glob::new(pattern, fold_case).is_match(text.as_bytes()),
                 expected,
                 "{pattern} {text}"
             );
@@ -414,11 +423,12 @@ mod tests {
 
         // A byte that is not valid UTF-8 is one character, and differs from the replacement
         // character.
-        assert!(Glob::new(b"/p\xff*q?", false).is_match(b"/p\xff/q\xfe"));
-        assert!(!Glob::new(b"/p\xff*", false).is_match("/p\u{fffd}".as_bytes()));
+        assert!(Glob::new(b"/p\xff*q?", fold_case).is_match(b"/p\xff/q\xfe"));
+        assert!(!Glob::new(b"/p\xff*", fold_case).is_match("/p\u{fffd}".as_bytes()));
 
-        // With `true`, the case of letters is ignored.
-        assert!(Glob::new("MY*", true).is_match(b"myexe"));
-        assert!(Glob::new("my*[x]E", true).is_match(b"MYEXE"));
+        // With `fold_case`, the case of letters is ignored.
+        let fold_case = true;
+        assert!(Glob::new("MY*", fold_case).is_match(b"myexe"));
+        assert!(Glob::new("my*[x]E", fold_case).is_match(b"MYEXE"));
     }
 }

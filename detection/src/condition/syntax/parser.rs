@@ -250,7 +250,9 @@ impl<'a> Parser<'a> {
             .error("expected a blank or '(' after 'and', 'or'"))
     }
 
-    /// Parses a part, or the opening parenthesis of a group, with preceding negations.
+    /// Parses any number of `not`, and then either one test or the parenthesis that opens a group.
+    /// `scanner.blank` skips white space and `scanner.token` skips the given text; both return
+    /// whether they have found it.
     fn opening(&mut self) -> Result<Opening, ParseError> {
         let mut negated = false;
         loop {
@@ -318,8 +320,9 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses a test, or text that an alert must contain. A word is text unless an operator
-    /// follows.
+    /// Parses one part of a search for alerts: a test such as `proc.name = sh`, or free text that
+    /// the alert must contain. A quoted string is free text, and so is a word that is not a known
+    /// field and has no operator after it.
     fn search_part(&mut self) -> Result<Expression, ParseError> {
         let offset = self.scanner.offset();
         if let Some(text) = self.scanner.quoted()? {
@@ -376,6 +379,9 @@ impl<'a> Parser<'a> {
         if self.scanner.token("exists") {
             return Ok(Test::Exists);
         }
+
+        // `<`, `<=`, `>` and `>=` order numbers. `text_test` needs to know about white space after
+        // the operator, because only then can a modifier such as `anyof` follow.
         for (symbol, operator) in SYMBOLS {
             if self.scanner.token(symbol) {
                 let blank_follows = self.scanner.blank();
@@ -624,6 +630,8 @@ impl<'a> Parser<'a> {
             return Ok(None);
         };
 
+        // `self.transformers` is the current depth of nested calls. A selector, as in
+        // `getopt(...)[c]`, can follow the arguments.
         self.transformers += 1;
         if self.transformers > TRANSFORMERS_MAX {
             return Err(self

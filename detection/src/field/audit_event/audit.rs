@@ -56,13 +56,16 @@ pub(super) fn value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> 
     }
 }
 
-/// Returns the list of the values that the containers have for an attribute. `attribute` is the end
-/// of the field's name, such as `privileged`.
+/// Returns the list of the values that the containers of a pod have for an attribute. `event` is
+/// the Kubernetes audit event with the pod, and `attribute` is the end of the field's name, such as
+/// `privileged`.
 fn of_containers<'a>(
     event: &'a Json,
     containers: std::slice::Iter<'a, Json>,
     attribute: &str,
 ) -> Option<Value<'a>> {
+    // Some attributes are computed. The others are found at a path in the JSON of each container.
+    // An effective (`eff_`) ID is that of the container, or else that of the pod, or else 0.
     let path: &[&str] = match attribute {
         "image" => return list(images(containers)?.into_iter()),
         "image.repository" => return list(images(containers)?.into_iter().map(repository)),

@@ -62,8 +62,11 @@ fn check(value: Json, fields: &str, expected: Expect) {
 
 #[test]
 fn fields_of_a_request() {
-    // The snapshot has each listed field with its value for the request that `pod` returns. Lists
-    // are in parentheses, an index selects one item, and `<NA>` is a missing value.
+    // `pod` returns the audit event in which the user mallory creates a pod in the namespace
+    // `shop`. The snapshot has each listed field with its value, which is copied from that event.
+    // Lists are in parentheses, an index selects one item, and `<NA>` is a missing value. The
+    // request names no pod, so `ka.target.pod.name` comes from the response. The parameters of the
+    // URI are decoded, from `kubectl+create` and `%41ll`.
     check(
         pod(),
         "ka.auditid ka.stage ka.verb ka.user.name ka.user.groups ka.impuser.name ka.uri.param[fieldManager]
@@ -104,7 +107,10 @@ fn fields_of_a_pod() {
     // The snapshot has each listed field with its value; lists are in parentheses. The pod runs as
     // user 1000, and has a privileged container `web` and a container `log` with the user 5. An
     // effective ID is that of the container, or else that of the pod, or else 0. A port without a
-    // host port, here 443, counts with its container port.
+    // host port, here 443, counts with its container port. `<NA>` is a missing value, and an index
+    // selects one container or volume. The fields `ka.req.container.*` have a single value, such as
+    // the first image. The pod has the host path `/etc/kubernetes`, which `/etc*` matches and
+    // `/etc` does not.
     check(
         pod(),
         "ka.req.pod.containers.name ka.req.pod.containers.image ka.req.pod.containers.image[1]

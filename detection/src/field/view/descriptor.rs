@@ -38,6 +38,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
     let number = number(fd);
     match id {
         FieldId::FdNum => return Some(Value::Signed(number)),
+        // `fd.uid` is no user ID. It identifies the descriptor, together with its thread.
         FieldId::FdUid => return Some(Value::owned(format!("{}{number}", view.event.thread_id))),
         _ => {}
     }
@@ -126,6 +127,8 @@ fn value_of_end<'a>(socket: &Socket, id: FieldId) -> Option<Value<'a>> {
         FieldId::FdSport => port(socket.server()),
         FieldId::FdLport => port(known(socket.local)),
         FieldId::FdRport => port(known(socket.remote)),
+        // The `proto` fields are names of services. A socket that is neither bound nor connected
+        // has an empty name for the client, provided that its role is known.
         FieldId::FdCproto if socket.local.is_none() && socket.remote.is_none() => {
             (socket.role != Role::Unknown).then(|| Value::text(""))
         }

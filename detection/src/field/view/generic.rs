@@ -26,6 +26,8 @@ pub(crate) const MODE_EXECUTE: u64 = 0o111;
 )]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let event = view.event;
+
+    // The schema has what all events of this type share, such as whether they read or write.
     let schema = view.schema();
     let failed = event.result.is_some_and(|result| result < 0);
 
@@ -52,8 +54,9 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
             Value::Unsigned(in_unit_of_field(since_first_ns(view), field.id))
         }
         FieldId::EvtDeltatime | FieldId::EvtDeltatimeNs | FieldId::EvtDeltatimeS => {
-            // This arm serves only outputs; conditions call `since_previous`. For a capture file,
-            // Falco always prints 0, because it has already made this event the previous one.
+            // This arm serves only outputs; conditions call `since_previous`. Only the events of a
+            // Falco capture have `details`. For them Falco always prints 0, because it has already
+            // made this event the previous one.
             let printed_ns = if view.details().is_some() {
                 0
             } else {
@@ -97,6 +100,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::EvtIsSyslog => Value::Bool(
             schema.writes && descriptor::name(view).is_some_and(|name| name.contains("/dev/log")),
         ),
+        // The `evt.count` fields are 1 for an event that they count, and 0 for any other.
         FieldId::EvtCount | FieldId::EvtCountExit => Value::Unsigned(1),
         FieldId::EvtCountError => Value::Unsigned(u64::from(failed)),
         FieldId::EvtCountErrorFile => {

@@ -45,6 +45,8 @@ impl<'a> EventView<'a> {
     /// fall back to the normal lookup by the class of the field.
     #[inline(always)]
     fn frequent_value(&self, id: FieldId) -> Option<Value<'a>> {
+        // A Falco capture can have events of an unknown thread. The normal lookup knows which
+        // fields such an event lacks.
         if self
             .details()
             .is_some_and(|details| details.without_process)
@@ -81,8 +83,9 @@ impl<'a> EventView<'a> {
         })
     }
 
-    /// The slow path of [`Fields::any_value`]. A field has its own arm if conditions see another
-    /// value than outputs do, or if the arm avoids an allocation. The last arm handles all other
+    /// Returns whether one of the values that a condition sees for the field passes `test`. This is
+    /// the slow path of [`Fields::any_value`]. A field has its own arm if conditions see other
+    /// values than outputs do, or if the arm avoids an allocation. The last arm handles all other
     /// fields.
     fn any_other_value(&self, field: &FieldRef, test: &mut dyn FnMut(&Value<'_>) -> bool) -> bool {
         match (field.id, &field.argument) {
@@ -90,6 +93,7 @@ impl<'a> EventView<'a> {
             (FieldId::EvtDeltatime | FieldId::EvtDeltatimeNs | FieldId::EvtDeltatimeS, _) => {
                 test(&Value::Unsigned(generic::since_previous(*self, field.id)))
             }
+            // Conditions compare the distance between the event and the time in the argument.
             (FieldId::EvtAround, argument) => {
                 generic::distance_ms(*self, argument).is_some_and(|distance| test(&distance))
             }

@@ -6,7 +6,8 @@ use super::super::{Argument, FieldId, Value};
 use super::event_view::EventView;
 use crate::event::{Descriptors, Event, FdKind, HostState, kinds};
 
-/// Returns threads, descriptors, memory and CPU time of the process.
+/// Returns the value of a field about the threads, descriptors, memory or CPU time of the process.
+/// These are not part of the event, and are read from the host now.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields are handled elsewhere or never set"
@@ -20,6 +21,7 @@ pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
 
     match id {
         FieldId::ProcNthreads => Some(Value::Unsigned(threads(event)?)),
+        // Despite its name, `proc.nchilds` counts the threads other than the main one.
         FieldId::ProcNchilds => Some(Value::Unsigned(threads(event)?.saturating_sub(1))),
         FieldId::ProcFdlimit => Some(Value::Signed(resources()?.fd_limit)),
         FieldId::ProcFdopencount => Some(Value::Unsigned(fd_count(event)?)),

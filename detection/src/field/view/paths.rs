@@ -11,6 +11,8 @@ use crate::event::{Event, EventKind, ParameterValue, kinds};
     reason = "the class has no other fields"
 )]
 pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
+    // These are the paths that a call has written, removed or linked to, and the identity of a
+    // file. They have functions of their own.
     if id.is_changed_path() {
         return changed_path(view, id);
     }
@@ -18,6 +20,7 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         return key(view);
     }
 
+    // The remaining fields are missing for a call that has failed.
     if !succeeded(view) {
         return None;
     }

@@ -62,6 +62,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
                 .filter(|directory| !directory.is_empty())
                 .unwrap_or(&process.cwd),
         ),
+        // A key identifies a process. The forebears are the process that has forked this one, the
+        // process that has forked that one, and so on.
         FieldId::ProcKey | FieldId::ProcAkey => key(process.key),
         FieldId::ProcPkey => key(forebears(view).next()?),
         FieldId::ProcTree => key(view.event.tree()),
@@ -84,6 +86,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcSid => Value::Signed(process.session_id),
         FieldId::ProcVpgid => Value::Signed(process.virtual_group_id),
         FieldId::ProcPgid => Value::Signed(process.group_id),
+        // These fields describe the leader of the session, or of the process group as it is seen in
+        // the PID namespace (`Virtual`) or on the host.
         FieldId::ProcSname => leader_text(view, Group::Session, |leader| &leader.name),
         FieldId::ProcSidExe => leader_text(view, Group::Session, |leader| &leader.exe),
         FieldId::ProcSidExepath => leader_text(view, Group::Session, |leader| &leader.exe_path),
@@ -164,7 +168,9 @@ pub(super) fn without_process<'a>(view: EventView<'a>, id: FieldId) -> Option<Va
     }
 }
 
-/// Returns the resource usage: from the capture, or read from the host for live events.
+/// Returns the value of a field about the resources or the standard streams of the process. Only
+/// the events of a Falco capture have these values, in `details`. For other events they are read
+/// from the host.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields of the class are never set"

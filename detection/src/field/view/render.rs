@@ -56,7 +56,8 @@ pub(super) fn compared(value: &ParameterValue) -> Value<'_> {
     }
 }
 
-/// Returns the same value as [`compared`], but formats texts in `scratch` to avoid heap
+/// Returns a parameter of an event as conditions see it, which is mostly as text. The result is the
+/// same as that of [`compared`], but frequent texts are formatted in `scratch` to avoid heap
 /// allocations.
 pub(super) fn compared_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratch) -> Value<'a> {
     #[expect(
@@ -74,6 +75,7 @@ pub(super) fn compared_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratc
         ParameterValue::Unsigned(number) => write!(scratch, "{number}"),
         ParameterValue::Hex(number) => write!(scratch, "{number:X}"),
         ParameterValue::Octal(number) => write!(scratch, "{}{number:o}", leading_zero(*number)),
+        // As in Falco, a descriptor of a known type is written like `<f>/etc/passwd`.
         ParameterValue::Fd {
             number: 0..,
             kind: Some(kind),
@@ -209,6 +211,7 @@ fn resolved(value: &ParameterValue) -> Option<Cow<'_, str>> {
             number: AT_FDCWD, ..
         } => Some(Cow::Borrowed("AT_FDCWD")),
         ParameterValue::Fd { number, .. } if *number < 0 => errno_name(*number),
+        // As in Falco, a descriptor is written like `<f>/etc/passwd`, with letters for its type.
         ParameterValue::Fd {
             kind,
             protocol,
@@ -223,6 +226,7 @@ fn resolved(value: &ParameterValue) -> Option<Cow<'_, str>> {
             .into()
         }),
         ParameterValue::Pid { name, .. } => name.as_deref().map(Cow::Borrowed),
+        // The ID -1 stands for no user or group.
         ParameterValue::Uid { id: u32::MAX, .. } | ParameterValue::Gid { id: u32::MAX, .. } => {
             Some(Cow::Borrowed("<NONE>"))
         }

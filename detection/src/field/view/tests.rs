@@ -147,7 +147,13 @@ fn evt_around_compares_the_distance_in_milliseconds() {
 
 #[test]
 fn resources_and_descriptors_are_read_from_the_host() {
-    // All expected values are the constants that `FakeHost` returns.
+    // `connect` returns an event whose process is described by a fake host. `print` renders an
+    // output format for the event, and `check` asserts the result of a condition.
+    //
+    // The host reports 4 threads, of which `proc.nchilds` omits the main one; 3000, 200 and 10 KiB
+    // of memory; 1 and 70 page faults; 1.5 % of CPU in user space and 0.25 % in the kernel; and 5
+    // of 50 descriptors, which is 10 %. They include an IPv4 socket. Of the standard streams, only
+    // the input is known, and is a pipe.
     let event = connect(FakeHost::default());
     let numbers = "%proc.nthreads %proc.nchilds %proc.vmsize %proc.vmrss %proc.vmswap %thread.pfmajor %thread.pfminor";
     assert_eq!(print(&event, numbers), "4 3 3000 200 10 1 70");
@@ -215,7 +221,9 @@ fn host_is_queried_only_after_all_other_tests_have_matched() {
 #[test]
 fn each_name_of_an_address_is_compared() {
     // The server of the connection has two names, and the client has none. `=` needs one name to
-    // match, `!=` needs all names to differ, and an output prints the first name.
+    // match, `!=` needs all names to differ, and an output prints the first name. `connect` returns
+    // a connection to 192.0.2.7, so the server (`sip`) is the remote end (`rip`), and the client
+    // (`cip`) is the local end (`lip`). Conditions see an address without names as the empty text.
     let names = vec![(
         "192.0.2.7".parse().unwrap(),
         vec!["db.example".into(), "www.example".into()],

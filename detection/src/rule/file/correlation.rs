@@ -126,7 +126,9 @@ impl CorrelationItem {
         })
     }
 
-    /// Returns a message and a hint if one step is invalid.
+    /// Returns a message and a hint if one step of this correlation is invalid. The caller puts
+    /// "step N" before the message. `key_of` returns the `by` of the step, or else that of the
+    /// correlation.
     fn objection_to(
         &self,
         step: &StepItem,

@@ -110,7 +110,8 @@ impl MergedItems {
             return self.toggle_rule(subject, existing_index, truth_of(enabled)?);
         }
 
-        // Otherwise the item is a whole definition. A redefinition keeps the place of the old one.
+        // Otherwise the item is a whole definition. A redefinition keeps the place of the old one
+        // in the order of rules (`index`). `visibility` is the position of the last definition.
         let rule = self
             .define_rule(subject, key, order)
             .map_err(|error| with_override_hint(error, item, existing_index.is_some()))?;
@@ -168,7 +169,7 @@ impl MergedItems {
         } else {
             Vec::new()
         };
-        let truth = |key, default| optional(item, key).map_or(Ok(default), truth_of);
+        let flag_or = |key, default| optional(item, key).map_or(Ok(default), truth_of);
         let correlation = (key == "correlation")
             .then(|| CorrelationItem::define(subject, &source))
             .transpose()?;
@@ -189,13 +190,14 @@ impl MergedItems {
                 .map(texts_of)
                 .transpose()?
                 .unwrap_or_default(),
-            enabled: truth("enabled", true)?,
-            warn_event_types: truth("warn_evttypes", true)?,
-            // An unknown field may belong to a plugin that is missing, so the rule is skipped.
-            skip_if_unknown_filter: truth("skip-if-unknown-filter", false)?
+            enabled: flag_or("enabled", true)?,
+            warn_event_types: flag_or("warn_evttypes", true)?,
+            // If a plugin is missing, an unknown field may belong to it. The rule is then skipped
+            // with a warning, as if it had set this key.
+            skip_if_unknown_filter: flag_or("skip-if-unknown-filter", false)?
                 || self.file_lacks_plugins,
             exceptions,
-            capture: truth("capture", false)?,
+            capture: flag_or("capture", false)?,
             capture_duration_ms: optional(item, "capture_duration")
                 .map(number_of)
                 .transpose()?
@@ -241,7 +243,8 @@ impl MergedItems {
         }
         self.append_exceptions(subject, &mut rule)?;
 
-        // The rule keeps its place, but `visibility` moves to the position of this change.
+        // The rule keeps its place in the order of rules. `visibility` records the position of its
+        // last change among all items of the files.
         rule.order.visibility = order.visibility;
         self.rules[index] = rule;
         Ok(())
@@ -315,6 +318,7 @@ impl MergedItems {
             None => {}
         }
 
+        // The remaining keys, such as `priority` and `enabled`, can only be replaced.
         replace_plain_keys(&mut rule, item, overrides)?;
 
         // An item with the key `rule` can also change a correlation, but only an item with the key
@@ -325,7 +329,8 @@ impl MergedItems {
             correlation.replace(subject, &rule.source)?;
         }
 
-        // The rule keeps its place, but `visibility` moves to the position of this change.
+        // The rule keeps its place in the order of rules. `visibility` records the position of its
+        // last change among all items of the files.
         rule.order.visibility = order.visibility;
         self.rules[index] = rule;
         Ok(())
@@ -469,7 +474,8 @@ fn no_rule_to_change(item: &Node, appends: bool) -> ItemError {
     ItemError::new(Code::Validate, item, message)
 }
 
-/// Adds a hint if an incomplete rule is probably meant to change an existing one.
+/// Adds a hint to the error of an incomplete rule that is probably meant to change an existing one,
+/// but lacks `override`. `rule_exists` says whether a rule of that name has been defined.
 fn with_override_hint(error: ItemError, item: &Node, rule_exists: bool) -> ItemError {
     let has = |key: &&str| item.get(key).is_some();
     let main_key = if has(&"correlation") {
@@ -484,6 +490,8 @@ fn with_override_hint(error: ItemError, item: &Node, rule_exists: bool) -> ItemE
         return error;
     }
 
+    // Suggest an entry of `override` for each key that the item has. A hint that the error already
+    // has is kept.
     let entries = RULE_REPLACEABLE
         .into_iter()
         .chain(correlation::KEYS)
@@ -597,7 +605,9 @@ fn example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, Ite
         ));
     };
 
-    // In an example of a correlation, `repeat` and `after` are not fields of the event.
+    // In an example of a correlation, `repeat` and `after` are not fields of the event. They say
+    // how often the event occurs, and how long after the previous one, and are removed from
+    // `fields`.
     let mut take_option =
         |key| optional(node, key).filter(|_| is_correlation && fields.remove(key).is_some());
     let repeat = take_option("repeat").map(number_of).transpose()?;

@@ -211,7 +211,8 @@ fn member(node: &Node) -> Result<Member, ItemError> {
     }
 }
 
-/// Decodes `fields` and `comps` of an exception with a list of fields. `comps` defaults to `=`.
+/// Decodes `fields` and `comps` of an exception with a list of fields, and pairs each field with
+/// its comparison operator from `comps`. The default operator is `=`.
 fn tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> {
     let names = texts_of(fields)?;
     let comparisons_texts = match comparisons {

@@ -131,8 +131,9 @@ pub(crate) enum Operation {
 pub(crate) struct Overrides(Vec<(String, Operation)>);
 
 impl Overrides {
-    /// Decodes `override` and checks it against the keys of the item. `item_key` is the key with
-    /// the item's name.
+    /// Decodes `node`, the value of `override` such as `{condition: append}`, and checks it against
+    /// the keys of the item. `item_key` is the key with the name of the item, such as `rule`.
+    /// `appendable` and `replaceable` are the keys that allow each operation.
     pub(crate) fn decode(
         node: &Node,
         item: &Node,

@@ -64,7 +64,8 @@ impl MergedItems {
 
     /// Adds the items and the Sigma documents of one file. Problems go to the report of the file.
     pub(crate) fn add_file(&mut self, name: &str, text: &str) {
-        // A missing plugin that the previous file required does not affect this file.
+        // A missing plugin makes unknown fields a warning instead of an error. If only the previous
+        // file required that plugin, this does not apply to the new file.
         self.file_lacks_plugins = self.lacks_plugins;
         let file = Arc::new(File::new(name, text, self.reports.len()));
         self.reports.push(FileReport {
@@ -203,6 +204,8 @@ impl MergedItems {
             }
         }
 
+        // A subject is the item with the words that messages use for it: its kind, and its name,
+        // which is the value of `name_key`.
         let subject = |kind, name_key| Subject::new(file, item, kind, name_key);
         let rule_key = ["rule", "correlation"]
             .into_iter()
@@ -291,9 +294,10 @@ impl MergedItems {
             );
         }
 
+        // The item appends with `override: {items: append}`, or with the older `append: true`.
         let append = override_appends(item, "list", "items")? || has_append_key;
         let items = Arc::new(items_of(required(item, "items")?)?);
-        let scalar = Scalar::new(subject.file, item.get("list").unwrap_or(item));
+        let located_name = Scalar::new(subject.file, item.get("list").unwrap_or(item));
 
         // A changed list keeps the position of its first definition (`index`). It can refer to the
         // items that are defined before this change (`visibility`).
@@ -310,7 +314,7 @@ impl MergedItems {
                     visibility: order.visibility,
                 };
                 *list = ListItem {
-                    name: scalar,
+                    name: located_name,
                     order,
                     items,
                     used: false,
@@ -326,7 +330,7 @@ impl MergedItems {
             (None, false) => {
                 self.names.lists.insert(name, self.lists.len());
                 self.lists.push(ListItem {
-                    name: scalar,
+                    name: located_name,
                     order,
                     items,
                     used: false,
@@ -352,9 +356,10 @@ impl MergedItems {
             );
         }
 
+        // The item appends with `override: {condition: append}`, or with the older `append: true`.
         let append = override_appends(item, "macro", "condition")? || has_append_key;
         let condition = self.text(subject, "condition")?;
-        let scalar = Scalar::new(subject.file, item.get("macro").unwrap_or(item));
+        let located_name = Scalar::new(subject.file, item.get("macro").unwrap_or(item));
 
         // A changed macro keeps the position of its first definition (`index`). It can refer to the
         // items that are defined before this change (`visibility`).
@@ -371,7 +376,7 @@ impl MergedItems {
                     visibility: order.visibility,
                 };
                 *known = MacroItem {
-                    name: scalar,
+                    name: located_name,
                     order,
                     condition,
                 };
@@ -386,7 +391,7 @@ impl MergedItems {
             (None, false) => {
                 self.names.macros.insert(name, self.macros.len());
                 self.macros.push(MacroItem {
-                    name: scalar,
+                    name: located_name,
                     order,
                     condition,
                 });

@@ -94,6 +94,7 @@ impl MergedItems {
     }
 
     /// Adds the item for a Sigma rule or correlation, and returns what the document has become.
+    /// Sigma correlations use this result when they refer to the document by its name.
     fn define_sigma(&mut self, subject: &Subject<'_>) -> Result<Referred, ItemError> {
         let document = subject.node;
         if let Some(filter) = document.get("filter") {
@@ -118,6 +119,8 @@ impl MergedItems {
             return Ok(Referred::Correlation);
         }
 
+        // The category is the kind of events, such as `process_creation`. A rule for a log source
+        // that the agent does not have is counted and skipped, which is no error.
         let category = match Category::of(required(document, "logsource")?) {
             Ok(category) => category,
             Err(unsupported_source) => {
@@ -284,7 +287,8 @@ impl MergedItems {
                     return Ok(None);
                 }
                 Some(Referred::Rejected) => {
-                    // `Code::UnknownFilter` makes this a warning, which does not prevent a reload.
+                    // The named rule has an error of its own. `Code::UnknownFilter` makes this one
+                    // a warning, which does not prevent a reload.
                     let error = wrong("this rule is not loaded", "its own message says why");
                     return Err(ItemError {
                         code: Code::UnknownFilter,
@@ -483,7 +487,8 @@ fn threshold(condition: &Node) -> Result<usize, ItemError> {
     ))
 }
 
-/// Decodes `group-by` or `field` for one rule of a correlation.
+/// Returns our fields for the Sigma fields in `names`, which is the value of `group-by` or `field`
+/// of a correlation: one name or a list. `rule` is the rule whose events have these fields.
 fn key_fields(
     correlation: &Node,
     names: Option<&Node>,

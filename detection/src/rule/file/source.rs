@@ -255,7 +255,8 @@ impl SourceText {
         )
     }
 
-    /// Appends a range of another text, together with the origins of that range.
+    /// Appends a range of another text, together with the origins of that range. An origin is the
+    /// place in a rule file where a part of the text was written, for error messages.
     fn copy(&mut self, other: &Self, range: std::ops::Range<usize>) {
         if range.is_empty() {
             return;
@@ -264,6 +265,8 @@ impl SourceText {
         // Each piece records the origin of a part of the text. The pieces that overlap the range
         // are cut to it, and moved to where the range will be in this text.
         let shift = |start: usize| self.text.len() + start.max(range.start) - range.start;
+
+        // The range begins in the last piece that starts at or before it.
         let first = other
             .pieces
             .partition_point(|piece| piece.start <= range.start)

@@ -16,7 +16,9 @@ fn compat_exceptions_are_added_to_the_condition() {
 
     // Each case has a name, a rule file, and texts that the result of loading must contain. A text
     // after `!` must be absent: `!LOAD_ERR` forbids errors, and `!LOAD_` also warnings. In the
-    // result, `cond =>` precedes the final condition of a rule.
+    // result, `cond =>` precedes the final condition of a rule. `enabled 1` means that the rule has
+    // been loaded. In an exception, `comps` has the operator for each of the `fields`, and each
+    // item of `values` has one value for each field. The expected results are those of Falco.
     check(&[
         (
             "a value with a blank",

@@ -97,7 +97,10 @@ fn compat_overrides_of_lists_and_macros() {
     let shells = "- list: shells\n  items: [ash, bash]\n";
     let known = "- list: L\n  items: [blkid]\n";
 
-    // `uses` returns a rule that uses the list `L`, and `mac` a definition of the macro `m`.
+    // `rule` returns a rule with this condition, and `uses` one that uses the list `L`. `mac`
+    // returns a definition of the macro `m` with this condition and these further keys. `OPENS` is
+    // a condition for `open` and `openat`, and `APPEND_MISSING` is the error for an append to no
+    // macro.
     let uses = || rule("evt.type = execve and proc.name in (L)");
     let mac = |text: &str, keys: &str| format!("- macro: m\n  condition: {text}\n{keys}");
     let append = "  override: {condition: append}\n";
@@ -136,6 +139,8 @@ fn compat_overrides_of_lists_and_macros() {
             mac("evt.type = open", "  append: true\n"),
             &[APPEND_MISSING],
         ),
+        // Unlike an append, a replacement needs no earlier definition. The later definition then
+        // replaces it in turn.
         (
             "replace no macro",
             format!(

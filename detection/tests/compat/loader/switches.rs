@@ -44,9 +44,10 @@ fn tagged(enabled: bool, tag: &str) -> Switch {
 
 #[test]
 fn compat_last_matching_switch_applies() {
-    // The file has `rule_A`, `rule_B` and the disabled `rule_C`. A and B have the tag `common`, and
-    // A also has `a tag`. Each case lists switches, and the letters of the rules that end up
-    // enabled.
+    // A switch turns rules on or off: `named` selects them by a pattern for the whole name, and
+    // `tagged` by a tag. `load` reads a file with `rule_A`, `rule_B` and the disabled `rule_C`. A
+    // and B have the tag `common`, and A also has `a tag`. Each case lists switches, and the
+    // letters of the rules that end up enabled.
     let (on, off) = (true, false);
     let cases: [(&[Switch], &str); 13] = [
         (&[], "AB"),
@@ -96,8 +97,10 @@ fn compat_rules_below_the_minimum_priority_are_not_loaded() {
 
 #[test]
 fn compat_additions_to_outputs() {
-    // An addition applies to the rules that have its name, its source and all its tags. The rules A
-    // and B have the tag `common`, only A has `a tag`, and no rule has the source `k8s_audit`.
+    // An addition appends its text to the output of the rules that have its name, its source and
+    // all its tags. `load` reads the rules A, B and C, whose outputs are `out A`, `out B` and `out
+    // C`. A and B have the tag `common`, only A has `a tag`, and no rule has the source
+    // `k8s_audit`.
     let add = |text: &str| Addition {
         text: text.into(),
         ..Addition::default()
@@ -122,6 +125,8 @@ fn compat_additions_to_outputs() {
             ..add("extra 4")
         },
     ];
+
+    // The options of `plain` append nothing else to the outputs.
     let rules = load(&LoadOptions {
         additions,
         ..plain()

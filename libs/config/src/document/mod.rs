@@ -310,7 +310,8 @@ impl Document {
         let mut place = self.place_of_value(&text.key);
 
         // Narrow the place to the one character at the offset. That is not possible for an
-        // environment variable, or for the range `0..0`, which stands for the whole file.
+        // environment variable, or for the range `0..0`, which stands for the whole file. The text
+        // as `written` can have quotes and indentation, so the offset must be translated.
         if let Place::File { start, end } = place
             && end > 0
         {
@@ -340,7 +341,8 @@ impl Document {
     }
 
     /// Warns if YAML has joined lines within a regular expression. `pattern` is the range of the
-    /// expression in the value of `text`.
+    /// expression in the value of `text`. Joining inserts a space, which changes what the
+    /// expression matches.
     pub fn warn_of_folding(&mut self, text: &Located<String>, pattern: Range<usize>) {
         let Place::File { start, .. } = self.place_of_value(&text.key) else {
             return;
@@ -416,7 +418,7 @@ impl Document {
         KeyHashes::of(&self.root)
     }
 
-    /// Returns the top-level keys of a type, without the rest of the document.
+    /// Returns the part of the document whose top-level keys are fields of `T`.
     pub fn part<T: JsonSchema>(&self) -> Part {
         let names = keys::<T>();
         let is_part = |name: &Node| {
@@ -430,6 +432,9 @@ impl Document {
             .filter(|(name, _)| is_part(name))
             .cloned()
             .collect();
+
+        // `values` is these entries as lines of `key: JSON`. `written` is their lines in the file,
+        // with comments.
         let root = Node::unplaced(NodeValue::Mapping(entries));
         let values = json_lines(&root);
         let written = self.lines(is_part);

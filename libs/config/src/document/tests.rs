@@ -84,8 +84,10 @@ fn values_are_read_from_the_file_and_the_environment() {
 
 #[test]
 fn all_errors_are_reported_at_once() {
-    // The file and the two environment variables have 16 mistakes, and one report must show them
-    // all. "a blank" is the error that `check` itself adds for a name with a space.
+    // `check` reads a file with environment variables on top of it, and compares the report of its
+    // errors. The file and the two variables have 16 mistakes, and one report must show them all.
+    // Two rules come from `check` itself: `max_size` must be from 1MiB to 1GiB, and a name with a
+    // space is the error "a blank".
     check(
         "\
 mode: frist

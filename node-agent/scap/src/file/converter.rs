@@ -33,7 +33,11 @@ struct Entry {
 }
 
 impl Converter {
-    /// Converts the event to its current form. Returns false if it is only part of another event.
+    /// Converts an event of an older file to its current form. Returns false if the event must be
+    /// skipped, because it is obsolete or only part of another event.
+    ///
+    /// Older files split a system call into an enter event and an exit event. Today the exit event
+    /// has all parameters. `tables` describes each type of event (a row) and its conversions.
     pub(super) fn convert(&mut self, event: &mut CapturedEvent) -> bool {
         // Each round applies one conversion, because an old event may need several.
         for _ in 0..CONVERSIONS_MAX {
@@ -115,6 +119,8 @@ impl Converter {
         } else {
             None
         };
+
+        // Without a stored enter event, `entry_value` is `None`, and the step supplies a default.
         let entry_value =
             |index: u8| entry.map(|entry| entry.get(index.into()).unwrap_or_default());
 

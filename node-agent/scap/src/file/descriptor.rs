@@ -97,7 +97,8 @@ fn descriptor(entry: &mut Cursor<'_>, sized: bool) -> Result<DescriptorEntry, Sc
     let inode = entry.u64()?;
     let kind = entry.u8()?;
 
-    // The numbers are those of `scap_fd_type` in Falco's libraries.
+    // The numbers are those of `scap_fd_type` in Falco's libraries. `counted` reads bytes with a
+    // length prefix.
     let target = match kind {
         3 => connection(entry, Cursor::ipv4)?,
         4 => connection(entry, Cursor::ipv6)?,

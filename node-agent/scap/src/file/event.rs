@@ -57,8 +57,10 @@ pub(super) fn read(
 ) -> Result<bool, ScapError> {
     let mut cursor = Cursor::new(block.body, block.offset);
     event.cpu = cursor.u16()?;
+    // An event with this flag only updates the state, and rules do not see it.
     event.state_only = layout.has_flags && cursor.u32()? & STATE_ONLY != 0;
 
+    // The event itself begins here, and its `length` counts from here.
     let available = cursor.left();
     event.time_ns = cursor.u64()?;
     event.tid = cursor.i64()?;
@@ -94,7 +96,8 @@ pub(super) fn read(
         2
     };
 
-    // The content has the length of each parameter, followed by the values of all parameters.
+    // The content has the length of each parameter, followed by the values of all parameters. Older
+    // files do not store the number of parameters, so it must be guessed.
     let rest = &block.body[block.body.len() - cursor.left()..];
     let content = &rest[..length - header_bytes];
     let mismatch = || cursor.malformed("the parameter lengths do not match the event length");

@@ -86,6 +86,8 @@ pub(super) fn accounts(
         } else {
             cursor.clone()
         };
+
+        // The first byte is 0 for a user, and 1 for a group.
         match entry.u8()? {
             0 => users.push(UserEntry {
                 uid: entry.u32()?,

@@ -91,7 +91,7 @@ pub(super) fn processes(
 }
 
 /// Reads the fields of format versions 1 to 8, in their order in the file. Fields that `version`
-/// does not have get a default.
+/// does not have get a default. So do the fields that were added later, which `tail` reads.
 fn process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, ScapError> {
     let bytes = |entry: &mut Cursor<'_>| entry.counted().map(<[u8]>::to_vec);
     let since = |first: u8| version >= first;
@@ -166,7 +166,7 @@ fn process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, ScapErro
     })
 }
 
-/// Reads the fields that were added later, as far as the entry contains them.
+/// Reads the fields that were added after format version 8, as far as the entry contains them.
 fn tail(entry: &mut Cursor<'_>, process: &mut ProcessEntry) -> Result<(), ScapError> {
     // The start time of the PID namespace and the terminal were inserted before the other fields,
     // so only the length of the entry tells whether they are present.
@@ -178,6 +178,7 @@ fn tail(entry: &mut Cursor<'_>, process: &mut ProcessEntry) -> Result<(), ScapEr
         process.login_uid = entry.u32()?;
     }
 
+    // A flag or a number after the end of the entry is false or 0.
     let flag = |entry: &mut Cursor<'_>| Ok(entry.left() >= 1 && entry.u8()? != 0);
     let number = |entry: &mut Cursor<'_>| {
         if entry.left() >= 8 {
@@ -187,6 +188,8 @@ fn tail(entry: &mut Cursor<'_>, process: &mut ProcessEntry) -> Result<(), ScapEr
         }
     };
 
+    // The capabilities are the inheritable, permitted and effective sets. `exe_inode` is the
+    // inode's number, its change time and its modification time.
     process.exe_writable = flag(entry)?;
     process.capabilities = [number(entry)?, number(entry)?, number(entry)?];
     process.exe_upper_layer = flag(entry)?;

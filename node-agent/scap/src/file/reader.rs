@@ -200,7 +200,8 @@ fn section(block: &Block<'_>) -> Result<(), ScapError> {
     Ok(())
 }
 
-/// Returns the content for a block type. Types above 0x80000000 are from early versions.
+/// Returns what a block of this type contains. The numbers are those of the file format, and types
+/// above 0x80000000 are from early versions. `sized` means that each entry starts with its length.
 fn content(kind: u32) -> Content {
     let layout = |has_parameter_count, has_flags, allows_large_payload| {
         Content::Events(Layout {

@@ -73,7 +73,8 @@ fn event_container(state: &CaptureState, call: Call<'_>) -> Option<Arc<Container
     }
 }
 
-/// Returns the fields that only events from capture files have.
+/// Returns the fields that only events from capture files have. `leaders` are the leaders of the
+/// process's session and groups. `previous_ns` is the time of the previous event, or 0 for none.
 fn details(
     state: &CaptureState,
     call: Call<'_>,
@@ -154,7 +155,7 @@ fn polled(state: &CaptureState, call: Call<'_>) -> Vec<Polled> {
     polled
 }
 
-/// Returns the file descriptor of the event.
+/// Returns the file descriptor of the event. `old_name` is the name that it had before the event.
 fn descriptor(
     state: &CaptureState,
     call: Call<'_>,
@@ -186,6 +187,7 @@ fn descriptor(
             socket: socket(state, tid, found),
             aliases: SmallVec::new(),
         },
+        // There is no such descriptor, as after a failed open. Describe what the call asked for.
         None => requested(state, call, kind, number),
     }
 }

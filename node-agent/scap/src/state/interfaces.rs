@@ -133,7 +133,8 @@ mod tests {
 
         // An unspecified address becomes that of the interface in the same network as the other
         // end, or else of the first one that is not loopback. It stays unspecified if the socket
-        // would then be connected to itself.
+        // would then be connected to itself. Each case has a source, a destination, and the
+        // completed `SOURCE->DESTINATION`.
         for (source, destination, expected) in [
             ("0.0.0.0:5", "127.0.0.1:53", "127.0.0.1:5->127.0.0.1:53"),
             ("0.0.0.0:5", "127.0.0.53:53", "127.0.0.1:5->127.0.0.53:53"),

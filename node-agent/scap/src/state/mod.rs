@@ -110,6 +110,8 @@ impl CaptureState {
 
     /// Updates the state and returns the event, unless its type is not needed.
     pub fn handle(&mut self, event: &CapturedEvent) -> Option<Event> {
+        // A thread or file descriptor that the previous event has ended is removed only now,
+        // because that event still had to describe it.
         self.remove_pending();
 
         // A file can hold several captures. Each starts with a new state, but the numbering
@@ -122,6 +124,8 @@ impl CaptureState {
 
         self.number += 1;
         let call = Call::new(event)?;
+
+        // The capture begins with the first event that is about a process and has a time.
         if !call.event_type.is_meta_event && !matches!(event.time_ns, 0 | TIME_UNSET) {
             self.first_ns.get_or_insert(event.time_ns);
         }

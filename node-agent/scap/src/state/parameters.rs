@@ -265,6 +265,8 @@ fn descriptor_list(state: &CaptureState, call: Call<'_>, bytes: &[u8]) -> String
 mod tests {
     use super::*;
 
+    /// The expected texts are those of `%g` in C: six significant digits without trailing zeros,
+    /// and an exponent if the rounded number is below 0.0001 or at least a million.
     #[test]
     fn seconds_are_formatted_as_in_c() {
         let printed = [

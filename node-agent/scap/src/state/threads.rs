@@ -48,6 +48,8 @@ impl Threads {
             }
         }
 
+        // When all threads are known, each connected socket gets its role as a client or a server,
+        // and each thread is linked to its process and its parent.
         let ids: Vec<i64> = known.keys().copied().collect();
         let mut threads = Self {
             threads: known,
@@ -191,6 +193,8 @@ impl Threads {
         let Some(thread) = self.get_mut(tid) else {
             return;
         };
+
+        // A thread whose process or parent is unknown was never linked to either.
         if thread.is_unplaced() {
             self.threads.remove(&tid);
             return;
@@ -203,6 +207,8 @@ impl Threads {
             self.reparent(tid, children);
         }
 
+        // The main thread has the ID `pid`, and is removed with the last thread. `reapers` are the
+        // processes that adopt orphans.
         let was_last_thread = self.running(pid) == 0;
         if was_last_thread {
             self.unlink(pid);

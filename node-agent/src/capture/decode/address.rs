@@ -64,13 +64,15 @@ mod tests {
             assert_eq!(socket_address(bytes), expected);
         }
 
-        // The first two bytes are the family. IPv4 is 2, followed by the port and the address.
+        // Each input is a `sockaddr`, whose first two bytes are the family. IPv4 is 2, followed by
+        // the port (0x1f90 is 8080) and the address.
         check(
             b"\x02\0\x1f\x90\x7f\0\0\x01",
             Some(Address::Ip(Ipv4Addr::LOCALHOST.into(), 8080)),
         );
 
-        // IPv6 is 10. An IPv4 address that is mapped into IPv6 is returned as IPv4.
+        // IPv6 is 10, followed by the port (0x50 is 80), four bytes of flow information, and the
+        // address. This one is `::ffff:10.0.0.1`, a mapped IPv4 address, and is returned as IPv4.
         let mapped = [
             &b"\x0a\0\x00\x50\0\0\0\0"[..],
             &[0; 10],

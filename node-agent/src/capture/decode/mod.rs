@@ -83,6 +83,8 @@ fn class(class: u8) -> Result<Class, Malformed> {
 /// Decodes the record of an exec. Returns `None` if the record is too short.
 fn exec(bytes: &[u8]) -> Option<KernelEventData> {
     let record = abi::ExecRecord::read(bytes)?;
+
+    // Texts and lists follow the fixed part of the record, which has only their positions.
     let tail = Tail::after::<abi::ExecRecord>(bytes);
     let exe = tail.file(&record.exe).unwrap_or_default();
 

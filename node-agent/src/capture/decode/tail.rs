@@ -95,6 +95,7 @@ impl<'a> Tail<'a> {
             filesystem_magic: file.filesystem_magic,
             upper_layer: file.flags & abi::FILE_UPPER_LAYER != 0,
             lower_layer: file.flags & abi::FILE_LOWER_LAYER != 0,
+            // For a file of an overlay, this identifies the real file in its layer.
             in_layer: abi::FileIdentity::read(self.bytes(file.layer))
                 .map(|file| (file.device, file.inode)),
         })
@@ -191,6 +192,7 @@ impl<'a> Tail<'a> {
             ),
             libc::AF_UNIX => (
                 Some(self.unix(socket.unix_local)),
+                // `unix_peer` is the kernel address of the peer, or 0 if there is none.
                 (socket.unix_peer != 0).then(|| self.unix(socket.unix_remote)),
             ),
             _ => (None, None),

@@ -188,7 +188,8 @@ impl KernelSource {
 
         let mut maps = BpfMaps::take(&mut object)?;
 
-        // The maps of the ring buffers are only taken here. They are mapped into memory last.
+        // The maps of the ring buffers are only taken here, without a conversion (`Ok`). They are
+        // mapped into memory last.
         let ring_maps = ["critical", "normal", "bulk"]
             .map(|name| (name, map_access::take(&mut object, name, Ok)));
         let syscalls = with_filtering(&options.syscalls, options.kernel_filtering);
@@ -209,6 +210,7 @@ impl KernelSource {
             (process_iter, options.self_protection.map(load))
         });
 
+        // `capabilities` lists each hook with its state: attached, not needed or failed.
         let capabilities = hooks.matrix(&options.syscalls);
         let has_direct_reads = loader.has_direct_reads();
 
@@ -384,13 +386,16 @@ struct Constants {
 impl Constants {
     /// Computes the sizes of the ring buffers and the constants of the BPF programs.
     fn new(options: &KernelOptions, cgroup: CgroupScope) -> Self {
+        // There are three ring buffers. The `bulk` ring gets the configured size, and each of the
+        // other two gets half of it.
         let bulk_bytes = options
             .ring_buffer_size
             .clamp(RING_BYTES_MIN, RING_BYTES_MAX)
             .next_power_of_two();
         let other_bytes = (bulk_bytes / 2).max(RING_BYTES_MIN);
 
-        // The time that one bulk event costs a cgroup under the rate limit; 0 disables the limit.
+        // The rate limit per cgroup is expressed as the time between two bulk events, and a burst
+        // as the time of that many events. An interval of 0 disables the limit.
         let fair_interval_ns = 1_000_000_000_u64
             .checked_div(options.cgroup_rate_limit.into())
             .unwrap_or(0);

@@ -157,8 +157,11 @@ impl SelfProtection {
             attach(&mut object, program)?;
         }
 
-        // The program for system calls is loaded only at the level `Syscalls`.
-        let has_syscall_program = find::<BtfTracePoint>(&mut object, SYSCALL_PROGRAM.0)
+        // The program for system calls is loaded, and so has a file descriptor, only at the level
+        // `Syscalls`. With a `slot`, the program of the capture calls it, which costs less than
+        // attaching it separately.
+        let (syscall_program_name, _) = SYSCALL_PROGRAM;
+        let has_syscall_program = find::<BtfTracePoint>(&mut object, syscall_program_name)
             .is_ok_and(|program| program.fd().is_ok());
         if has_syscall_program {
             watch_syscalls(&mut object, slot.as_mut())?;
@@ -231,7 +234,7 @@ impl SelfProtection {
             stored.insert((object.kind, object.id));
         }
 
-        // The map is used as a set, so its values have no meaning.
+        // The map is used as a set, so the inserted value 1 has no meaning. The 0 means no flags.
         for &(kind, id) in stored.difference(&current) {
             self.own.remove(&MapValue(OwnObject { kind, id }))?;
         }

@@ -187,6 +187,8 @@ const fn call(
     compat: [&'static [u16]; 2],
     shape: Shape,
 ) -> Call {
+    // Records use the number of x86-64 on every architecture. The plan tells the BPF program how to
+    // record the call. In it, `NO` means that the call has no such argument.
     let number = numbers[0];
     let mut plan = shape.0;
     plan.number = number;
@@ -203,6 +205,8 @@ const fn call(
         kind,
         native: numbers[ARCHITECTURE],
         compat: compat[ARCHITECTURE],
+        // By default, a call is not part of `socketcall`, has no equivalent in `io_uring`, and does
+        // not change the state of its process.
         socketcall: 0,
         operations: &[],
         state: false,

@@ -68,6 +68,7 @@ impl RequiredSyscalls {
     /// Returns the system calls that the rules need, with filters that exclude those that no rule
     /// can match.
     pub fn for_rules(rules: &RuleSet) -> Self {
+        // `streams` says whether a rule reads a field about stdin, stdout or stderr.
         let streams = rules.reads(FieldId::is_about_streams);
         let mut required = rules.required_kinds();
         if streams {

@@ -92,6 +92,8 @@ fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
 
     // The texts of the rules would otherwise stay in memory for as long as the agent runs.
     drop(texts);
+
+    // A run is incomplete only if a simulated drop of events has ended it.
     let (statistics, is_complete) = detect(falco, &config, rules)?;
     statistics.print(out)?;
     Ok(is_complete)

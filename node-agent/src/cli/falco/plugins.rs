@@ -55,6 +55,7 @@ pub(super) enum AuditInput {
 
 impl Plugins {
     /// Reads the entries of `plugins` that `load_plugins` selects, and warns about the others.
+    /// Without `load_plugins`, all entries are selected.
     pub(super) fn read(keys: Keys<'_>) -> anyhow::Result<Self> {
         let entries = keys.list("plugins").into_iter();
         let mut entries: Vec<_> = entries
@@ -220,7 +221,10 @@ mod tests {
             }))
         };
 
-        // A path selects a file, and a URL selects a webhook.
+        // `tree` is a `falco.yaml` with these `open_params` for the audit plugin, and `check`
+        // compares the input that is read from it. A path selects a file, and a URL selects a
+        // webhook. A URL without a host listens on all addresses, and `https` uses Falco's default
+        // certificate.
         check(
             tree(" /var/log/audit.json "),
             Ok(Some(AuditInput::File("/var/log/audit.json".into()))),

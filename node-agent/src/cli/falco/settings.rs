@@ -91,6 +91,8 @@ impl Settings {
         })
     }
 
+    /// Reads the settings from the tree of `falco.yaml`. `keys` records which keys are read, so
+    /// that the caller can warn about the others. The second argument of `boolean` is the default.
     fn read(keys: Keys<'_>) -> anyhow::Result<Self> {
         // `config_files` counts as read: these files are merged into the tree by now.
         keys.get("config_files").map(Keys::take);
@@ -284,6 +286,7 @@ fn added_fields(entry: Keys<'_>) -> Vec<AddedField> {
         .collect()
 }
 
+/// Reads the sections of `falco.yaml` that enable outputs, such as `file_output`.
 fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
     let format = if json_output {
         Format::Json
@@ -458,6 +461,7 @@ fn snapshots(keys: Keys<'_>) -> anyhow::Result<SnapshotConfig> {
         .or_else(|| humantime::parse_duration(&text).ok());
     let interval = interval.filter(|interval| *interval >= SNAPSHOT_INTERVAL_MIN);
 
+    // Each group of metrics has a switch. `omitted` gets the name prefixes of the disabled groups.
     let mut omitted = Vec::new();
     for (group, prefixes) in SNAPSHOT_GROUPS {
         if !keys.boolean(group, true)? {
@@ -578,7 +582,8 @@ mod tests {
             syscall_event_drops.rate=0 syscall_event_drops.simulate_drops=false syscall_event_drops.threshold=0 \
             syslog_output.enabled=true time_format_iso_8601=false watch_config_files=true webserver.enabled=true";
 
-        // Builds a configuration with all known keys, which causes no warning.
+        // Builds a configuration with all known keys, which causes no warning. `DEFAULTS` has the
+        // keys that the agent does not always read.
         let mut tree = json!({});
         for option in ALWAYS_READ
             .split(' ')
@@ -594,7 +599,9 @@ mod tests {
         let before = Settings::parse(&tree).unwrap();
         assert_eq!(before.warnings, [""; 0]);
 
-        // Changes one value at a time, and finds the values whose change goes unnoticed.
+        // Changes one value at a time, and finds the values whose change goes unnoticed. `pointers`
+        // has the JSON pointer of each value. Its minimum length guards against a tree that is
+        // nearly empty.
         let pointers = leaves(&tree);
         assert!(pointers.len() > 90, "{pointers:?}");
         let has_no_effect = |pointer: &&String| {

@@ -123,6 +123,9 @@ impl FalcoConfig {
 
         configure_containers(&mut config.containers, &settings.plugins);
         config.capture.event_drops = settings.drops.clone();
+
+        // The kernel is not captured if system calls are disabled, or do not come from a live
+        // engine.
         if !settings.syscalls || settings.engine != EngineKind::Live {
             config.capture.source = CaptureSource::Nothing;
         }
@@ -311,6 +314,8 @@ fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
     Ok(Config::parse("", "", variables, &node_name)?)
 }
 
+/// Translates the input of Falco's audit plugin. A `File` is read from its start, and of a `Tail`,
+/// only new events are read.
 fn audit(input: AuditInput) -> KubernetesAuditConfig {
     match input {
         AuditInput::File(path) => KubernetesAuditConfig {

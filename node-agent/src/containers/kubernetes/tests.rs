@@ -156,7 +156,8 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
         "true"
     );
 
-    // After all three requests, the container is described with the changed label.
+    // After all three requests, the container is described with the changed label. `ID` is the only
+    // container of `pod`, and the other expected values are fixed in `pod` too.
     let watched = pods.clone();
     thread::spawn(move || runtime.block_on(watch(server, watched)));
     for _ in 0..3 {
@@ -194,7 +195,8 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
         (true, true, false)
     );
 
-    // Metadata from a runtime gets the labels of the pod whose UID it has.
+    // Metadata from a runtime gets the labels of the pod whose UID it has. `u-1` is the UID of
+    // `pod`.
     let labels = vec![("io.kubernetes.pod.uid".into(), "u-1".into())];
     let mut details = ContainerDetails {
         name: "web".into(),

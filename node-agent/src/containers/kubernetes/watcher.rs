@@ -86,6 +86,8 @@ async fn session(server: &ApiServer, pods: &SharedPods, listed: &mut bool) -> an
     report_problem(COMPONENT, None);
     *listed = true;
 
+    // The server ends each watch after `WATCH_SECONDS`. The next one continues at the last resource
+    // version, so that no change is missed.
     loop {
         let seconds = WATCH_SECONDS.to_string();
         let watch = [

@@ -86,6 +86,9 @@ impl Client {
             None => None,
         };
         let status = response.status.unwrap_or_default();
+
+        // CRI has no field for this. Runtimes report it in a JSON document under the key `info`,
+        // which the `verbose` request asks for.
         let privileged = response
             .info
             .get("info")

@@ -90,6 +90,8 @@ fn serve<F: Future<Output = ()> + Send + 'static>(server: impl FnOnce() -> F + S
 
 /// Fake Docker Engine API. It first returns 404 for the given number of requests.
 fn docker(path: PathBuf, failures: usize) {
+    // `SANDBOX` serves here only as an arbitrary text of 64 hex digits: as the ID of the image, and
+    // as the value of a label that is too long.
     let container = format!(
         r#"{{"Id": "{ID}", "Name": "/web", "Image": "sha256:{SANDBOX}", "Created": "2026-01-01T00:00:00Z",
         "Config": {{"Image": "registry:5000/shop/web:v2", "Labels": {{"tier": "front", "long": "{SANDBOX}"}}}},
@@ -144,8 +146,10 @@ fn docker_describes_a_container() {
     let failed_requests = 0;
     docker(path.clone(), failed_requests);
 
-    // `check` looks up the container at the fake Docker daemon, and compares its metadata. The
-    // daemon also reports the label `long`, which is omitted because it exceeds `label_max_len`.
+    // `docker` starts a fake Docker daemon, whose fixed answers contain the values below, and
+    // `only` configures its socket and no other. `check` looks up the container, compares its
+    // metadata, and returns the counters of lookups. The daemon also reports the label `long`,
+    // which is omitted because it exceeds `label_max_len`.
     let counts = check(
         "docker",
         only(Engine::Docker, &path),
@@ -267,17 +271,17 @@ fn busy_docker(path: PathBuf, root: &Path) {
     listener.set_nonblocking(true).unwrap();
     serve(move || async move {
         let listener = UnixListener::from_std(listener).unwrap();
-        let mut pending = Vec::new();
+        let mut unanswered = Vec::new();
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = vec![0; 4096];
             let length = stream.read(&mut request).await.unwrap_or(0);
             if request[..length].starts_with(b"GET /containers/") {
-                pending.push(stream);
+                unanswered.push(stream);
                 continue;
             }
             // Every other request except `/info` gets 404, as if the image had been removed.
-            let is_daemon = request[..length].starts_with(b"GET /info ");
-            let (status, body) = if is_daemon {
+            let is_info = request[..length].starts_with(b"GET /info ");
+            let (status, body) = if is_info {
                 ("200 OK", &*info)
             } else {
                 ("404 Not Found", "{}")
@@ -297,6 +301,8 @@ fn files_of_docker_are_used_while_a_container_starts() {
     let path = directory.path().join("docker.sock");
 
     // Docker has written the files of the container, but does not answer requests for it yet.
+    // `busy_docker` is a fake daemon that only reveals the directory with these files. `SANDBOX`
+    // serves as an arbitrary image ID.
     let files = directory.path().join("containers").join(ID);
     std::fs::create_dir_all(&files).unwrap();
     let container = format!(
@@ -447,6 +453,8 @@ fn container(
     if request.container_id != ID || !request.verbose {
         return Err(tonic::Status::not_found("no such container"));
     }
+
+    // `SANDBOX` serves here only as an arbitrary image ID.
     let status = cri_api::ContainerStatus {
         id: ID.into(),
         metadata: Some(ContainerMetadata { name: "web".into() }),
@@ -548,7 +556,10 @@ fn cri_provides_container_and_pod_metadata() {
     let path = directory.path().join("cri.sock");
     let fake = cri(&path);
 
-    // `check` looks up the container at the fake CRI runtime, and compares its metadata.
+    // `cri` has started a fake CRI runtime, whose fixed answers contain the values below. `check`
+    // looks up the container, compares its metadata, and returns the counters of lookups. The
+    // labels of the pod, its address, its UID and the `host_*` flags come from the sandbox of the
+    // pod, and all other values from the container.
     let counts = check(
         "containerd",
         only(Engine::Cri, &path),
@@ -655,7 +666,8 @@ fn cri_provides_container_and_pod_metadata() {
         }
     );
 
-    // The lookup needs these four calls, each only once.
+    // The fake has recorded its calls. The lookup needs each of these once: for the container, the
+    // ID of its sandbox, the sandbox itself, and the name of the engine.
     let called = fake.0.lock().unwrap().clone();
     assert_eq!(
         called,

@@ -274,6 +274,8 @@ impl Enricher {
         let mut event = self.build_event(id, kernel_event);
         if let Some(event) = &mut event {
             self.find_missing_names(id, event, kernel_event.boot_ns);
+
+            // If a lookup on the host has timed out for this event, the event can lack names.
             event.context.is_incomplete = self.host.timeouts() > timeouts_before;
         }
 
@@ -335,6 +337,7 @@ impl Enricher {
             return None;
         }
 
+        // `build` returns the part of the event that depends on its type, and fills `path_aliases`.
         let lineage = self.processes.lineage(id);
         let mut path_aliases = Vec::new();
         let built = self.build(kind, &process, &lineage, kernel_event, &mut path_aliases)?;

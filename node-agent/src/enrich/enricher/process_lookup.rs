@@ -23,7 +23,7 @@ pub(super) enum Lookup {
 impl Enricher {
     /// Adds the process of an event to the process table if it is missing.
     pub(super) fn ensure_process(&mut self, id: ProcessInstance, kernel_event: &KernelEvent) {
-        let is_unnecessary = match &kernel_event.data {
+        let skips_lookup = match &kernel_event.data {
             // The event contains all attributes.
             KernelEventData::Exec(exec) => exec.result >= 0,
             // The process is no longer in `/proc`.
@@ -37,7 +37,7 @@ impl Enricher {
             | KernelEventData::PathChange(_)
             | KernelEventData::Cgroup(_) => false,
         };
-        if is_unnecessary || self.processes.get(id).is_some() {
+        if skips_lookup || self.processes.get(id).is_some() {
             return;
         }
 

@@ -215,7 +215,8 @@ impl Enricher {
         self.finish_resync();
     }
 
-    /// Adds a missing process, or updates the program of a known one.
+    /// Adds a missing process, or updates the program of a known one. `found` is the process as
+    /// `/proc` shows it now.
     fn correct(&mut self, id: ProcessInstance, found: &ScannedProcess) {
         let now_ns = self.resync.now_ns;
         let Some(known) = self.processes.get(id).cloned() else {

@@ -18,7 +18,8 @@ use crate::enrich::process::process_attributes::{self, AccountNames};
 use crate::host_files::MOUNT_NAMESPACE;
 
 impl Enricher {
-    /// Updates the state of the host.
+    /// Updates the state of the host. This applies what an event changes, such as a new process,
+    /// program, user or working directory. `id` is the process of the event.
     pub(super) fn update_state(&mut self, id: ProcessInstance, kernel_event: &KernelEvent) {
         match &kernel_event.data {
             KernelEventData::Exec(exec) if exec.result >= 0 => {
@@ -58,10 +59,13 @@ impl Enricher {
         let now_ns = kernel_event.boot_ns;
         let task = &exec.task;
         let parent = ProcessInstance::new(task.parent_pid, task.parent_started_boot_ns);
+
+        // A parent that is missing in the table is read from `/proc`. The ID 0 means no parent.
         if parent.pid != 0 && self.processes.get(parent).is_none() {
             self.look_up(parent, now_ns);
         }
 
+        // `scope` says whose user and group names apply: the host's or the container's.
         let container = self.container_after_exec(id, parent, task, now_ns);
         let mount_namespace = task.namespaces[MOUNT_NAMESPACE];
         let scope =
@@ -91,7 +95,8 @@ impl Enricher {
             self.processes.insert(process, id, parent, in_scope, now_ns);
         }
 
-        // A privileged executable, such as a setuid program, explains any new privileges.
+        // The table has the privileges that the process can get legitimately. Any others are marked
+        // as unexplained, unless the executable grants them, as a setuid program does.
         let unexplained = !exec.exe_privileged && !self.processes.privileges(id).allows(task);
         self.processes
             .set_privileges(id, Privileges::after_exec(task));
@@ -173,6 +178,8 @@ impl Enricher {
         let Some(original) = self.processes.get(creator).cloned() else {
             return;
         };
+
+        // `scope` says whose user and group names apply: the host's or the container's.
         let container = self.container_after_fork(&original, task, now_ns);
         let mount_namespace = task.namespaces[MOUNT_NAMESPACE];
         let scope = self
@@ -195,7 +202,8 @@ impl Enricher {
         process.exec_count = 0;
 
         // With CLONE_PARENT, which runc uses to enter a container, the parent is not the creator.
-        // If the child runs in another place than that parent, it starts a process tree of its own.
+        // If the child runs in another place than that parent, such as another container, it starts
+        // a process tree of its own.
         if parent != creator
             && let Some(parent) = self.processes.get(parent)
             && parent.place() != process.place()
@@ -203,6 +211,7 @@ impl Enricher {
             process.inherited_tree = None;
         }
 
+        // The child is marked if it has privileges that its creator cannot have got legitimately.
         let privileges = self.processes.privileges(creator);
         process.unexplained_privileges = !privileges.allows(task);
         let in_scope = self.starts_in_scope(child) || self.processes.in_scope(creator);

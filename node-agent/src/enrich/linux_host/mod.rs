@@ -174,7 +174,8 @@ impl Host for LinuxHost {
         let processes = match listed {
             Some(listed) => listed.into_iter().map(running).collect(),
             // One lookup without an answer fails the whole list, because a process that is missing
-            // in the list would count as exited.
+            // in the list would count as exited. The answer `None`, as for a kernel thread, omits
+            // only that process.
             None => {
                 let answers: Option<Vec<_>> = scan::pids()
                     .ok()?
@@ -309,6 +310,9 @@ mod tests {
             Path::new("/proc/self/stat"),
             Path::new("/x/y"),
         ]);
+
+        // Only that file is found. It can be listed twice, because the BPF programs and `stat` can
+        // report different devices for it.
         let found = LinuxHost::new().named_files(&paths, None);
         let inode = fs::metadata(&file).unwrap().ino();
         assert!(

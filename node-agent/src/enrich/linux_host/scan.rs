@@ -116,6 +116,8 @@ fn read_process(pid: u32, with_environment: bool) -> Option<ScannedProcess> {
         Vec::new()
     };
 
+    // `/proc` lists an ID once for each nested PID namespace, and `innermost` takes the one that
+    // the process itself sees. The login user `u32::MAX` means none.
     let mut process = ScannedProcess {
         pid,
         start_ticks: stat.starttime,
@@ -304,6 +306,8 @@ mod tests {
 
     use super::*;
 
+    /// Scans all processes, and compares the entry of the test process with what that process knows
+    /// about itself.
     #[test]
     fn own_process_is_found() {
         let pid = std::process::id();
@@ -330,6 +334,8 @@ mod tests {
         );
         assert_eq!(own.uid, nix::unistd::geteuid().as_raw());
         assert_eq!(own.gid, nix::unistd::getegid().as_raw());
+
+        // The kernel truncates the name of a process, so it is only a prefix of the file name.
         assert!(
             exe.file_name()
                 .unwrap()

@@ -65,6 +65,9 @@ pub(super) fn name(directory: &Path, kind: FdKind, inode: &str) -> String {
 fn ip_name(table: &Path, inode: &str) -> Option<String> {
     let mut lines = lines(table)?;
     let header = lines.next()?;
+
+    // One pass finds the line of the socket and all listening ports. The table has each address as
+    // `IP:PORT` in hexadecimal.
     let mut found = None;
     let mut listening_ports = Vec::new();
     for line in lines {

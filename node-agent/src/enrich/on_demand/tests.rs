@@ -165,6 +165,8 @@ fn descriptors_are_counted_and_types_are_distinct() {
 
 #[test]
 fn directories_and_anonymous_files_are_recognised() {
+    // `descriptor` looks up a descriptor of the test process in `/proc`, and returns its kind and
+    // name.
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
     let opened = File::options()
@@ -185,7 +187,8 @@ fn directories_and_anonymous_files_are_recognised() {
         (FdKind::File, format!("{path}/gone"))
     );
 
-    // A Tokio runtime opens two anonymous files: an epoll descriptor and an eventfd.
+    // A Tokio runtime opens two anonymous files: an epoll descriptor and an eventfd. `own()` is an
+    // event of the test process, and `fd_kinds` lists the kinds of its descriptors.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .build()

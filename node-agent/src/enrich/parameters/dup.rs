@@ -100,6 +100,8 @@ fn descriptor(dup: &Dup, context: &mut ParameterContext<'_>) -> FileDescriptor {
 
 /// Builds the parameters of a call that has duplicated the descriptor `old` as `fd`.
 fn parameters(kind: EventKind, dup: &Dup, old: i64, fd: &FileDescriptor) -> Parameters {
+    // `new_fd` and `used_fd` show a number together with the file behind it. `plain_fd` shows only
+    // the number.
     let res = new_fd("res", dup.result, fd);
     let source_name = if kind == kinds::FCNTL { "fd" } else { "oldfd" };
     let source = if dup.result < 0 {
@@ -109,6 +111,7 @@ fn parameters(kind: EventKind, dup: &Dup, old: i64, fd: &FileDescriptor) -> Para
     };
     let target = || used_fd("newfd", i64::from(int(dup.arguments[1])), fd);
 
+    // The `ppm_*` functions translate the numbers of Linux into Falco's.
     match kind {
         kinds::DUP2 => vec![res, source, target()],
         kinds::DUP3 => {

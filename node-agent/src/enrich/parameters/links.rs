@@ -49,8 +49,9 @@ fn resolved_paths(
     call: &PathCall,
     context: &mut ParameterContext<'_>,
 ) -> Option<PathAlias> {
-    // `entry` is for a call that acts on the name itself, even if it is a symbolic link. `followed`
-    // is for a call that acts on the file behind the name.
+    // `entry` resolves the links in the directories of a path, for a call that acts on the name
+    // itself. `followed` resolves the last component too, for a call that acts on the file behind
+    // the name. `joined` makes a path absolute.
     let first = &call.first;
     let (old, new) = match (kind, &call.second) {
         (kinds::UNLINK | kinds::UNLINKAT | kinds::RMDIR, _) => (Some(entry(first, context)), None),

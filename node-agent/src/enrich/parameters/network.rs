@@ -129,6 +129,7 @@ fn connect_socket(
     socket: &SocketObject,
     context: &mut ParameterContext<'_>,
 ) -> (FileDescriptor, Option<String>) {
+    // A non-blocking connect that is still in progress counts as connected.
     let connected = call.result >= 0 || call.result == IN_PROGRESS;
 
     // `given` is the address that the program has passed, and `remote` the peer that the kernel has
@@ -162,6 +163,7 @@ fn connect_socket(
     }
 
     if connected {
+        // `set_state` returns whether the peer has changed, which is part of the name.
         fd.name_changed = set_state(socket, state, context);
     }
     (fd, tuple)
@@ -266,6 +268,8 @@ fn bind_socket(
     context.sockets.set(socket, state);
 
     let mut fd = sockets::descriptor(number, socket, state);
+
+    // Without a specific port, the socket is named after the address as it was passed.
     if !is_server {
         let address = given.and_then(sockets::address_text);
         fd.name = address.unwrap_or_default().into();
@@ -418,6 +422,7 @@ fn transfer(
         return sockets::descriptor(number, socket, before);
     }
 
+    // A socket whose role is not known yet counts as a client.
     let role = if before.role == Role::Unknown {
         Role::Client
     } else {

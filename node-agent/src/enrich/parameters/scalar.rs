@@ -94,6 +94,9 @@ fn identity(
 ) -> Parameters {
     let res = errno("res", call.result);
     let [first, second, third, ..] = call.arguments.map(uint);
+
+    // `context.user`, `context.group` and `context.pid` add the name to an ID. `ppm_clone_flags`
+    // translates the flags of Linux into Falco's.
     match kind {
         kinds::SETUID => vec![res, context.user("uid", first)],
         kinds::SETGID => vec![res, context.group("gid", first)],
@@ -169,6 +172,8 @@ fn new_descriptor(
     };
     let [first, second, third, ..] = call.arguments;
 
+    // The `ppm_*` functions translate the numbers of Linux into Falco's. `empty` is a parameter of
+    // Falco whose value Tiercel does not capture.
     match kind {
         kinds::MEMFD_CREATE => vec![
             result_fd("fd"),
@@ -232,6 +237,8 @@ fn other(
     let signal = |argument| choice("sig", u64::from(uint(argument)), SIGNALS);
     let pid = |name, argument| context.pid(name, i64::from(int(argument)));
 
+    // The parameters are in Falco's order, and the `ppm_*` functions translate the numbers of Linux
+    // into Falco's. `empty` is a parameter whose value Tiercel does not capture.
     match kind {
         kinds::PTRACE => vec![
             res,

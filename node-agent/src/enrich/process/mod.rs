@@ -569,6 +569,8 @@ mod tests {
                 table.exit(id, reaper_pid, now_ns);
             }
         }
+
+        // The start time of each process equals its ID, here and above.
         let are_known = |pids: &[u32], is_running: bool| {
             pids.iter().all(|pid| {
                 let id = ProcessInstance {

@@ -159,7 +159,8 @@ fn open_parameters_match_falco() {
     // Builds a successful open of `/etc/shadow`. `path` is the name that the program has passed,
     // relative to `directory`. Each expected text is what Falco prints for the same call. The flags
     // 0o1101 are `O_TRUNC | O_CREAT | O_WRONLY`, and 0o200000 is `O_DIRECTORY`; Falco prints its
-    // own numbers for them. `<f>` marks a file, and `<d>` a directory.
+    // own numbers for them. `<f>` marks a file, and `<d>` a directory. `file` gives every file the
+    // device 0x801 and the inode 77.
     let opened = |syscall, flags, directory_fd, directory: &str, path: &str| {
         KernelEventData::Open(Open {
             syscall,
@@ -349,6 +350,8 @@ fn reused_inodes_get_no_stale_alias() {
 
 #[test]
 fn unknown_hard_links_trigger_a_new_inode_lookup() {
+    // A rule names `/etc/shadow`. `linked` is the file `/tmp/hard` with two hard links. `names`
+    // opens a file, and returns `fd.name` followed by the aliases.
     let (host, mut enricher) = bash();
     enricher.set_paths(["/etc/shadow".into()]);
     let linked = |inode| FileObject {
@@ -374,7 +377,8 @@ fn unknown_hard_links_trigger_a_new_inode_lookup() {
         "lookups are limited to one per second"
     );
 
-    // One second later, the same open causes the second lookup of files, and gets the alias.
+    // One second later, the same open by process 100 makes the enricher look up the paths of the
+    // rules again, and gets the alias. The fake host records each such lookup as `files`.
     let data = KernelEventData::Open(Open {
         syscall: SYS_OPEN,
         given: "/tmp/hard".into(),
@@ -448,6 +452,9 @@ fn packet_sockets_have_an_unknown_descriptor_type() {
         socket: Some(socket),
         ..Network::default()
     });
+
+    // `check` compares the parameters with Falco's text, where `<o>` marks a descriptor of unknown
+    // type. The descriptor has neither a name nor socket data.
     check(
         data.clone(),
         "socket: fd=3(<o>) domain=17(AF_PACKET) type=3 proto=768 flags=0(O_NONE)",
@@ -578,6 +585,8 @@ fn unix_sockets_opened_by_a_link_have_their_path_as_alias() {
     );
 }
 
+/// An event has `Trust::User` if a value was read from the memory of the process, which could have
+/// changed it during the call. Values from kernel objects have `Trust::Kernel`.
 #[test]
 fn events_with_user_supplied_data_have_user_trust() {
     // The destination of a datagram is read from the memory of the process.
@@ -591,7 +600,8 @@ fn events_with_user_supplied_data_have_user_trust() {
     };
     assert_eq!(event_of(KernelEventData::Network(send)).trust, Trust::User);
 
-    // The peer of an established connection is read from the kernel.
+    // The peer of an established connection is read from the kernel. `connect` takes the result,
+    // the socket with its local and remote address, and the address that was passed.
     let connected = connect(
         0,
         tcp(ip("10.0.0.1", 40_000), ip("10.0.0.2", 80)),
@@ -617,7 +627,8 @@ fn events_with_user_supplied_data_have_user_trust() {
 fn server_sockets_are_tracked_from_bind_to_accept() {
     let (_, mut enricher) = bash();
 
-    // Returns the event of a network call. `given` is the address that the program has passed.
+    // Returns the event of a network call by process 100. `given` is the address that the program
+    // has passed. The function `arguments` prints the parameters of an event as Falco does.
     let mut call = |syscall, result, fd, arguments, socket, given| {
         let network = Network {
             syscall,
@@ -732,7 +743,8 @@ fn unconnected_udp_sockets_are_named_by_their_latest_peer() {
         )
     };
 
-    // The first datagram changes the name, and a second one to the same peer does not.
+    // The first datagram changes the name, and a second one to the same peer does not. The socket
+    // never becomes connected. In Falco's notation, `<4u>` is UDP over IPv4.
     let first = "res=6 data=Testme fd=3(<4u>10.0.0.1:5353->10.0.0.2:53) size=6 tuple=10.0.0.1:5353->10.0.0.2:53";
     assert_eq!(send(ip("10.0.0.2", 53)), (first.to_owned(), true, false));
     assert_eq!(send(ip("10.0.0.2", 53)), (first.to_owned(), false, false));
@@ -767,6 +779,10 @@ fn path_syscall_parameters_match_falco() {
     // `given` takes the descriptor of a directory, the path of that directory, and the path that
     // the program has passed.
     let here = |path: &str| given(AT_FDCWD, "/tmp", path);
+
+    // A relative path is followed by its absolute form in parentheses, and `<d>` marks a directory.
+    // Raw arguments that do not matter are 0. Falco prints the mode of mkdir in hexadecimal, so
+    // 0o755 is `1ED`.
     check(
         path_call(SYS_RMDIR, [0; 6], here("/usr/bin/fb"), None),
         "rmdir: res=0 path=/usr/bin/fb",
@@ -855,20 +871,23 @@ fn path_syscall_parameters_match_falco() {
 
 #[test]
 fn descriptor_is_set_if_it_is_the_first_argument() {
+    // Returns the number, kind and name in the `fd.*` fields of an event. `path_call` takes the
+    // system call, its raw arguments and its one or two paths. `given` takes the descriptor of a
+    // directory, the path of that directory, and the path that the program has passed.
     let fd_of = |data| {
         event_of(data)
             .fd
             .map(|fd| (fd.number, fd.kind, fd.name.to_string()))
     };
 
-    // `AT_FDCWD` as the first argument is a descriptor without a kind or a name.
+    // `AT_FDCWD` (-100) as the first argument is a descriptor without a kind or a name.
     let absolute = given(AT_FDCWD, "", "/tmp/.bash_history");
     assert_eq!(
         fd_of(path_call(SYS_UNLINKAT, [0; 6], absolute.clone(), None)),
         Some((-100, None, String::new()))
     );
 
-    // rmdir has no descriptor, and linkat is reported without one.
+    // rmdir has no descriptor. linkat has one, but is an exception, as in Falco.
     assert_eq!(
         fd_of(path_call(SYS_RMDIR, [0; 6], absolute.clone(), None)),
         None
@@ -916,7 +935,10 @@ fn failed_module_load_has_no_file() {
 #[test]
 fn scalar_syscall_parameters_match_falco() {
     // `scalar` takes the system call, its result and its raw arguments. Each expected text is what
-    // Falco prints for the same call; Falco has its own numbers for some requests and flags.
+    // Falco prints for the same call; Falco has its own numbers for some requests and flags. The
+    // names in parentheses are from the test host, which has the processes 1 (init) and 100 (bash),
+    // and the user alice and the group staff with the ID 1000. `<b>` marks a BPF object, `<m>` a
+    // memfd, and `<f>` a file.
     check(
         scalar(SYS_PTRACE, 0, &[0, 0, 0, 0]),
         "ptrace: res=0 addr=0 data=0 request=1(PTRACE_TRACEME) pid=0",

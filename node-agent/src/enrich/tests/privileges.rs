@@ -141,9 +141,12 @@ fn root_may_regain_dropped_capabilities() {
     ])));
 }
 
+/// A process is marked if it has capabilities that it cannot have got legitimately. Being root in a
+/// container does not explain more capabilities than the container has.
 #[test]
 fn container_root_with_capabilities_of_the_host_is_marked() {
-    // Process 200 is forked as root (UID 0) with all capabilities.
+    // Process 200 is forked as root (UID 0) with all capabilities. `fork` takes the parent and the
+    // child, whereas `exec` takes the process and its parent.
     let runtime_fork = with_credentials(
         fork(100, 200, "sh"),
         0,
@@ -173,7 +176,8 @@ fn container_root_with_capabilities_of_the_host_is_marked() {
         HOST_USER_NAMESPACE,
     );
 
-    // `is_marked` checks the process of the last event, which is the child.
+    // `is_marked` handles the events, and checks the process of the last one, which is the child.
+    // The mark survives its exec.
     assert!(is_marked([runtime_fork, root, child, program]));
 }
 

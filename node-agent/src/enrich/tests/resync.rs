@@ -32,6 +32,8 @@ fn check(before: &[u32], ended: &[u32], listed: &RunningProcesses, expected: Exp
         enricher.handle(&fork(100, *child, "bash"));
     }
 
+    // Each listed process can also be looked up in the fake `/proc`. Its program is named after the
+    // inode of the executable, so that a snapshot shows which program the table has.
     for process in &listed.processes {
         let found = ScannedProcess {
             pid: process.pid,
@@ -50,10 +52,12 @@ fn check(before: &[u32], ended: &[u32], listed: &RunningProcesses, expected: Exp
     enricher.report_drops(false);
     enricher.report_drops(true);
     for pid in ended {
-        enricher.handle(&exit(*pid, 1));
+        let reaper_pid = 1;
+        enricher.handle(&exit(*pid, reaper_pid));
     }
 
-    // Each later event advances the resynchronisation by one step.
+    // The events so far were at second 10. Each later event advances the resynchronisation by one
+    // step, and ten steps are enough to finish it.
     let later = KernelEvent {
         boot_ns: 12 * SECOND_NS,
         ..open(100, "/x")

@@ -244,7 +244,8 @@ fn untracked_processes_are_looked_up_once() {
     };
     host.edit(|data| data.processes.insert(500, found));
 
-    // Its first event causes a lookup, which finds its name and its two ancestors.
+    // Its first event causes a lookup, which finds its name. Its two ancestors are the shell and
+    // init.
     let event = enricher.handle(&open(500, "/x")).unwrap();
     assert_eq!((&*event.process.name, event.lineage.len()), ("late", 2));
 
@@ -400,6 +401,9 @@ fn changed_accounts_are_reloaded() {
         users: vec![account(1000, "bob")],
         groups: Vec::new(),
     };
+
+    // This first event makes the enricher check the host for changes, so the next check is due only
+    // a second later.
     enricher.handle(&open(100, "/x"));
 
     // The host renames user 1000 from alice to bob, and its boot time changes to 5 ns.
@@ -415,7 +419,8 @@ fn changed_accounts_are_reloaded() {
         "the files are checked once per second"
     );
 
-    // The earlier events were at second 10. An event at second 12 sees both changes.
+    // The earlier events were at second 10. An event at second 12 sees both changes. The time of an
+    // event is the boot time plus `boot_ns`.
     let mut late = KernelEvent {
         boot_ns: 12 * SECOND_NS,
         ..exec(300, 100, "id")
@@ -456,6 +461,8 @@ fn container_users_are_read_after_the_first_exec() {
     });
 
     // The runtime has forked process 200 into the container, but has not executed a program yet.
+    // The process runs as user 1000. `in_container` gives an event the cgroup and the namespaces of
+    // a container.
     let cgroup = format!("/system.slice/docker-{ID}.scope");
     let mut early = in_container(fork(100, 200, "runc"), &cgroup);
     task_of(&mut early).uid = 1000;
@@ -555,6 +562,8 @@ fn metadata_is_added_to_pending_and_later_events() {
     let mut enricher = enricher(&host);
 
     // Two events of a new container cause one request to the runtime, and wait for the answer.
+    // `in_container` gives an event the cgroup and the namespaces of a container, and the fake host
+    // records each request as `runtime ENGINE ID`.
     let entry = in_container(exec(200, 100, "sh"), &format!("/docker/{CONTAINER_ID}"));
     let mut pending = enricher.handle(&entry).unwrap();
     enricher.handle(&entry).unwrap();
@@ -574,6 +583,7 @@ fn metadata_is_added_to_pending_and_later_events() {
     assert!(!enricher.awaits_metadata(&pending));
     enricher.complete(&mut pending);
 
+    // Both the event that has waited and a later event of the same process have that name.
     let late = enricher.handle(&open(200, "/x")).unwrap();
     for event in [&pending, &late] {
         assert_eq!(
@@ -613,6 +623,8 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
     let host = TestHost::default();
     host.edit(|data| data.has_runtimes = true);
     let mut enricher = enricher(&host);
+
+    // Counts the requests for metadata that the fake host has received.
     let requests = || {
         host.queries()
             .iter()
@@ -633,7 +645,8 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
         (1, 1)
     );
 
-    // Partial metadata arrives before the first process of the container starts.
+    // Partial metadata arrives before the first process of the container starts. `publish` makes
+    // the runtime answer with this name of the container.
     let is_partial = true;
     publish(&host, "web", is_partial);
     enricher.update_containers();
@@ -682,6 +695,9 @@ fn restarted_containers_are_requested_again_and_stopped_ones_evicted() {
     assert_eq!(enricher.counters().containers, 0);
 }
 
+/// A cgroup with a plain name, such as `web`, may or may not be a container. `container_of` handles
+/// an event and returns the ID of its container, and `in_container` gives an event a cgroup and
+/// namespaces of its own.
 #[test]
 fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
     let host = TestHost::default();
@@ -748,6 +764,9 @@ fn replay_with_recorded_answers_returns_the_same_events() {
         open(600, "/y"),
         exec(500, 100, "ls"),
     ];
+
+    // `recorder` passes queries to the host, and collects the results in `answers`. `run` enriches
+    // the events of the script with the given host, and returns them as texts.
     let (recorder, answers) = crate::enrich::HostRecorder::new(Box::new(host));
     let run = |host: Box<dyn Host>| {
         let mut enricher = Enricher::new(&snapshot(), host, Options::default());

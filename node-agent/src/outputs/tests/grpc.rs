@@ -48,7 +48,9 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
     .unwrap();
     outputs.try_send(&[alert("one"), alert("two")]);
 
-    // The Python client prints one line for each of its steps.
+    // The Python client prints one line for each of its steps. It is rejected without a
+    // certificate. With one, it requests the version, and then the queued alerts with Falco's call
+    // `get`.
     let mut client = Command::new(python)
         .arg(root.join("node-agent/src/outputs/tests/grpc_client.py"))
         .args([
@@ -69,7 +71,8 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
     );
     assert_eq!(lines.next().unwrap(), "get: one, two");
 
-    // A client that has subscribed gets a new alert with all its fields.
+    // A client that has subscribed gets a new alert. It prints the text, and then the rule,
+    // priority, source, host and time that every `alert` of these tests has.
     assert_eq!(lines.next().unwrap(), "subscribed");
     outputs.try_send(&[alert("three")]);
     assert_eq!(

@@ -243,7 +243,9 @@ fn only_servers_with_a_certificate_of_the_ca_receive_alerts() {
         }
     });
 
-    // An output that trusts the server's CA delivers its alert.
+    // An output that trusts the server's CA delivers its alert. `posting` starts an HTTP output
+    // with a URL and a CA file. `finish` returns whether the output has emptied its queue by the
+    // given deadline.
     let mut outputs = posting(&url, Some(ours.join("ca.pem")));
     outputs.try_send(&[alert("safe")]);
     assert!(next(&requests).contains("\"output\":\"safe\""));

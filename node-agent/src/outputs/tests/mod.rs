@@ -114,6 +114,9 @@ fn alerts_go_to_the_file_that_has_the_path_now() {
         shell(folder.path(), change);
         outputs.try_send(&[alert("after")]);
         wait_for_completed(&outputs, 2);
+
+        // Each command takes the first alert away from the path, so the file there has only the
+        // second. `tick` returns the internal alerts of the outputs.
         assert_eq!(fs::read_to_string(&path).unwrap(), "after\n", "{change}");
         assert_eq!(
             tick(&mut outputs)
@@ -174,6 +177,8 @@ fn grpc_server_starts_when_its_socket_can_be_created() {
     }
 }
 
+/// The queue of an output has a lane for each class of priorities. Each case floods it with alerts
+/// of the priority `cheap`, and adds a few with the priority `urgent`, which has a higher lane.
 #[test]
 fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
     use Priority::{Critical, Debug, Emergency, Error, Notice, Warning};
@@ -203,6 +208,8 @@ fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
         }
 
         // The dropped alerts are reported once, and further drops cause no second report yet.
+        // `tick` returns the reports as internal alerts, which contain the text `DROPPED` and are
+        // sent to the same output.
         let reports = tick(&mut outputs);
         outputs.try_send(&reports);
         outputs.try_send(&vec![

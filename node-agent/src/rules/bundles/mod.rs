@@ -139,6 +139,7 @@ impl Bundles {
         wanted: Option<UseBundle>,
         loader: &mut RuleLoader,
     ) -> Step {
+        // The error means that the bundle on trial has exceeded a limit. `fail` rolls it back.
         if let Err(reason) = self.measure(usage) {
             return self.fail(self.status().version, reason, loader);
         }
@@ -181,6 +182,7 @@ impl Bundles {
                 failure: None,
             },
             Err(error) => {
+                // The version is only for the alert, and 0 if it cannot be read.
                 let version = bundle
                     .and_then(|signed| signed.open().ok())
                     .map_or(0, |(bundle, _)| bundle.version);

@@ -131,7 +131,9 @@ fn trial_fails_if_the_usage_jumps() {
     // Each case has the usage per second before and during the trial, as `second(alerts, CPU
     // milliseconds, dropped events)`, and the reason of the failure, which is empty if the trial
     // passes. A limit is that of the bundle plus twice the usage before the trial. The limits of
-    // the bundle are 100 alerts, 15 CPU seconds and 1,000 dropped events per minute.
+    // the bundle are 100 alerts, 15 CPU seconds and 1,000 dropped events per minute. The first two
+    // cases stay below their limits, and the others fail in the second in which they exceed one.
+    // All alerts belong to the rule `R`.
     for (before, during, expected) in [
         (second(0, 0, 0), second(1, 240, 16), ""),
         (second(50, 400, 900), second(90, 900, 1_500), ""),
@@ -157,6 +159,8 @@ fn trial_fails_if_the_usage_jumps() {
         ),
     ] {
         // Version 1 runs for a minute without a trial. Then version 2 has a trial of 300 seconds.
+        // `run` lets that many seconds pass. Both `run` and `send` return the reason of a failure,
+        // or an empty text.
         let mut node = Node::new();
         let (without_trial, with_trial) = (false, true);
         node.send(bundle(1, ""), without_trial);
@@ -174,7 +178,8 @@ fn trial_fails_if_the_usage_jumps() {
             (String::new(), expected)
         );
 
-        // A failed trial returns to version 1, also after a restart.
+        // A failed trial returns to version 1, also after a restart. `active` is the name of the
+        // only active rule, which is `v1` or `v2` in these bundles.
         let active = if expected.is_empty() { "v2" } else { "v1" };
         assert_eq!(node.active, active);
         assert_eq!(node.restart().active, active);
@@ -196,8 +201,11 @@ fn invalid_bundle_never_becomes_active() {
     let mut node = Node::new();
     let sign = |bundle| node.key.sign(bundle).unwrap();
 
-    // Each case has an invalid bundle and a part of the reason for which it is rejected. The second
-    // argument of `bundle` has additional keys for its rule.
+    // Each case has an invalid bundle and a part of the reason for which it is rejected. `bundle`
+    // takes the version, and additional keys for its only rule, which matches every execve. The
+    // faults are: an unknown key, content that does not fit the signature, a selector for other
+    // nodes (this one has `pool=web`), tags that are not a list, an example that must not match but
+    // does, and a disabled rule.
     let cases = [
         (
             new_key().sign(bundle(2, "")).unwrap(),
@@ -235,6 +243,8 @@ fn invalid_bundle_never_becomes_active() {
                 needs_trial: false,
             }),
         );
+
+        // The node returns to its configured rule, which is named `local`.
         assert!(reason.contains(expected), "{expected}: {reason}");
         assert_eq!(node.active, "local", "the trial of version 1 has ended too");
     }

@@ -178,7 +178,8 @@ fn unacked_critical_alert_is_written_once_after_its_deadline() {
         "the alerts stay in the spool"
     );
 
-    // The fallback output has each critical alert once, with its ID. Sequences begin at 1.
+    // The fallback output has each critical alert once. `written` returns the number and the ID of
+    // each alert. Sequences begin at 1, so alert 0 has sequence 1.
     let id = |sequence| AlertId {
         spool: setup.spool.id(),
         generation: Generation(1),
@@ -238,7 +239,9 @@ fn next_run_writes_only_alerts_that_this_one_did_not() {
 fn backlog_is_written_slowly_and_evicted_alerts_are_counted() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let lost = metrics::with_local_recorder(&recorder, || {
-        // The lane of critical alerts has a quarter of the size: about 130 of these alerts.
+        // The spool has 256 KiB, and the lane of critical alerts a quarter of that: about 130
+        // alerts of 400 bytes. `append` takes the numbers of the alerts, and `advance` lets time
+        // pass. The deadline, `AFTER`, is never reached in this test.
         let mut setup = Setup::new(1 << 18);
         setup.append(0..40, Priority::Critical, 400);
         setup.advance(INTERVAL);

@@ -114,10 +114,13 @@ impl Spool {
     /// # Errors
     /// If the directory cannot be used, or another process uses it.
     pub fn open(options: SpoolOptions) -> Result<Self, SpoolError> {
+        // The claim locks the directory, and has the spool ID and the new generation.
         let claim = Claim::new(&options.directory)?;
         let checkpoint_file = CheckpointFile::in_directory(&options.directory);
         let recovery = recovery::recover(&options.directory, &checkpoint_file, claim.id)?;
 
+        // Alerts that the previous run had only in memory count as both recovered and skipped, so
+        // that the counters add up.
         let lost = recovery.lost_in_memory;
         let counts = SpoolCounts {
             recovered: recovery.pending() + lost,
@@ -129,6 +132,7 @@ impl Spool {
             ..SpoolCounts::default()
         };
 
+        // Each lane has one stream for each run, oldest first. This run adds its own.
         let mut lanes = recovery.streams;
         for lane in Lane::ALL {
             let id = StreamId {
@@ -254,7 +258,7 @@ impl Spool {
     }
 
     /// Writes the checkpoint if it is out of date, and deletes the segments that are no longer
-    /// needed.
+    /// needed. These are in `self.settled`: they have no alert left to send.
     pub fn checkpoint(&mut self) {
         if !std::mem::take(&mut self.has_changed) {
             return;

@@ -63,6 +63,8 @@ enum Step {
 impl Reader {
     /// Reads the alert with this sequence, which must be in the range of the segment.
     pub(super) fn read(&mut self, segment: &Segment, sequence: Sequence) -> io::Result<Found> {
+        // `step` examines the record at an offset. `set_position` remembers where the next read
+        // continues. A record whose payload cannot be decoded is a gap of one alert.
         let mut position = self.start(segment, sequence);
         loop {
             match self.step(segment, position.offset, sequence)? {

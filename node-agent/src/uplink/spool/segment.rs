@@ -280,7 +280,8 @@ struct Scan {
     length: usize,
 }
 
-/// Reads all records, skips damaged ones, and returns the end of the last complete one.
+/// Reads all records, skips damaged ones, and returns the end of the last complete one. In the
+/// result, `end` is the sequence after that record, and `length` the offset after it.
 fn scan(bytes: &[u8], first: Sequence) -> Scan {
     let mut end = first;
     let mut offset = 0;

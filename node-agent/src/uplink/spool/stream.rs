@@ -166,6 +166,8 @@ impl Stream {
                 continue;
             }
 
+            // After a read error, the batch ends here if the read will be retried later. Otherwise
+            // the unreadable alerts become a gap.
             let found = match self.read_at(self.unsent, &mut reader) {
                 Err(Unreadable { error, .. }) if self.schedule_read_retry(&error, now) => break,
                 found => self.or_gap(self.unsent, found),

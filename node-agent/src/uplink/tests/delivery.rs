@@ -149,7 +149,9 @@ async fn alerts_reach_the_cluster_under_the_name_in_the_certificate() {
     };
     assert!(agent.try_report(report));
 
-    // All alerts are acked, so `flush` reports that none is pending.
+    // The alerts 0 to 999 are all acked, so `flush` reports that none is pending. `check_counted`
+    // checks that the cluster has each of them once, and `check_sums` that the counters of the
+    // spool add up.
     send(&agent, 0..1000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     setup.check_counted(1000);
@@ -166,7 +168,8 @@ async fn alerts_reach_the_cluster_under_the_name_in_the_certificate() {
         (1000, 0, 0)
     );
 
-    // The cluster knows the agent by the identity in its certificate.
+    // The cluster knows the agent by the identity in its certificate. `Setup` has issued it for
+    // `web-0`, and the first run of an agent has generation 1.
     setup.cluster.read(|counts| {
         assert_eq!(counts.agents, ["spiffe://tiercel/agent/web-0"]);
         assert_eq!(counts.hellos[0].generation, 1);
@@ -209,6 +212,9 @@ async fn agent_sends_nothing_after_the_goodbye() {
     send(&agent, 0..10).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     agent.say_goodbye().await;
+
+    // Returns how many goodbyes, hellos and batches the cluster has received. Each connection
+    // begins with one hello.
     let received = || {
         setup
             .cluster
@@ -240,7 +246,9 @@ async fn agent_sends_nothing_after_the_goodbye() {
 async fn replaced_cluster_receives_no_alerts() {
     let setup = Setup::new();
 
-    // The cluster `new` names `old` among its ancestors, so it has replaced `old`.
+    // The cluster `new` names `old` among its ancestors, so it has replaced `old`. `send` takes the
+    // numbers of the alerts, and `flush` returns how many are still pending. `restart` keeps the
+    // spool, and gives the agent other addresses.
     let old = Cluster::named("old", &[]);
     let new = Cluster::named("new", &["older", "old"]);
     let replaced = FakeAggregator::start(&setup.pki, "a1", &old, ResponseMode::Good);
@@ -383,6 +391,8 @@ async fn alerts_stay_in_the_spool_without_an_aggregator() {
 
 #[actix::test]
 async fn aggregator_with_a_foreign_certificate_receives_nothing() {
+    // Each `Setup` has its own CA, so the agent does not trust the aggregator of `other`. The agent
+    // must report why it is disconnected, and keep its ten alerts.
     let setup = Setup::new();
     let other = Setup::new();
     let foreign = other.aggregator("a1", ResponseMode::Good);

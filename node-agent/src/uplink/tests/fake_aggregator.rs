@@ -155,6 +155,9 @@ impl Counts {
     /// is rejected: the error is the sequence that the cluster expects.
     fn add(&mut self, batch: &v1::Batch) -> Result<u64, u64> {
         self.batches += 1;
+
+        // `next` is the first sequence of the stream that the cluster has not seen. The time of an
+        // alert serves as its number.
         let next = self
             .next
             .entry((batch.spool_id.to_vec(), batch.generation, batch.lane))
@@ -315,6 +318,8 @@ async fn serve(
             forward_request::Kind::Rules(_) => continue,
             forward_request::Kind::Batch(batch) => batch,
         };
+
+        // A busy aggregator rejects half of the batches, which `is_rejected` selects.
         let (batch_number, result) = cluster.change(|counts| {
             let is_rejected = mode == ResponseMode::Busy && is_rejected(counts.batches);
             let result = if is_rejected {
@@ -327,6 +332,8 @@ async fn serve(
             };
             (counts.batches, result)
         });
+
+        // In the mode `ClosesStreams`, every third batch ends the stream without an answer.
         match mode {
             ResponseMode::NeverAcks => continue,
             ResponseMode::ClosesStreams if batch_number.is_multiple_of(3) => return,

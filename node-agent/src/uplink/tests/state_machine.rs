@@ -312,8 +312,8 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
         now = uplink.next_tick(now);
     };
 
-    // The delay starts at 250 ms and triples with each failure, including the first, up to the
-    // limit of 30 s. After an ack, it starts again.
+    // The longest delay is three times 250 ms after the first failure, and triples with each
+    // further one, up to the limit of 30 s. After an ack, it starts again at 750 ms.
     for _ in 0..7 {
         fail(&mut uplink, false);
     }

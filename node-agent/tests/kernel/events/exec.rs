@@ -19,8 +19,9 @@ fn texts(list: &[std::sync::Arc<str>]) -> Vec<&str> {
     list.iter().map(|text| &**text).collect()
 }
 
-/// The workload runs as root, and executes `/usr/bin/true` through the symbolic link `$D/link`.
-/// `$D` stands for the directory of the workload.
+/// The workload is a child process that runs as root. It executes `/usr/bin/true` through the
+/// symbolic link `$D/link`, with four arguments and the only variable `COLOR=blue`. `$D` is what
+/// `captured.short` writes for the directory of the workload.
 #[test]
 fn exec_reports_the_executed_program() {
     let Some(workload) = Workload::start("exec") else {
@@ -30,6 +31,9 @@ fn exec_reports_the_executed_program() {
     options.syscalls = options.syscalls.with_environment(true);
     let source = KernelSource::open(&options).unwrap();
     let captured = capture_with(workload, source);
+
+    // The workload also makes an exec that fails; take the successful one. `record` is the whole
+    // event, and `exec` its part that is specific to execs.
     let execs = execs(&captured);
     let (record, exec) = execs.iter().find(|(_, exec)| exec.result == 0).unwrap();
 
@@ -41,7 +45,8 @@ fn exec_reports_the_executed_program() {
     assert_eq!(captured.short(&exec.cwd), "$D");
     assert_eq!(&*exec.task.name, "link");
 
-    // The event describes the process and its parent, which is the workload.
+    // The event describes the process and its parent, which is the workload. The process is not in
+    // a PID namespace of its own, so its virtual PID is its PID.
     assert_eq!((exec.task.uid, exec.task.gid, record.uid), (0, 0, 0));
     assert_eq!(exec.task.parent_pid, captured.pid);
     assert!(
@@ -63,6 +68,8 @@ fn exec_reports_the_executed_program() {
         (modified, changed)
     );
 
+    // The process has inherited the cgroup and the namespaces of this test. The workload has saved
+    // its login user in the file `loginuid`, if the kernel provides one.
     assert_own_cgroup_and_namespaces(exec);
     if let Ok(loginuid) = std::fs::read_to_string(captured.path("loginuid")) {
         assert_eq!(exec.task.login_uid.to_string(), loginuid.trim());
@@ -160,7 +167,9 @@ fn overlay_layers_are_reported() {
             exec.exe_lower_layer,
         )
     });
-    // Each exec is shown as (path, is in the upper layer, is in the lower layer).
+
+    // Each exec is shown as (path, is in the upper layer, is in the lower layer). `$D` stands for
+    // the directory of the workload.
     let expected = [
         ("$D/merged/below".to_owned(), false, true),
         ("$D/merged/above".to_owned(), true, false),
@@ -170,14 +179,12 @@ fn overlay_layers_are_reported() {
     // The last open of each file reports the same layer.
     for (name, upper) in [("below", false), ("above", true)] {
         let path = captured.path(&format!("merged/{name}"));
-        let file = captured
+        let (_, last_open) = captured
             .opens()
             .filter(|(_, open)| *open.given == *path.to_string_lossy())
             .last()
-            .unwrap()
-            .1
-            .file
-            .clone();
+            .unwrap();
+        let file = last_open.file.clone();
         assert_eq!(
             file.map(|file| (file.upper_layer, file.lower_layer)),
             Some((upper, !upper)),

@@ -53,6 +53,9 @@ fn check(captured: &Captured, expected: Expect) {
     );
 }
 
+/// The workload `open` is a child process that creates the file `secret`, links to it, and opens
+/// files in many ways. Each open must report both the path that the program gave and the path that
+/// the kernel resolved it to. A hard link is a name of its own, so it resolves to itself.
 #[test]
 fn opens_report_the_given_and_the_resolved_path() {
     let Some(captured) = capture("open") else {
@@ -60,8 +63,10 @@ fn opens_report_the_given_and_the_resolved_path() {
     };
 
     // Each line reads `CALL GIVEN_PATH -> RESOLVED_PATH`, or `CALL GIVEN_PATH = -ERRNO`. `$D` is
-    // the directory of the workload, `<cut>` marks a truncated path, and `created` is followed by
-    // the mode. `openat2` fails with ELOOP (40) because of its flag RESOLVE_NO_SYMLINKS (4).
+    // the directory of the workload, `from` precedes the directory of a relative path, and
+    // `created` is followed by the mode. `openat2` fails with ELOOP (40) because of its flag
+    // RESOLVE_NO_SYMLINKS (4). `open_by_handle_at` is given no path. The last file is deeper than
+    // the BPF programs resolve, so `<cut>` replaces the start of its path.
     check(
         &captured,
         expect![[r#"

@@ -16,6 +16,8 @@ fn scalars(captured: &Captured) -> Vec<&Scalar> {
     found
 }
 
+/// The workload `identity` is a child process that makes each call that changes its identity.
+/// `scalars` returns these calls, whose arguments are mainly numbers.
 #[test]
 fn identity_changes_report_the_new_credentials() {
     let Some(captured) = capture("identity") else {
@@ -43,7 +45,9 @@ fn identity_changes_report_the_new_credentials() {
     // Each line reads `CALL = RESULT: UID GID THREAD_NAME`, with the values after the call. The
     // workload changes its effective user to 7 and back, and its effective group to 8 and back.
     // `setsid` fails with EPERM (1), because `setpgid` has made the workload a group leader, and
-    // `capset` fails with EFAULT (14), because it gets null pointers.
+    // `capset` fails with EFAULT (14), because it gets null pointers. No line has the suffix
+    // `leader`, because the workload never leads a session. The thread is named `workload::run`
+    // until `prctl` renames it.
     expect![[r#"
         setresuid = 0: 7 0 workload::run
         setresuid = 0: 0 0 workload::run
@@ -91,6 +95,8 @@ fn dropped_root_privileges_are_reported() {
         && matches!(&event.data, KernelEventData::Scalar(call) if call_name(call.syscall) == "setuid" && call.arguments[0] == 65534)));
 }
 
+/// The workload is a child process that makes each privileged system call once, in a harmless way.
+/// `scalars` returns the events of these calls.
 #[test]
 fn privileged_syscalls_are_reported_even_if_they_fail() {
     let Some(captured) = capture("privileged calls") else {
@@ -124,6 +130,9 @@ fn privileged_syscalls_are_reported_even_if_they_fail() {
     .assert_eq(&text);
 }
 
+/// The workload is a child process that duplicates the descriptor of `$D/file` in four ways, three
+/// of them to the descriptors 100 to 102. `$D` stands for its directory. It then duplicates a
+/// listening socket, whose port it writes to the file `port`.
 #[test]
 fn duplicated_descriptors_report_their_file_or_socket() {
     let Some(captured) = capture("descriptors") else {
@@ -161,7 +170,7 @@ fn duplicated_descriptors_report_their_file_or_socket() {
 
     // Each line reads `CALL = NEW_DESCRIPTOR FILE_OR_SOCKET`. Descriptors below 100 are shown as
     // 99, because the result of `dup` varies. State 10 is TCP_LISTEN. The last call gets an invalid
-    // descriptor and fails with EBADF (9).
+    // descriptor and fails with EBADF (9), so it has neither a file nor a socket.
     let expected = expect![[r#"
         dup = 99 $D/file
         dup2 = 100 $D/file

@@ -67,6 +67,9 @@ fn line(captured: &Captured, ports: &[&str], call: &Network) -> String {
     line
 }
 
+/// The workload `network` is a child process that uses TCP, UDP and Unix sockets, and writes its
+/// ports to the file `ports`. The events must have the addresses that the kernel knows for each
+/// socket, and not only those that the program passed.
 #[test]
 fn addresses_are_read_from_the_socket() {
     let Some(captured) = capture("network") else {
@@ -89,8 +92,10 @@ fn addresses_are_read_from_the_socket() {
     // listener, C the client, U and V are datagram sockets, and `?` is any other port. `-` means
     // that there is no address.
     //
-    // The first `bind` was given port 0 and reports L, which only the socket knows. The last
-    // `connect` fails with ECONNREFUSED (111).
+    // The first `bind` was given port 0 and reports L, which only the socket knows. An event keeps
+    // at most 80 bytes of data, so the datagram of 200 bytes has the length 80; the line shows the
+    // first 8 bytes. For a call that receives, `given` is the sender's address that the call has
+    // returned. The last `connect` fails with ECONNREFUSED (111).
     expect![[r#"
         socket ok [2 1 6] - -> -
         bind ok [2 1 6] 127.0.0.1:L -> - given 127.0.0.1:0
@@ -149,6 +154,9 @@ fn unix_connections_report_both_sockets() {
     assert!(client.inode != 0 && client.inode != server.inode);
 }
 
+/// The workload is a child process that connects to two listeners, and writes their ports to the
+/// file `ports`. Connects to `server` block because its backlog is full, which leaves time to
+/// disturb them.
 #[test]
 fn disturbed_connects_are_reported() {
     let Some((captured, events)) = capture_events("slow connections") else {
@@ -156,6 +164,8 @@ fn disturbed_connects_are_reported() {
     };
     let ports = std::fs::read_to_string(captured.path("ports")).unwrap();
     let (server, other) = ports.split_once(' ').unwrap();
+
+    // The leading `*` lets the format render events that lack these fields.
     let format = Format::parse("*%evt.type %evt.res %fd.rport %fd.name_changed").unwrap();
     let (context, mut text) = (context(), String::new());
     for (_, event) in &events {
@@ -169,11 +179,11 @@ fn disturbed_connects_are_reported() {
         }
     }
 
-    // Each line has the call, its result, the remote port and `fd.name_changed`. The first two
-    // connects are undisturbed. During the third, another thread replaces the descriptor with a
-    // connection to OTHER, but the event must still name SERVER. A signal interrupts the fourth.
-    // That connect continues in the background, so its event reports EINPROGRESS. The `sendto`
-    // opens its connection with TCP fast open.
+    // Each line has the call, its result, the remote port and `fd.name_changed`, which is true
+    // because each call gives its socket a peer. The first two connects are undisturbed. During the
+    // third, another thread replaces the descriptor with a connection to OTHER, but the event must
+    // still name SERVER. A signal interrupts the fourth. That connect continues in the background,
+    // so its event reports EINPROGRESS. The `sendto` opens its connection with TCP fast open.
     expect![[r#"
         connect SUCCESS SERVER true
         connect SUCCESS OTHER true

@@ -31,7 +31,8 @@ fn path_changes_during_a_syscall_are_reported() {
     );
 
     // `now` has the paths at the end of the call, and `then` the paths at its start. The second
-    // path is empty, because `truncate` has only one.
+    // path is empty, because `truncate` has only one. `$D` stands for the directory of the
+    // workload.
     let [now, then] = [&changed.now, &changed.then]
         .map(|[first, second]| (captured.short(first), second.to_string()));
     assert_eq!(now, ("$D/wild".to_owned(), String::new()));

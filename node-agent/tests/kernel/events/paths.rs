@@ -55,6 +55,8 @@ fn check(captured: &Captured, expected: Expect) {
     );
 }
 
+/// The workload `paths` is a child process that enters its directory, and then makes each system
+/// call that changes a file, with relative paths. `check` compares their events with the lines.
 #[test]
 fn relative_paths_are_reported_with_their_directory() {
     let Some(captured) = capture("paths") else {
@@ -98,7 +100,8 @@ fn relative_paths_are_reported_with_their_directory() {
         "#]],
     );
 
-    // The event also has the mode. Arm has only `fchmodat`, whose first argument is a directory.
+    // The event also has the mode 0o4755, which the workload passes to `chmod`. Arm has only
+    // `fchmodat`, whose first argument is a directory, so the mode comes one position later.
     let chmod = captured
         .paths()
         .find(|call| call_name(call.syscall) == native_name("chmod"))

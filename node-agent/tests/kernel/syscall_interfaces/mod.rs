@@ -107,10 +107,13 @@ fn table(interface: &str, entry: Entry, via: SyscallInterface) -> Option<Table> 
     Some(table)
 }
 
+/// A program can make a system call natively, as a 32-bit call, or through `io_uring`. Rules must
+/// see the same event in each case. A step is one system call with fixed arguments.
 #[test]
 fn events_are_equal_through_every_interface() {
-    // Run the same steps through each interface. A table has the event of each step, and the events
-    // of the native system calls are the reference.
+    // Run the same steps through each interface. A table maps the number of each step to its event
+    // as text; `entry` and `via` are how the events must name the interface. The events of the
+    // native system calls are the reference.
     let tables: Vec<Option<Table>> = INTERFACES
         .iter()
         .map(|(interface, entry, via)| table(interface, *entry, *via))
@@ -120,7 +123,8 @@ fn events_are_equal_through_every_interface() {
     };
 
     // The printed matrix has a row for each step and a column for each interface. `-` means that
-    // the interface does not have this call. Only results in capitals fail the test.
+    // the interface does not have this call, and `older form` that it has, for example, `open`
+    // where the native call is `openat`. Only results in capitals fail the test.
     let mut matrix = format!("{:20}", "");
     INTERFACES
         .iter()
@@ -199,8 +203,11 @@ fn is_older_form(name: &str, event: &str, native_event: &str) -> bool {
         ))
     };
 
+    // `native_name` returns the successor of a call that this architecture lacks, and otherwise the
+    // same name.
     name != native_name(name)
-        && effect(event, name).is_some_and(|it| Some(it) == effect(native_event, native_name(name)))
+        && effect(event, name)
+            .is_some_and(|old_effect| Some(old_effect) == effect(native_event, native_name(name)))
 }
 
 /// On arm64, the exec of a 32-bit program returns in 32-bit mode, but with the 64-bit number of
@@ -244,7 +251,9 @@ fn every_captured_syscall_is_tested() {
     assert!(untested.is_empty(), "{untested:?}");
 }
 
-/// The workload `evade` uses `io_uring` in ways that could hide a request. Each must be an event.
+/// The workload, the function `evade`, uses `io_uring` in ways that could hide a request. Each
+/// request must be an event. Each event is formatted as a line
+/// `CALL res=RESULT args=(...) fd=PATH`, in which `$D` stands for the directory of the workload.
 #[test]
 fn io_uring_requests_cannot_hide_from_the_sensor() {
     let Some((captured, events)) = capture_events("io_uring evasions") else {
@@ -301,7 +310,8 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
     );
 
     // If the kernel lets the workload forge a completion with ENOENT, the real success of the open
-    // must be reported as well.
+    // must be reported as well. The arguments of `post_completion` do not matter here: `supports`
+    // tests only the kind of request.
     if ring::Ring::plain().is_some_and(|ring| ring.supports(&ring.post_completion(0, 0))) {
         assert_eq!(
             count("openat res=ENOENT"),

@@ -125,7 +125,8 @@ fn text(argument: usize) -> *const libc::c_char {
 }
 
 /// Returns the `io_uring` request that corresponds to a system call, or `None` if there is none.
-/// `a` to `f` are the arguments of the call, in the order of its manual page.
+/// `a` to `f` are the arguments of the call, in the order of its manual page. `int`, `word` and
+/// `text` cast an argument to `i32`, to `u32` and to a pointer to a C string.
 pub(super) fn request(number: i64, [a, b, c, d, e, f]: [usize; 6]) -> Option<squeue::Entry> {
     let fd = Fd(int(a));
     Some(match number {

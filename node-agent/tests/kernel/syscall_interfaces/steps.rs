@@ -270,7 +270,9 @@ fn prepare(directory: &Path) -> Resources {
     let [unbound, client, datagram] = [SOCK_STREAM, SOCK_STREAM, SOCK_DGRAM]
         .map(|kind| unsafe { libc::socket(AF_INET, kind | SOCK_CLOEXEC, 0) });
 
-    // The steps receive on `served`, whose connection exists before they begin.
+    // `served` is the server end of a connection that exists before the steps begin. It is only the
+    // initial `server`: the step `accept4` replaces it with the connection that it accepts.
+    // `unbound` becomes the listener of the steps, which bind it to the free port.
     let peer = std::net::TcpStream::connect(address).unwrap();
     let (served, _) = listener.accept().unwrap();
     let file = fs::File::create(directory.join("truncated")).unwrap();

@@ -111,6 +111,8 @@ impl AttackTest {
         let scratch = Scratch::new(name)?;
         let scope = Scope::create(name)?;
 
+        // `MARK_RULE` reports the marker after each step, by which the alerts are assigned to
+        // steps.
         let mut all = vec![scratch.write("00-mark.yaml", MARK_RULE)?];
         all.extend(files);
         if !rules.is_empty() {

@@ -63,7 +63,9 @@ pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
 
     let mut program = StaticProgram::default();
     let port = free_address()?.port().to_be_bytes();
-    // A `sockaddr_in` for 127.0.0.1, and a `struct linger` with a time of zero.
+
+    // `program.bytes` adds data to the program and returns its address. These are a `sockaddr_in`
+    // for 127.0.0.1, a `struct linger` of 8 bytes with a time of zero, and the 4-byte integer 1.
     let address = program.bytes(&[2, 0, port[0], port[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
     let reset = program.bytes(&[1, 0, 0, 0, 0, 0, 0, 0]);
     let yes = program.bytes(&[1, 0, 0, 0]);

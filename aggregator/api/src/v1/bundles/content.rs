@@ -25,6 +25,7 @@ pub(super) fn check(bundle: &Bundle) -> Result<RuleBundleAdded, Vec<String>> {
         return Err(vec![format!("two files have the name {}", file.name)]);
     }
 
+    // `builtin` says that the bundle extends the built-in rules, which are then loaded first.
     let mut files = if bundle.builtin {
         builtin()
     } else {

@@ -279,6 +279,9 @@ fn describe(
     let is_current = bundles
         .current(selector)
         .is_some_and(|current| current.bundle.version == *version);
+
+    // A released bundle is replaced once its pool (the agents that its selector matches) has
+    // another current bundle. The remark has the progress, or the reason for a withdrawal.
     let (state, remark) = match &rollout.stage {
         Stage::Canary => (rest::RolloutState::Canary, progress(&assigned)),
         Stage::Released(_) if !is_current => (rest::RolloutState::Replaced, String::new()),

@@ -57,8 +57,9 @@ struct Artifact {
     is_written: bool,
 }
 
-/// Returns the artifacts of an incident, and for each artifact where else it occurs in the alerts
-/// that match `filter`. With `only`, artifacts of other kinds are left out.
+/// Returns the artifacts of an incident (the programs, files and addresses in its alerts), and for
+/// each artifact where else it occurs in the alerts that match `filter`. With `only`, artifacts of
+/// other kinds are left out.
 pub(super) async fn find(
     api: &Api,
     mut filter: Filter,
@@ -92,6 +93,7 @@ pub(super) async fn find(
     };
 
     // The history counts the occurrences of each artifact under its index in `artifacts`.
+    // `classify` converts the value of a field to the kind and the value of an artifact.
     let wanted = artifacts.clone();
     let (mut occurrences, complete) = search::run(api, query, move |history, query| {
         let indexes: FxHashMap<_, _> = wanted
@@ -191,6 +193,7 @@ impl Artifact {
         incident: &Incident,
         is_complete: bool,
     ) -> Option<rest::Artifact> {
+        // `times` has the times of the first and the last alert, and is `None` without alerts.
         let [first_at, _] = found.times?;
 
         // Only the hosts and workloads outside of the incident are reported.

@@ -147,6 +147,8 @@ pub(crate) async fn set_status(
 
     api.operations.catch_up().await?;
     let incident = incidents::by_id(&api, &id)?;
+
+    // An incident without findings in the scope of the user counts as unknown.
     let mut fingerprints = incidents::fingerprints(&api, &incident, principal.filter()?).await?;
     if fingerprints.is_empty() {
         return Err(incidents::not_found(&id));
@@ -166,6 +168,7 @@ pub(crate) async fn set_status(
     // A user with a scope must not stop notifications about alerts outside of that scope.
     check_reach(&api, principal.filter()?, &fingerprints, &new_status).await?;
 
+    // The response names the rule of each changed finding.
     let mut rules = Vec::new();
     api.view.read(&mut |state| {
         let findings = fingerprints

@@ -329,6 +329,7 @@ fn notified(state: &State, incident: &Incident) -> Vec<rest::Notified> {
 
 /// Says in which process and as which user an alert happened.
 fn describe_origin(alert: &Alert) -> String {
+    // The actor is the user who caused the alert, from its fields or else from its process.
     let process = alert.processes.first();
     let Some(actor) = alert.actor().or_else(|| Some(process?.user.to_string())) else {
         return String::new();

@@ -79,6 +79,8 @@ impl AwsOptions {
         region: Option<&str>,
         is_aws: bool,
     ) -> Result<CredentialSource, OptionError> {
+        // The option `region` takes precedence over the region of the resource. Services other
+        // than AWS get a default, because every signature names a region.
         let region = self
             .region
             .as_deref()
@@ -204,6 +206,9 @@ impl AwsClient {
         body: Vec<u8>,
     ) -> anyhow::Result<RequestBuilder> {
         let url: Url = format!("{}{path}", self.url).parse()?;
+
+        // The signer works on the head of a request, and learns of the body only by a header with
+        // its hash.
         let (mut head, ()) = http::Request::builder()
             .method(method)
             .uri(url.as_str())
@@ -224,12 +229,13 @@ impl AwsClient {
         }
 
         let credential = self.credentials.get().await?;
+        let expires_in = None; // Only presigned URLs have an expiry.
         self.signer
             .sign_request(
                 &Context::new().with_crypto(Ring::default()),
                 &mut head,
                 Some(&credential),
-                None,
+                expires_in,
             )
             .await?;
 

@@ -58,6 +58,8 @@ impl Service for DataStream {
         self.name.clone()
     }
 
+    /// Writes the items to the stream in one request. Returns the items that Kinesis has not
+    /// accepted, each by its index.
     fn send<'a>(
         &'a self,
         items: &'a [Item],

@@ -78,6 +78,8 @@ impl Service for Function {
         self.batch_size
     }
 
+    /// Invokes the function once for all items, and waits for its result. The items succeed or fail
+    /// together, so the list of failed items is always empty.
     fn send<'a>(
         &'a self,
         items: &'a [Item],

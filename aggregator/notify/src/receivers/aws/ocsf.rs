@@ -65,7 +65,8 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
     )?;
     let mut rows = file.next_row_group()?;
 
-    // The columns from `activity_id` to `time`.
+    // The columns from `activity_id` to `time`. The last argument of `write` is `None` for each
+    // column that has exactly one value in each row.
     let constant_column = |number: i32| vec![number; items.len()];
     let severities = items
         .iter()

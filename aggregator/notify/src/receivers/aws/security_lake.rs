@@ -91,6 +91,8 @@ impl Service for Source {
         self.batching
     }
 
+    /// Stores the items as Parquet files. An error fails all items, so the list of failed items is
+    /// always empty.
     fn send<'a>(
         &'a self,
         items: &'a [Item],

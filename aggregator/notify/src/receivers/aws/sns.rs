@@ -181,6 +181,8 @@ impl Service for Topic {
         self.arn.clone()
     }
 
+    /// Publishes the items in one request. Returns those that SNS has not accepted. The `Id` of an
+    /// entry is the index of its item, and `SenderFault` means that a retry would fail again.
     fn send<'a>(
         &'a self,
         items: &'a [Item],

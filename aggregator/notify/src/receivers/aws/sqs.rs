@@ -83,11 +83,15 @@ impl Service for Queue {
         self.url.clone()
     }
 
+    /// Sends the items to the queue in one request, each with its index as its `Id`. Returns those
+    /// that SQS has not accepted. `SenderFault` means that a retry would fail again.
     fn send<'a>(
         &'a self,
         items: &'a [Item],
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
+            // A FIFO queue requires a message group, and drops messages whose ID it has seen.
+            // `message` replaces the characters that SQS rejects.
             let is_fifo = self.url.ends_with(".fifo");
             let entries = items.iter().enumerate().map(|(index, item)| {
                 let mut entry =

@@ -57,6 +57,8 @@ impl Aws {
         // The emulator accepts any key until the check of signatures is turned on below.
         aws.write_credentials("anyone", "anything");
         let iam = aws.client("iam");
+
+        // The user `tiercel` gets a policy that allows everything, and then a key.
         let policy = json!({"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}});
         let policy = percent_encode(&policy.to_string());
         query(&iam, "CreateUser&UserName=tiercel&Version=2010-05-08").await;
@@ -138,7 +140,9 @@ impl Aws {
             "{kind}: {error:?}"
         );
         create().await;
-        // The batch is stored and then repeated, which must not add anything.
+
+        // The batch is stored and then repeated, which must not add anything. `store` returns the
+        // rejected alerts, of which there are none.
         assert_eq!(archive.store(&alerts).await.unwrap(), [], "{kind}");
         assert_eq!(archive.store(&alerts).await.unwrap(), [], "{kind}");
         if detects_duplicates {
@@ -231,8 +235,10 @@ async fn each_service_stores_alerts_once_with_server() {
         return;
     };
 
-    // Each call of `check` asserts that the alerts are stored once. Its flag says whether the
-    // service itself detects duplicates. S3 does, because a repeated batch has the same key.
+    // Each call of `check` sends three alerts before and after `create` has made the bucket, queue
+    // or stream, and asserts that `read` finds each alert once. Its tuple has the kind of receiver,
+    // its options, and whether the service itself detects duplicates. S3 does, because a repeated
+    // batch has the same key.
     let s3 = aws.client("s3");
     let create = async || {
         drop(
@@ -434,7 +440,9 @@ async fn function_is_invoked_with_server() {
     let error = archive.store(&alerts).await.unwrap_err();
     assert!(error.to_string().contains("returned 404"), "{error}");
 
-    // Once the function exists, the invocation succeeds. Without Docker, moto runs no code.
+    // Once the function exists, the invocation succeeds and no alert is rejected. Without Docker,
+    // moto runs no code, so an empty ZIP file will do. A function also needs a role, whose policy
+    // is an empty object (`%7B%7D`).
     post("/moto-api/config", json!({"lambda": {"use_docker": false}})).await;
     query(
         &aws.client("iam"),
@@ -470,7 +478,8 @@ async fn alerts_wait_for_the_server_and_valid_credentials_with_server() {
     let archive = aws.archive("s3", json!({"bucket": "alerts", "prefix": "a b"}));
     let alerts = [examples::archived(1)];
 
-    // With a wrong secret key or a wrong key ID, the alerts are to be sent again.
+    // With a wrong secret key or a wrong key ID, the alerts are to be sent again. An `x` in front
+    // of the value in the credentials file makes it wrong.
     let credentials = fs::read_to_string(aws.directory.path().join("credentials")).unwrap();
     for invalid in [
         credentials.replace("access_key=", "access_key=x"),
@@ -577,7 +586,8 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
         return;
     };
 
-    // The role can be assumed only with the external ID `agreed`.
+    // The role can be assumed only with the external ID `agreed`. `check_temporary` asserts that a
+    // source yields temporary credentials, which shows that it has assumed the role.
     let trust = json!({"Version": "2012-10-17", "Statement": [{
         "Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "arn:aws:iam::123456789012:user/tiercel"},
         "Condition": {"StringEquals": {"sts:ExternalId": "agreed"}},
@@ -907,6 +917,10 @@ async fn each_day_is_a_parquet_file_with_server() {
             []
         );
     }
+
+    // Each object of the bucket is downloaded and read by a Python script. The last character of
+    // `uid` is the number of the alert. `raw_data` is long, so the script prints only whether it
+    // has a plausible length.
     let get = async |path: &str| {
         s3.send(Method::GET, path, &[], Vec::new())
             .await
@@ -970,8 +984,9 @@ async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
         .await;
     }
 
-    // The alert is a warning. `proc.aname[2]` must be renamed to match the filter. SNS does not
-    // accept `a b`, `aws.region` and `empty` as attributes, so they must be left out.
+    // The example alert is a warning, and its `user.loginuid` is 1000. `proc.aname[2]` must be
+    // renamed to match the filter. SNS does not accept `a b`, `aws.region` and `empty` as
+    // attributes, so they must be left out. `control` is kept, with its control character replaced.
     let mut alert = examples::archived(1);
     let fields = [
         ("proc.aname[2]", "sh"),

@@ -112,6 +112,8 @@ impl ElasticsearchArchive {
             .get_json("_template", "filter_path=*.index_patterns")
             .await?;
 
+        // `competes_with` says whether our template could take indices away from another one.
+        // Composable templates come as a list in `index_templates`, and legacy templates by name.
         for entry in composable.values().filter_map(Value::as_array).flatten() {
             let name = entry["name"].as_str().unwrap_or_default();
             if self.competes_with(name, &entry["index_template"]) {

@@ -133,9 +133,11 @@ fn id(sequence: u64) -> String {
 
 #[tokio::test]
 async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
+    // `start` runs a fake Elasticsearch, and `content` is what that server has stored.
     let (url, content) = start(Content::default());
 
-    // Alert 1 is from 2026, and alert 2 is from the first second of 1970.
+    // Alert 1 is from 23 November 2026. Alert 2 gets a time on 1 January 1970, in nanoseconds. The
+    // batch is sent twice, and no alert is rejected.
     let mut alerts = [examples::archived(1), examples::archived(2)];
     alerts[1].alert = Arc::new(Alert {
         time: Timestamp(1_000_000_000),
@@ -175,7 +177,9 @@ async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
 
 #[tokio::test]
 async fn only_alerts_that_can_still_be_stored_are_sent_again() {
-    // Alert 1 fails temporarily twice, and alert 4 once. Alert 2 is invalid, and alert 3 succeeds.
+    // The fake server gets, for each alert, the errors (status, type and reason) of its next
+    // attempts. Alert 1 fails temporarily twice, and alert 4 once. Alert 2 is invalid, and alert 3
+    // succeeds.
     let busy = (429, "es_rejected_execution_exception", "queue is full");
     let errors = [
         (
@@ -205,6 +209,8 @@ async fn only_alerts_that_can_still_be_stored_are_sent_again() {
         errors: errors.into(),
         ..Content::default()
     });
+
+    // Only alert 2 is rejected. The fake adds the cause `cause: details` to each error.
     let alerts = [1, 2, 3, 4].map(examples::archived);
     let rejected = archive("elasticsearch", &url).store(&alerts).await.unwrap();
     let [rejected] = &rejected[..] else {
@@ -221,10 +227,13 @@ async fn only_alerts_that_can_still_be_stored_are_sent_again() {
     );
 }
 
+/// A fake server fails one alert with each of the errors below. The alert itself is not at fault,
+/// so the archive must ask for a retry instead of rejecting it.
 #[tokio::test]
 async fn errors_that_an_operator_can_correct_reject_no_alert() {
     let check = async |(status, kind, reason): (u16, &'static str, &'static str)| {
-        // The error lasts for all four requests of the first `store`, so the second one succeeds.
+        // One `store` tries four requests. The error lasts for exactly these four, so the first
+        // `store` fails and the second one succeeds.
         let errors = [(id(1), [(status, kind, reason); 4].into())].into();
         let (url, content) = start(Content {
             errors,
@@ -240,6 +249,8 @@ async fn errors_that_an_operator_can_correct_reject_no_alert() {
             "{error}"
         );
         assert_eq!(archive.store(&[examples::archived(1)]).await.unwrap(), []);
+
+        // The option `data_stream` has also marked the index template as one for a data stream.
         assert_eq!(
             content.lock().unwrap().templates["tiercel-falco"]["data_stream"],
             json!({})
@@ -397,7 +408,8 @@ async fn opensearch_stores_each_alert_once_with_server() {
 
     // The templates of the operator must stay in effect for `a` and `b`. For `c` an index exists,
     // and our `d-*` would compete with `d-audit-*`. So our template, which has `flat_object`, is
-    // created only from `e` on, where it overlaps only with our own templates.
+    // created only from `e` on, where it overlaps only with our own templates. The example alert is
+    // from 2026-11-23, and the prefixes are compared in alphabetical order.
     for prefix in ["a", "b", "c", "d", "e", "e-audit", "f-audit", "f"] {
         let archive = archive(
             "elasticsearch",

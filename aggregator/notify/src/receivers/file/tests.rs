@@ -110,6 +110,9 @@ async fn missing_directory_is_retryable() {
     );
 }
 
+/// Two example alerts are stored in a file, one line of JSON for each. The second line has the keys
+/// of Falco, such as `rule`, and below `tiercel` the fixed values of example 2. Parsing the line
+/// gives the same alert again.
 #[tokio::test]
 async fn archived_alerts_have_the_keys_of_falco_and_their_id() {
     let directory = tempfile::tempdir().unwrap();

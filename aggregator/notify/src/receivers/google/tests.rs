@@ -52,7 +52,7 @@ fn serve_tokens(key_file: &Path) {
         .lines()
         .filter(|line| !line.starts_with("---"))
         .collect();
-    let key = RsaKeyPair::from_pkcs8(&STANDARD.decode(der).unwrap())
+    let public_key = RsaKeyPair::from_pkcs8(&STANDARD.decode(der).unwrap())
         .unwrap()
         .public_key()
         .as_ref()
@@ -63,7 +63,7 @@ fn serve_tokens(key_file: &Path) {
         let assertion = body.rsplit_once("&assertion=").unwrap().1;
         let (text, signature) = assertion.rsplit_once('.').unwrap();
         let signature = URL_SAFE_NO_PAD.decode(signature).unwrap();
-        UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, &key)
+        UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, &public_key)
             .verify(text.as_bytes(), &signature)
             .unwrap();
         let claims = URL_SAFE_NO_PAD
@@ -93,6 +93,8 @@ async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires()
     }
     let directory = tempfile::tempdir().unwrap();
     let key_file = directory.path().join("account.json");
+
+    // This writes the key file of a service account, and starts the token server that it names.
     serve_tokens(&key_file);
 
     // The metadata service of the machine issues a new token for each request. A token for an hour
@@ -179,6 +181,8 @@ async fn errors_of_a_key_file_name_the_cause_and_not_the_key() {
     }
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("account.json");
+
+    // This writes a valid key file of a service account, and starts the token server that it names.
     serve_tokens(&path);
     let valid: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
 
@@ -293,7 +297,8 @@ async fn storage_has_each_batch_once_with_server() {
         []
     );
 
-    // The bucket has one object, which contains both alerts.
+    // The bucket has one object, which contains both alerts. Its name has the prefix, the date and
+    // hour of the first alert, and the ID of that alert.
     let objects = call(
         &client,
         Method::GET,
@@ -414,7 +419,8 @@ async fn id_token_is_from_a_key_a_workload_or_the_machine() {
     }
 
     // One server plays the webhook (`/alerts`), the two steps of a workload's token exchange, and
-    // the metadata service. The webhook accepts only an ID token for its own URL.
+    // the metadata service. The webhook accepts only an ID token for its own URL. In this test, the
+    // ID token for a URL is the text `for-URL`.
     let url = testing::serve(0, |request, body| {
         let header = |name| {
             request
@@ -446,6 +452,8 @@ async fn id_token_is_from_a_key_a_workload_or_the_machine() {
     });
     let directory = tempfile::tempdir().unwrap();
     let [key, workload] = ["account.json", "workload.json"].map(|name| directory.path().join(name));
+
+    // This writes the key file of a service account, and starts another server for its ID tokens.
     serve_tokens(&key);
 
     // The server accepts any workload token, so any file that is not empty serves as its source.

@@ -113,7 +113,8 @@ impl KafkaConfig {
             })
         };
 
-        // The Kafka client sends these keys and values together with the token.
+        // The Kafka client sends these keys and values together with the token. It gets the token
+        // from `callback` at each login.
         let bearer_kvs: Vec<_> = std::mem::take(&mut self.sasl_extensions)
             .into_iter()
             .collect();

@@ -51,6 +51,7 @@ impl Broker for Kafka {
         &self.brokers
     }
 
+    /// Logs in, and opens a client for each partition of the topic.
     async fn connect(&self) -> anyhow::Result<Producer> {
         let addresses = self
             .brokers

@@ -34,6 +34,9 @@ fn start(port: u16, advertised: u16) -> Option<Server> {
 }
 
 /// Returns how often each key is in each partition.
+///
+/// It reads the whole topic `falco`, and asserts that the key of each record is the ID of its
+/// alert.
 async fn stored(port: u16) -> BTreeMap<(String, i32), usize> {
     let client = ClientBuilder::new(vec![format!("127.0.0.1:{port}")])
         .build()
@@ -47,9 +50,12 @@ async fn stored(port: u16) -> BTreeMap<(String, i32), usize> {
             .unwrap();
         let mut offset = 0;
         loop {
-            let bytes = 1..1_000_000;
+            let response_bytes = 1..1_000_000;
             let wait_ms = 100;
-            let (records, _) = client.fetch_records(offset, bytes, wait_ms).await.unwrap();
+            let (records, _) = client
+                .fetch_records(offset, response_bytes, wait_ms)
+                .await
+                .unwrap();
             let Some(last) = records.last() else { break };
             offset = last.offset + 1;
             for record in records {
@@ -65,6 +71,10 @@ async fn stored(port: u16) -> BTreeMap<(String, i32), usize> {
 }
 
 /// Tests `kafka` against an emulator (the mock cluster of librdkafka, without SASL).
+///
+/// `store` sends the example alerts with the given numbers. `stored` reads the topic, and counts
+/// the records of each alert. `start` gets the port on which the broker listens and the one that it
+/// advertises, which are the same here.
 #[tokio::test]
 async fn repeated_alerts_are_produced_once_with_server() {
     let port = free_port();
@@ -205,7 +215,8 @@ async fn token_is_sent_as_in_rfc_7628() {
 
     // These are the expected logins with OAuth and with AWS. The token server builds its token from
     // the grant type, the scope `send` and a serial number. The token for AWS is a signed URL in
-    // Base64, of which only the start, `https://kafka.e`, is constant.
+    // Base64, of which only the start, `https://kafka.e`, is constant. In the format of the RFC,
+    // `n,,` is a header without a user name, and the byte 1 separates the parts.
     let expected = [
         "n,,\x01logicalCluster=a\x01auth=Bearer client_credentials-send-0\x01\x01",
         "auth=Bearer aHR0cHM6Ly9rYWZrYS5l",

@@ -105,7 +105,10 @@ impl MqttConnection {
             clean_start: true,
             properties: None,
         };
-        packets.send(Packet::Connect(connect, None, login)).await?;
+        let last_will = None;
+        packets
+            .send(Packet::Connect(connect, last_will, login))
+            .await?;
 
         let Packet::ConnAck(ack) = receive(&mut packets).await? else {
             bail!("the broker did not answer the login");

@@ -53,6 +53,10 @@ async fn receive(events: &mut EventLoop, count: usize) {
 }
 
 /// Tests `mqtt` against a real server (Mosquitto).
+///
+/// The broker has a port with TLS for the archive, and a plain one for the test's subscriber.
+/// `store` sends the example alerts with the given numbers. `receive` waits for the given number of
+/// messages, and checks their topic.
 #[tokio::test]
 async fn alerts_are_acked_by_the_broker_with_server() {
     let directory = tempfile::tempdir().unwrap();

@@ -17,6 +17,9 @@ fn start(directory: &Path, port: u16) -> Option<Server> {
 }
 
 /// Tests `nats` against the real server.
+///
+/// `store` sends the example alerts with the given numbers. Each is a warning of the rule "Read
+/// sensitive file", which gives its subject. The server recognizes duplicates by the alert ID.
 #[tokio::test]
 async fn each_alert_is_stored_once_despite_failures_with_server() {
     let directory = tempfile::tempdir().unwrap();

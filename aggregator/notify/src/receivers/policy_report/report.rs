@@ -40,7 +40,8 @@ pub(super) fn add(report: &mut Value, items: &[&Item], results_max: usize) {
         .map(std::mem::take)
         .unwrap_or_default();
     for item in items {
-        // An alert replaces the earlier result of the same finding.
+        // An alert replaces the earlier result of the same finding. The `key` of an item is the
+        // fingerprint of its finding.
         results.retain(|result| result["properties"][FINGERPRINT] != item.key);
         results.push(result(item));
     }
@@ -51,8 +52,10 @@ pub(super) fn add(report: &mut Value, items: &[&Item], results_max: usize) {
         bytes += stored_size(result);
         bytes <= RESULTS_BYTES_MAX
     });
-    results.drain(..results.len() - kept.count());
+    let surplus = results.len() - kept.count();
+    results.drain(..surplus);
 
+    // The summary counts the results by their verdict, which is in their key `result`.
     report["summary"] = ["pass", "fail", "warn", "error", "skip"]
         .into_iter()
         .map(|name| {

@@ -119,6 +119,8 @@ impl Service for Reports {
         }
     }
 
+    /// Adds the items to the reports of their namespaces. Returns the items for which the time has
+    /// not sufficed, so that they are sent again.
     fn send<'a>(
         &'a self,
         items: &'a [Item],

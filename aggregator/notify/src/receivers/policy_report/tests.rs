@@ -87,6 +87,8 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
         .unwrap()
         .client(&[])
         .unwrap();
+
+    // `call` sends a request to the Kubernetes API server, and repeats it until it succeeds.
     let call = async |method: Method, path: &str, body: Value| {
         let request = || {
             client
@@ -110,6 +112,8 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
         .await;
     }
     call(Method::DELETE, "api/v1/namespaces/deleted", json!({})).await;
+
+    // Each report keeps only its three newest results.
     options["max_results"] = 3.into();
     let store = async |alerts: &[ArchiveAlert]| {
         testing::archive_of("policy_report", &options)
@@ -189,7 +193,8 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
         {"category":"SI - System and Information Integrity","message":"10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)","policy":"syscall","properties":{"hostname":"web-1","k8s.ns.name":"gone","k8s.pod.name":"pod-4","tiercel.fingerprint":"00000000000000000000000000000004"},"resources":[{"apiVersion":"v1","kind":"Pod","name":"pod-4","namespace":"gone"}],"result":"warn","rule":"Read sensitive file","severity":"medium","source":"Falco","timestamp":{"nanos":419063181,"seconds":1795430033}}
     "#]].assert_eq(&text);
 
-    // Three alerts with huge outputs still fit into the report.
+    // Three alerts with huge outputs still fit into the report. They are warnings, and replace its
+    // three earlier results. The API server escapes each `<` with six bytes.
     let large = [7, 8, 9].map(|sequence| {
         let mut alert = alert(sequence, sequence.into(), "shop");
         Arc::make_mut(&mut alert.alert).output = "<".repeat(200_000).into();

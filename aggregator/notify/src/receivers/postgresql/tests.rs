@@ -174,12 +174,15 @@ async fn each_alert_is_inserted_once_despite_failures_with_server() {
     for _ in 0..2 {
         assert_eq!(encrypted.store(&alerts).await.unwrap(), []);
     }
+
+    // `query` prints each row with `|` between its columns. The two rows differ only after
+    // `common`: in the number at the end of the alert ID, and in the file name.
     let columns =
         "time AT TIME ZONE 'UTC', rule, priority, source, output, tags, hostname, alert_id";
-    let names = "alert->'output_fields'->>'fd.name'";
+    let file_name = "alert->'output_fields'->>'fd.name'";
     let common = "2026-11-23 10:33:53.419063|Read sensitive file|Warning|syscall|10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)|T1555,host|web-1|5Dw8mHX2wYZfADG6WaEB0l-3-1-";
     let rows = cluster.query(&format!(
-        "SELECT {columns}, {names} FROM falco_alerts ORDER BY alert_id"
+        "SELECT {columns}, {file_name} FROM falco_alerts ORDER BY alert_id"
     ));
     assert_eq!(
         rows,

@@ -36,6 +36,9 @@ async fn open_channel(port: u16) -> (Connection, Channel) {
 }
 
 /// Tests `rabbitmq` against the real server.
+///
+/// `store` sends the example alerts with the given numbers. The ID of each message is the alert ID,
+/// which ends with that number.
 #[tokio::test]
 async fn alerts_are_confirmed_by_the_broker_with_server() {
     if !Path::new(PROGRAM).exists() {

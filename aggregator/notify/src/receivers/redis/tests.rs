@@ -37,6 +37,9 @@ fn stored(directory: &Path, port: u16) -> Vec<String> {
 }
 
 /// Tests `redis` against the real server.
+///
+/// `store` sends the example alerts with the given numbers. `stored` returns the numbers of all
+/// alerts in the stream, where each must appear once.
 #[tokio::test]
 async fn each_alert_is_added_once_despite_failures_with_server() {
     let directory = tempfile::tempdir().unwrap();

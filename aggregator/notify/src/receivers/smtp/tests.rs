@@ -78,6 +78,8 @@ fn with_output(output: &str) -> Notification {
     notification
 }
 
+/// The test server runs without encryption (`none`), and `plain` builds a notifier that sends to
+/// it. `read` returns the mails that the server has received, which are numbered from 0.
 #[tokio::test]
 async fn notifications_of_a_finding_are_one_conversation_with_server() {
     let (directory, port) = (directory(), free_port());
@@ -106,7 +108,8 @@ async fn notifications_of_a_finding_are_one_conversation_with_server() {
         line.trim_start_matches(": ").to_owned()
     };
 
-    // The headers that form a conversation are the same, but each mail has its own ID.
+    // The headers that form a conversation are the same, but each mail has its own ID. That ID is
+    // the key of the notification, which is 0x1234 in the example.
     for name in ["Subject", "In-Reply-To", "References"] {
         assert!(!header(&first, name).is_empty(), "{first}");
         assert_eq!(header(&first, name), header(&second, name));
@@ -162,6 +165,8 @@ async fn greeting_has_the_configured_name_with_server() {
     );
 }
 
+/// `with_output` makes each attack the rule and the output of an alert, and `plain` builds a
+/// notifier without encryption. `read` returns the mail with this number from the test server.
 #[tokio::test]
 async fn texts_of_alerts_stay_texts_with_server() {
     let (directory, port) = (directory(), free_port());
@@ -211,6 +216,9 @@ async fn texts_of_alerts_stay_texts_with_server() {
     );
 }
 
+/// `plain` builds a notifier without encryption for the given recipients. A mail counts as sent if
+/// any recipient is accepted. Otherwise it is retried if the server is down or any of its replies
+/// is temporary (4xx), and fails for good if all are permanent (5xx).
 #[tokio::test]
 async fn a_reply_decides_about_the_next_attempt_with_server() {
     let (directory, port) = (directory(), free_port());
@@ -271,6 +279,9 @@ fn describe(error: &DeliveryError, port: u16) -> String {
     format!("{kind}: {error}").replace(&port.to_string(), "PORT")
 }
 
+/// The test server has a self-signed certificate, and knows only the user `tiercel`. A wrong user
+/// and an unknown CA both lead to a retry, because an operator can correct them. Only the valid
+/// case sends a mail, which `read` finds as number 0.
 #[tokio::test]
 async fn connections_are_encrypted_and_authenticated_with_server() {
     let mut results = String::new();
@@ -318,6 +329,9 @@ async fn connections_are_encrypted_and_authenticated_with_server() {
 }
 
 /// Tests `smtp` against a real server (Mailpit).
+///
+/// `with_output` makes a text the rule and the output of the example alert. This text has a letter
+/// that must be encoded in a mail, and a tag that must be escaped only in the HTML part.
 #[tokio::test]
 async fn mailpit_decodes_the_mail_with_server() {
     let (directory, port, api_port) = (directory(), free_port(), free_port());

@@ -22,6 +22,9 @@ async fn batch_is_stored_when_the_indexer_has_confirmed_it() {
             .parse::<uuid::Uuid>()
             .unwrap();
         let body: Value = serde_json::from_str(body).unwrap();
+
+        // A batch has the time and the host of the example alert, and gets the ack ID 7. Every
+        // other request must ask whether the batch with that ID is indexed.
         if request.uri.path() == "/splunk/services/collector" {
             assert_eq!(
                 json!([body["time"], body["host"], body["index"]]),

@@ -26,6 +26,10 @@ async fn alerts_are_counted_by_name_or_tags() {
         },
         examples::archived(2),
     ];
+
+    // Each rule gets one datagram, `NAME:COUNT|c`, where `c` means a counter. Without the option
+    // `tags`, the priority and the rule are part of the name. With it, they follow after `|#`.
+    // Characters of the rule that would be separators in that place become `_`.
     for (tags, expected) in [
         (
             false,

@@ -177,6 +177,9 @@ fn texts_cannot_add_fields() {
         ],
         ..(*alert).clone()
     };
+
+    // `render` also takes the ID of the alert and its JSON document, for which placeholders will
+    // do.
     let json = Layout {
         facility: Facility::Authpriv,
         app_name: "tiercel".to_owned(),
@@ -192,7 +195,9 @@ fn texts_cannot_add_fields() {
     .replace(env!("CARGO_PKG_VERSION"), "VERSION");
 
     // Each format stays on one line, in which the separators are escaped or replaced. The number in
-    // `<84>` is the facility times 8 plus the severity, which is 4 for a warning.
+    // `<84>` is the facility times 8 plus the severity, which is 4 for a warning. The facility
+    // `authpriv` is 10, and `local7` is 23. After the version, time, host and program, the dashes
+    // stand for three unused fields of syslog.
     expect![[r#"
         <84>1 2026-11-23T10:33:53.419Z web_1_<0> tiercel - - - {}
         <188>1 2026-11-23T10:33:53.419Z web_1_<0> Falco - - - CEF:0|Tiercel|Tiercel|VERSION|a\|b\\c=d e|a\|b\\c=d e|5|externalId=id start=1795430033419 cat=syscall dvchost=web 1\n<0> msg=a|b\\c\=d\ne tags=T1555,host proc_args_1_=a|b\\c\=d\ne sproc=sh"#]].assert_eq(&format!("{json}\n{cef}"));

@@ -35,6 +35,8 @@ impl Service for AlertWebhook {
         self.batch_size
     }
 
+    /// Posts the items in one request. They succeed or fail together, so the list of failed items
+    /// is always empty.
     fn send<'a>(
         &'a self,
         items: &'a [Item],
@@ -48,6 +50,8 @@ impl Service for AlertWebhook {
             let bodies = bodies.map_err(|reason| DeliveryError::Permanent {
                 source: anyhow::Error::msg(reason),
             })?;
+
+            // The body is a JSON array, or the only document if `batch_size` is 1.
             let body = documents(&bodies, self.batch_size);
 
             // The ID of the request derives from its alerts, so a repeated request has the same ID.

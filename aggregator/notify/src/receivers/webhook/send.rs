@@ -116,12 +116,14 @@ impl Notifier for Webhook<Notifications> {
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
+            // A service without `updates` can neither change a message nor reply to it.
             let Some(updates) = &self.body.updates else {
                 return self.create(&outside_thread(notification)).await;
             };
 
             // `reference` identifies an earlier message about the finding. That message is updated,
-            // if the service can do that.
+            // if the service can do that. `is_alert` tells a new alert from a change of the status,
+            // such as an acknowledgement.
             let is_alert = notification.event == NotificationEvent::Alert;
             if notification.reference.is_some() && updates.supports(notification) {
                 match self.update(updates, notification).await {

@@ -79,6 +79,8 @@ async fn the_endpoint_gets_body_and_headers() {
     assert_eq!(header("x-possible-duplicate"), Some("true"));
     assert_eq!(header("content-type"), Some("application/json"));
     assert_eq!(header("x-team"), Some("blue"));
+
+    // The secret adds a signature. Its time is the present in seconds, so it is later than 2023.
     assert!(header("webhook-timestamp").unwrap().parse::<u64>().unwrap() > 1_700_000_000);
     assert!(header("webhook-signature").unwrap().starts_with("v1,"));
 }

@@ -229,7 +229,8 @@ impl RuleBundles {
                 let rollout = self.get(version).ok_or(UserActionError::Unknown)?;
                 let selector = rollout.bundle.selector.clone();
 
-                // With `pool`, all other bundles with the same selector are withdrawn too.
+                // A pool is the nodes that one selector chooses. With `pool`, all other bundles
+                // with the same selector are withdrawn too.
                 let is_selected = |Rollout { bundle, .. }: &Rollout| {
                     bundle.version == version || (pool && bundle.selector == selector)
                 };
@@ -294,6 +295,8 @@ impl RuleBundles {
             return Err(UserActionError::Outdated);
         }
 
+        // Make room by evicting the oldest bundle that is not needed. The latest bundles of each
+        // selector are needed: a new one, the current one, and one for a rollback.
         if self.rollouts.len() >= BUNDLES_MAX {
             let evicted = self
                 .rollouts

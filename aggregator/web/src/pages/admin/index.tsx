@@ -40,6 +40,10 @@ interface UserProps {
   showLink: (result: PasswordLink | null) => void;
 }
 
+/**
+ * The buttons in the row of a user. `change` sends a request, and its first argument completes the
+ * error text "Failed to ...". A user from single sign-on (`oidc`) has no password to reset.
+ */
 function UserActions({ user, showLink }: UserProps) {
   const resetPassword = async () => {
     const path = `${userPath(user.name)}/reset-password`;
@@ -76,6 +80,10 @@ function UserActions({ user, showLink }: UserProps) {
   );
 }
 
+/**
+ * One user in the table. The scope is a condition that limits which alerts the user sees, and
+ * `login` is how the user logs in. `visible` exposes deceptive characters in a text.
+ */
 function UserRow({ user, showLink }: UserProps) {
   const changeRole = (role: string) =>
     change("change the role", "PATCH", userPath(user.name), { role });
@@ -113,6 +121,7 @@ function UserRow({ user, showLink }: UserProps) {
   );
 }
 
+/** The table of users, and the form that adds one. */
 function UserList() {
   const users = useData<Users>("/v1/users");
   const [link, setLink] = useState("");
@@ -176,6 +185,10 @@ function RoleSelect() {
   );
 }
 
+/**
+ * One API token in the table. `visible` exposes deceptive characters in a text. `change` sends a
+ * request, and its first argument completes the error text "Failed to ...".
+ */
 function TokenRow({ token }: { token: Token }) {
   return (
     <tr>
@@ -208,6 +221,10 @@ function TokenRow({ token }: { token: Token }) {
   );
 }
 
+/**
+ * The table of API tokens. The form that creates one is shown only to a logged-in user, not to a
+ * session from a certificate or token. `added` is the secret of the token just created.
+ */
 function TokenList() {
   const tokens = useData<Tokens>("/v1/tokens");
   const [added, setAdded] = useState("");
@@ -253,6 +270,7 @@ function TokenList() {
   );
 }
 
+/** The form with which users change their own password. `postForm` returns `null` on failure. */
 function Password() {
   const [isChanged, setChanged] = useState(false);
 

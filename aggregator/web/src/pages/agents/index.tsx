@@ -52,7 +52,10 @@ function NoAgents() {
   );
 }
 
-/** Shows all agents: totals, one mark for each agent, and a table that is sorted by state. */
+/**
+ * Shows all agents: totals, one mark for each agent, and a table that is sorted by state. The URL
+ * has the search text (`q`), the `state` to filter by, and in its path the selected agent.
+ */
 function Fleet({ agents }: { agents: Agent[] }) {
   // An agent that does not have the most frequent version counts as outdated.
   const version = commonVersion(agents);
@@ -73,6 +76,8 @@ function Fleet({ agents }: { agents: Agent[] }) {
   // In a large fleet, some states get one summary row instead of a row for each agent.
   const summarisedStates = agents.length > SMALL_FLEET ? SUMMARISED : [];
 
+  // `STATES` lists the states in the order of the table. An agent in a summarised state gets its
+  // own row only if the user filters, searches or has selected it.
   const order = STATES.map(([state]) => state);
   const isListed = ({ agent, state }: Row) => {
     if (!agent.name.includes(search)) return false;
@@ -213,7 +218,8 @@ interface RowProps {
 
 /**
  * One agent in the table, with its details if it is expanded. `version` is the most frequent one
- * among all agents, and `isSelected` means that the URL names this agent.
+ * among all agents, and `isSelected` means that the URL names this agent. A trend needs a search of
+ * the history, so a row without `hasTrend` loads it only when expanded.
  */
 function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowProps) {
   const [isOpen, open] = useState(isSelected);
@@ -279,6 +285,10 @@ function Trend({ hostname }: { hostname: string }) {
   );
 }
 
+/**
+ * The counters and the health of one agent, below its row. `agent.events` counts only the evaluated
+ * events, so the captured ones are these plus the dropped ones.
+ */
 function Details({ agent }: { agent: Agent }) {
   return (
     <div class="details">

@@ -43,6 +43,10 @@ export function Alert({ id, navigation }: Props) {
   );
 }
 
+/**
+ * Everything about one alert and its finding. `navigation` has the buttons that move to other
+ * alerts of the list.
+ */
 function Details({ alert, navigation }: { alert: AlertType; navigation: ComponentChildren }) {
   const condition = `fingerprint = ${alert.fingerprint}`;
   const findings = useData<Findings>(query("/v1/findings", { condition, since: "30days" }));
@@ -55,6 +59,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
   useFindingKeys(subject);
   useKeys({ l: copyLink, c: () => navigator.clipboard.writeText(JSON.stringify(alert, null, 2)) });
 
+  // The time of receipt is shown only if it differs from the alert's time by more than a minute.
   const place = [alert.hostname, workload(alert)].filter(Boolean).join(", ");
   const arrivedLate = Math.abs(Date.parse(alert.received_at) - Date.parse(alert.time)) > 60_000;
 
@@ -201,6 +206,7 @@ function Steps({ alert }: { alert: AlertType }) {
   );
 }
 
+/** The process tree around an alert. A click on another alert in the tree opens that alert. */
 function Processes({ alert }: { alert: AlertType }) {
   const tree = useData<Tree>(`/v1/alerts/${alert.id}/process-tree`);
 

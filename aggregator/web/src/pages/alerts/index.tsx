@@ -49,6 +49,10 @@ export function AlertsPage() {
   return param("by") === "alert" ? <SingleAlerts /> : <FindingsList />;
 }
 
+/**
+ * The list with one row for each finding. A row has the ID of the finding's latest alert, which a
+ * click opens. Rows are keyed by fingerprint, because that ID changes with each new alert.
+ */
 function FindingsList() {
   const rowOf = (finding: Finding): Row => ({
     id: finding.latest_id,
@@ -212,6 +216,8 @@ interface LayoutProps {
  */
 function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
   const [selected, select] = useState(new Set<string>());
+
+  // The chart has 180 bars. It is reloaded more often while the list follows new alerts.
   const histogram = useData<Histogram>(
     alertsPath("/histogram", { steps: 180 }),
     isFollowed() ? 5_000 : 30_000,
@@ -238,6 +244,8 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
     f: toggleFollow,
   });
 
+  // Findings can be sorted by several columns, while single alerts can only be reversed. `null`
+  // removes a parameter from the URL, which selects its default.
   const changeSort = (sort: string) => {
     if (isByFinding) setParams({ sort: sort === "last_seen" ? null : sort });
     else setParams({ order: isOldestFirst() ? null : "oldest", follow: null });

@@ -15,6 +15,7 @@ const PERIODS: [string, string][] = [
   ["30days", "Last 30 days"],
 ];
 
+/** Lists who changed what. The filters for author (`by`) and period (`since`) are in the URL. */
 export function AuditPage() {
   const log = useData<AuditLog>(
     query("/v1/audit", { by: param("by"), since: param("since") }),

@@ -11,6 +11,10 @@ const FIELDS = [
   ["ingest", "Address for agents", "aggregator-4.example.org:5050"],
 ];
 
+/**
+ * A dialog in two steps: it asks for the name and the addresses of a new node, and then shows how
+ * the node joins with its token. `added` is the server's response, once there is one.
+ */
 export function AddNode({ onClose }: { onClose: () => void }) {
   const [added, setAdded] = useState<ClusterChange | null>(null);
   const [error, setError] = useState("");

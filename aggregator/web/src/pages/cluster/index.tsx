@@ -46,16 +46,20 @@ function headline({ nodes, voters, majority }: HealthReport, status: Status | nu
   return `Cluster healthy, tolerates ${spare} ${failures}`;
 }
 
+/**
+ * The table of members with the warnings about them. Nodes that were added but have not joined yet
+ * come last.
+ */
 function Nodes({ report, status }: { report: HealthReport; status: Status | null }) {
   const [isAdding, setAdding] = useState(false);
-  const ready = report.nodes.filter(({ reachable }) => reachable).length;
+  const reachableCount = report.nodes.filter(({ reachable }) => reachable).length;
 
   return (
     <>
       <div class="page-head">
         <h1>{headline(report, status)}</h1>
         <span class="dim">
-          {ready} of {plural(report.nodes.length, "node")} reachable
+          {reachableCount} of {plural(report.nodes.length, "node")} reachable
         </span>
         <span class="end">
           {may("manage_members") && (
@@ -126,6 +130,11 @@ function formatMicroseconds(us: number | null | undefined): string {
   return us ? `${(us / 1000).toFixed(1)} ms` : "–";
 }
 
+/**
+ * One member in the table: name, role, version, lag in log entries, round trip, fsync times, disk
+ * use, clock skew, time left of its certificate, and agents. `Value` is a cell that is highlighted
+ * unless it `isNormal`; the constants are the limits of the normal range.
+ */
 function NodeRow({
   node,
   report,
@@ -234,6 +243,10 @@ function Trend({ values, unit, highest }: { values: number[]; unit: string; high
   );
 }
 
+/**
+ * Shows what became of all alerts and notifications, as three lists with their totals. `imbalance`
+ * is the difference between counters that must be equal, so it is 0 unless there is a bug.
+ */
 function Accounting() {
   const counters = useData<Counters>("/v1/counters", REFRESH_MS);
   return (

@@ -57,6 +57,10 @@ function subjectOf({ incident }: IncidentDetails): Subject {
   };
 }
 
+/**
+ * The page of one incident: its summary, its timeline, what it touched (`artifacts`), and its
+ * process tree. `missing` says which alerts the server lacks, if any.
+ */
 function Report({
   details,
   artifacts,
@@ -67,6 +71,8 @@ function Report({
   const { incident, tree, missing } = details;
   // The index of the process that is highlighted, both in the tree and in the timeline.
   const [marked, mark] = useState<number | null>(null);
+
+  // The buttons and their keyboard shortcuts act on all findings of the incident.
   const subject = subjectOf(details);
   useFindingKeys(subject);
 

@@ -44,6 +44,7 @@ function Names({
   );
 }
 
+/** Sums up whether alerts can get through: the states of agents, receivers and the cluster. */
 export function Coverage() {
   const agents = useData<Agents>("/v1/agents?limit=100", REFRESH_MS).value;
   // Connected agents need their own request: in the full list, stopped agents come before them and
@@ -52,6 +53,8 @@ export function Coverage() {
   const receivers = useData<Receivers>("/v1/receivers", REFRESH_MS).value?.receivers;
   const status = clusterStatus.value;
 
+  // `counts` has the number of agents in each state. ISO times sort as texts, so `oldest` is the
+  // time of the oldest pending notification.
   const dropped = agents?.agents.reduce((sum, agent) => sum + agent.dropped, 0) ?? 0;
   const total = Object.values(agents?.counts ?? {}).reduce((sum, number) => sum + number, 0);
   const pending = receivers?.reduce((sum, receiver) => sum + receiver.pending, 0) ?? 0;

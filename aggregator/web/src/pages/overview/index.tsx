@@ -39,6 +39,10 @@ function alertsWith(term: string): string {
   return href(link("/alerts", { ...sharedParams(), by: "alert", q: withTerm(param("q"), term) }));
 }
 
+/**
+ * The chart of alerts over time. Each layer is one class of priorities, and its entry in the legend
+ * links to those alerts.
+ */
 function AlertTimeline() {
   // For the default range of 24 h, each of the 144 bars stands for ten minutes.
   const histogram = useData<Histogram>(
@@ -85,6 +89,7 @@ function AlertTimeline() {
   );
 }
 
+/** Lists the rules with the most alerts. The `<i>` element is a bar for each count. */
 function NoisiestRules({ facets }: { facets: Data<Facets> }) {
   return (
     <section>

@@ -59,7 +59,8 @@ export function keepPlaces(shown: Line[], current: Line[]): Line[] {
 /**
  * Returns the lines to show. While the pointer or the focus is in the table, lines keep their
  * places, so that a click cannot hit another row than the intended one. New open lines are held
- * back meanwhile, until `showHeld` is called.
+ * back meanwhile, until `showHeld` is called. A line is a row of the queue with its key and
+ * section. `section` is the element around the table.
  */
 function useSteadyLines(queue: Data<QueueType>, section: { current: HTMLElement | null }) {
   // What the previous render showed. `revision` counts the changes that the user has made.
@@ -88,8 +89,9 @@ function useSteadyLines(queue: Data<QueueType>, section: { current: HTMLElement 
     path: queue.loadedPath,
   };
 
+  // Only new lines that need a decision count as held, not those that are already acknowledged.
   const held = current.filter(
-    ({ key, section }) => section !== "acknowledged" && !lines.some((line) => line.key === key),
+    (line) => line.section !== "acknowledged" && !lines.some(({ key }) => key === line.key),
   );
   const showHeld = () => {
     shown.current.lines = current;
@@ -180,7 +182,10 @@ function Empty() {
   );
 }
 
-/** Returns the findings to which an action on a row applies, and a name for them. */
+/**
+ * Returns the findings to which an action on a row applies, and a name for them. The `items` of a
+ * row are the similar incidents, or the findings of one rule in several places, that it stands for.
+ */
 function subjectOf({ kind, items, rules, latest }: QueueRow): Subject {
   // Incidents at different times can have the same findings, so duplicates are removed.
   const listed = items.flatMap((item) => item.findings);

@@ -22,6 +22,10 @@ import "./receivers.css";
 
 const REFRESH_MS = 10_000;
 
+/**
+ * The receivers, the routes and the dead letters. The details of a receiver are open if it fails,
+ * or if the path of the URL names it.
+ */
 export function ReceiversPage() {
   const receivers = useData<Receivers>("/v1/receivers", REFRESH_MS);
   const all = receivers.value?.receivers ?? [];
@@ -82,9 +86,15 @@ export function ReceiversPage() {
   );
 }
 
+/**
+ * One receiver in the table, followed by rows for the result of a test and for its details. An
+ * archive stores all alerts instead of getting notifications, so it has no trend and no test.
+ */
 function ReceiverRow({ receiver, isOpen }: { receiver: Receiver; isOpen: boolean }) {
   const isBad = isFailing(receiver);
   const isArchive = receiver.mode === "archive";
+
+  // The reason why the user may not send a test, or `undefined` if the user may.
   const denied = missingPermission("manage_notifications");
   const [test, setTest] = useState<ReceiverTest | "running" | null>(null);
 
@@ -178,6 +188,10 @@ function TestResult({ test }: { test: ReceiverTest | "running" }) {
   );
 }
 
+/**
+ * The attempts that the connected node has made for a receiver, its last error, and its first five
+ * pending notifications. `denied` says why the user may not retry them, if that is so.
+ */
 function ReceiverDetails({ receiver }: { receiver: Receiver }) {
   const pending = useData<Notifications>(
     `/v1/notifications?receiver=${encodeURIComponent(receiver.name)}&state=pending`,
@@ -236,6 +250,7 @@ function ReceiverDetails({ receiver }: { receiver: Receiver }) {
 const resend = (selection: object) =>
   change("resend notifications", "POST", "/v1/notifications/resend", selection);
 
+/** One failed notification. `denied` says why the user may not resend it, if that is so. */
 function DeadLetter({ notification }: { notification: Notification }) {
   const denied = missingPermission("manage_notifications");
 

@@ -12,6 +12,9 @@ function alertIdOf(text: string): string {
   return text.replace(/^.*(\/alerts\/|[?&]open=)/, "").replace(/[&#].*/, "");
 }
 
+/**
+ * Asks for a stored alert, and shows its outcome and its routes under the current configuration.
+ */
 export function RouteTest() {
   const [id, setId] = useState("");
   const result = useData<Result>(id ? query("/v1/routes/test", { alert: id }) : null);

@@ -73,6 +73,11 @@ export function BundleTable({
   );
 }
 
+/**
+ * One version of the rule bundle, and its changes. `selector` chooses the nodes that get it (its
+ * pool), and `canary` those that try it first. `failures` has the reason for each agent on which it
+ * failed.
+ */
 export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
   const { version, state, remark, author, at, comment, selector, canary, failures } = bundle;
   const diff = useData<RuleBundleDiff>(`/v1/rule-bundles/${version}/diff`);
@@ -108,6 +113,7 @@ export function BundleDetails({ bundle }: { bundle: RuleBundle }) {
   );
 }
 
+/** A button that withdraws a rule bundle after a confirmation. `agents` is how many use it. */
 function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
   const [isOpen, open] = useState(false);
 
@@ -155,6 +161,7 @@ function Rollback({ bundle: { version, agents } }: { bundle: RuleBundle }) {
   );
 }
 
+/** Shows a unified diff of rule files. The first character of a line decides its colour. */
 function Diff({ version, previous, diff }: RuleBundleDiff) {
   // The `---` and `+++` lines of a file have the same name, so only the `+++` line is kept.
   const lines = diff.split("\n").filter((line) => line && !line.startsWith("--- "));

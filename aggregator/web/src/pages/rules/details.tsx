@@ -108,7 +108,9 @@ function LastWeek({ rule }: { rule: string }) {
 /** Highlights the syntax of a condition. The name of a macro has its definition as a tooltip. */
 function Condition({ text, definition }: { text: string; definition: RuleDefinition }) {
   const macros = new Map(definition.macros.map(({ name, condition }) => [name, condition]));
-  // Each step of a correlation keeps its own line.
+
+  // White space is collapsed, so a condition becomes one line. A correlation has several steps,
+  // each beginning with "step N by", and each of them keeps its own line.
   const lines = text
     .split(/\n(?=step \d by )/)
     .map((line) => visible(line.trim().replace(/\s+/g, " ")));

@@ -29,6 +29,10 @@ export function Exceptions() {
   );
 }
 
+/**
+ * One proposed or accepted exception, with a link to the alerts that it matches. `change` sends a
+ * request, and its first argument completes the error text "Failed to ...".
+ */
 function Item({ id, rule, condition, reason, author, proposed_at, accepted_by }: Exception) {
   const startOfHistory = new Date(0).toISOString();
 

@@ -16,8 +16,14 @@ const BUNDLES_REFRESH_MS = 5_000;
 /** The most resolved findings that are loaded to count their classifications. */
 const FINDINGS_MAX = 1_000;
 
+/**
+ * The exceptions, bundles and rules. The side panel shows the bundle in the URL's parameter
+ * `bundle`, or else the rule in its path.
+ */
 export function RulesPage() {
   const rules = useData<Rules>("/v1/rules", REFRESH_MS);
+
+  // How the findings of a rule were resolved shows whether the rule needs a review.
   const resolved = useData<Findings>(
     query("/v1/findings", { status: "resolved", since: "30days", limit: FINDINGS_MAX }),
     REFRESH_MS,
@@ -199,6 +205,11 @@ function RuleTable({
   );
 }
 
+/**
+ * One rule in the table. `findings` are its resolved findings. `remark` says why it needs a review,
+ * and `difference` how it differs between agents; both may be empty. The first cell draws the
+ * priority, whose name only screen readers get (class `vh`).
+ */
 function RuleRow({
   row: { rule, findings, remark, difference },
   isSelected,

@@ -86,11 +86,12 @@ export function Duration() {
     replaceParams({ start: time ? new Date(time).toISOString() : null });
 
   // Each period of a recurring silence must be shorter than the interval between the periods.
+  // `DURATIONS` has pairs of a label, such as "30 min", and milliseconds.
   const durations = DURATIONS.filter(
-    ([, value]) => !every || value < 24 * HOUR || (every === "7days" && value < 168 * HOUR),
+    ([, value]) => !every || value < 24 * HOUR || (every === "7days" && value < 7 * 24 * HOUR),
   );
   const isChosen = (name: string, value: number) => {
-    // An edited silence has its period as the API writes it, such as `30m` or `2h`.
+    // An edited silence has its period as the API writes it: the label "30 min" becomes `30m`.
     if (period) return period === name.replace(" ", "").replace("min", "m");
     const usesDuration = Boolean(every) || !until;
     return usesDuration && value === chosenLength();

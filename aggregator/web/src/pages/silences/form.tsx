@@ -33,7 +33,10 @@ async function exists({ endsAt }: { endsAt: string }): Promise<boolean | null> {
   return null;
 }
 
-/** Creates or edits a silence. The values are in the URL, so that a link can fill the form. */
+/**
+ * Creates or edits a silence. The values are in the URL, so that a link can fill the form. The
+ * parameter `new` holds the matchers, and `id` is set only for an edit.
+ */
 export function SilenceForm() {
   const comment = useRef<HTMLInputElement>(null);
   const matchers = params.value.getAll("new");

@@ -17,6 +17,10 @@ const UNUSED_MS = 3 * 86_400_000;
 const LAST_MATCHES_MAX = 30;
 const LAST_MATCH_REFRESH_MS = 60_000;
 
+/**
+ * The table of silences, beside the form for a new one. Only the first rows look up their last
+ * match, because each needs a search of the history.
+ */
 export function SilencesPage() {
   const silences = useData<Silence[]>("/v2/silences", REFRESH_MS);
   const active = silences.value?.filter(({ status }) => status.state === "active") ?? [];

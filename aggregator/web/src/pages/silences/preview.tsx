@@ -8,6 +8,11 @@ import { href, link, param } from "../../url";
 
 const SHOWN_MAX = 5;
 
+/**
+ * Shows what a silence would have matched in the last 24 h. The times of a recurring silence
+ * (`every` in the URL) are not considered. `resources` and `open_findings` are counts, and the
+ * `top_` lists have their first entries.
+ */
 export function Preview({ preview }: { preview: Data<PreviewType> }) {
   return (
     <section class="preview">

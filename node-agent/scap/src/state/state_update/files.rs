@@ -71,11 +71,13 @@ impl<'a> OpenRequest<'a> {
             .text("name")
             .or_else(|| call.text("path"))
             .unwrap_or_default();
+
+        // `creat` takes no flags. Its `creat_flags` only name the layer of an overlay.
         let flags = match call.row.name {
             "creat" => layers(call.word("creat_flags").unwrap_or(0)),
             _ => call.word("flags").unwrap_or(0),
         };
-        let given = Self {
+        let from_exit = Self {
             name,
             flags,
             dirfd: call.number("dirfd"),
@@ -83,16 +85,16 @@ impl<'a> OpenRequest<'a> {
 
         let entry = entry.and_then(Call::new);
         let Some(entry) = entry.filter(|entry| entry.bytes("name").is_some()) else {
-            return given;
+            return from_exit;
         };
         match entry.text("name") {
             Some(name) if name != NO_PATH => Self {
                 name,
                 // Some flags, such as the layer of an overlay, are known only at the exit.
-                flags: entry.word("flags").unwrap_or(0) | given.flags & ADDED_FLAGS,
+                flags: entry.word("flags").unwrap_or(0) | from_exit.flags & ADDED_FLAGS,
                 dirfd: entry.number("dirfd"),
             },
-            _ => given,
+            _ => from_exit,
         }
     }
 }

@@ -249,6 +249,8 @@ pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, directio
         return;
     }
     let tuple = call.bytes("tuple").and_then(address::tuple);
+
+    // An unknown descriptor may be a socket that was created before the capture began.
     if socket(state, call).is_none() {
         infer_socket(state, call, direction, tuple.as_ref());
     }
@@ -256,6 +258,8 @@ pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, directio
     let Some(socket) = socket(state, call) else {
         return;
     };
+
+    // A transfer marks an IP socket as connected, unless the socket is only bound to an address.
     if socket.is_ip() && !matches!(socket.ends, Ends::Bound(_)) {
         socket.connected = true;
     }
@@ -328,6 +332,8 @@ fn set_ends(socket: &mut Descriptor, source: Endpoint, destination: Endpoint, v6
 }
 
 /// Sets the peer and the role of a non-TCP socket after it has sent or received a message.
+/// `updated` is a copy of the socket with the endpoints of that message, and replaces the stored
+/// socket.
 fn set_peer(
     state: &mut CaptureState,
     call: Call<'_>,
@@ -340,6 +346,8 @@ fn set_peer(
     let Ends::Pair(source, destination) = updated.ends else {
         return;
     };
+
+    // An unspecified address is replaced with that of an interface of the host.
     let (source, destination) = state.interfaces.complete(source, destination);
 
     if updated.role == Role::Unknown {

@@ -41,13 +41,13 @@ fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) 
         return;
     };
 
-    // In two cases, the child's own event adds the child. The first is a PID namespace, where the
-    // return value is not the child's ID on the host.
-    let namespaced =
-        flags & (clone::CHILD_IN_PIDNS | clone::NEWPID | clone::PARENT) != 0 || tid != caller.vtid;
-    // The second is vfork, which returns in the parent only after the child has executed a program
-    // or exited.
-    if namespaced || flags & clone::VFORK != 0 || call.row.name == "vfork" {
+    // In three cases, the child's own event adds the child. In a PID namespace, the return value is
+    // not the child's ID on the host. With CLONE_PARENT, the caller is not the child's parent. And
+    // vfork returns only after the child has executed a program or exited.
+    let is_namespaced = flags & (clone::CHILD_IN_PIDNS | clone::NEWPID) != 0 || tid != caller.vtid;
+    let is_sibling = flags & clone::PARENT != 0;
+    let is_vfork = flags & clone::VFORK != 0 || call.row.name == "vfork";
+    if is_namespaced || is_sibling || is_vfork {
         return;
     }
     // The child's own event may have come first, and has then added it.
@@ -64,6 +64,9 @@ fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) 
     let Some(caller) = state.threads.get(tid) else {
         return;
     };
+
+    // A new thread shares the process (`pid`) and the parent (`ptid`) of the caller. There is no
+    // PID namespace here, so the virtual IDs equal the real ones.
     let mut new = inherit(caller, was_caller_known, child);
     new.flags = flags;
     if flags & clone::THREAD != 0 {
@@ -77,7 +80,8 @@ fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) 
     new.process.virtual_pid = new.pid;
     add_thread(state, call, new, was_caller_known);
 
-    // The event has the program of the child, which is also that of the unknown caller.
+    // The event has the name and the arguments of the caller, which the child has inherited. A
+    // caller that was unknown gets them too.
     if !was_caller_known && let Some(caller) = state.threads.get_mut(tid) {
         set_names(caller, call);
     }
@@ -128,6 +132,8 @@ fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
         state.threads.remove(tid);
     }
 
+    // `pid` is the child's process and `ptid` its parent. `vpid` and `vtid` are the child's IDs in
+    // its PID namespace. An ID of -1 means unknown.
     let flags = call.word("flags").unwrap_or(0);
     let is_thread = flags & clone::THREAD != 0;
     let pid = call.number("pid").unwrap_or(0);
@@ -328,15 +334,16 @@ fn set_ids_if_unknown(state: &mut CaptureState, call: Call<'_>) {
         .move_to(tid, pid, call.number("ptid").unwrap_or(0));
 }
 
-/// Returns the path of the executable from the enter event, the only source in older files.
+/// Returns the path of the executable from the enter event, the only source in older files. As in
+/// Falco, a path that is unknown is `<NA>`.
 fn given_path(state: &CaptureState, call: Call<'_>, entry: &CapturedEvent) -> Option<String> {
     const AT_EMPTY_PATH: u32 = 1;
-    const NONE: &str = "<NA>";
+    const UNKNOWN_PATH: &str = "<NA>";
     let entry = Call::new(entry)?;
     let parameter = |name: &str| entry.text(name).unwrap_or_default();
     if entry.row.name == "execve" {
         let name = parameter("filename");
-        return Some(if name == NONE {
+        return Some(if name == UNKNOWN_PATH {
             name.into()
         } else {
             join(state.threads.cwd(call.event.tid), &name).into()
@@ -348,10 +355,10 @@ fn given_path(state: &CaptureState, call: Call<'_>, entry: &CapturedEvent) -> Op
     let dirfd = entry.number("dirfd").unwrap_or(0);
     let directory = directory(state, call, &name, Some(dirfd));
     let path = if directory == UNKNOWN_DIRECTORY {
-        NONE.to_owned()
+        UNKNOWN_PATH.to_owned()
     } else if entry.word("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
         join("", directory).into()
-    } else if name == NONE {
+    } else if name == UNKNOWN_PATH {
         name.into()
     } else {
         join(directory, &name).into()

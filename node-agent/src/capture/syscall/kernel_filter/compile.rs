@@ -92,6 +92,10 @@ impl<'a> FilterBuilder<'a> {
     /// alternatives of the filter. Each table entry is a mask of the alternatives that are possible
     /// with that value, and at first allows all of them. `bits` is the number of mask bits that the
     /// alternatives own together.
+    ///
+    /// `updates_state` says that the agent tracks the effect of the call, so that it must pass
+    /// whenever it succeeds. The tables of ports and paths start empty, because no alternative
+    /// requires a port or a path yet. The lengths of all tables are fixed by the BPF programs.
     fn new(call: &'a Call, bits: usize, updates_state: bool) -> Self {
         let all = (1 << bits) - 1;
         let filter = ValueFilter {
@@ -130,16 +134,18 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
-    /// Adds one test of an alternative to the tables, if they can express it. `alternative` is the
-    /// mask with the bits of that alternative.
+    /// Adds one test of an alternative to the tables of the filter. A call is recorded if it passes
+    /// all tests of one alternative, so a test that the tables cannot express is safely omitted.
+    /// `alternative` is the mask with the bits of that alternative.
     fn add(&mut self, alternative: u32, test: &KernelTest) {
         match test {
             KernelTest::Number(Quantity::Result, ranges) => {
                 self.restrict_results(alternative, ranges)
             }
 
-            // `Renamed` and `Contained` are 0 or 1, so ranges without 0 require them to be true.
-            // Only a call with an address can change the name of its socket.
+            // `Renamed` (the call has changed the name of its socket) and `Contained` (the process
+            // is in a container) are 0 or 1, so ranges without 0 require them to be true. Only a
+            // call with an address can change the name of its socket.
             KernelTest::Number(Quantity::Renamed, ranges) if !ranges.contains(0) => {
                 self.require_address(alternative)
             }
@@ -332,6 +338,8 @@ impl<'a> FilterBuilder<'a> {
             .chain(closed)
             .collect();
 
+        // `port_ranges` counts the used entries of the table. `by_port` and `alternative` are
+        // masks, and `by_port` has the bits of the alternatives that test a port.
         let free_entries = &mut self.filter.ports[self.port_ranges..];
         if self.by_port & alternative != 0 || intervals.len() > free_entries.len() {
             return;
@@ -371,6 +379,10 @@ impl<'a> FilterBuilder<'a> {
     }
 
     /// Returns the filter, with its trigrams if it tests paths; `None` if it would filter nothing.
+    ///
+    /// Each table entry is a mask of the alternatives that a call with that value can still match.
+    /// `all` has all alternatives, and `by_path` and `by_port` those that require a path or a port.
+    /// The choice is an argument that is tested against a set of values.
     fn finish(mut self) -> Option<(ValueFilter, Option<Box<PathTrigrams>>)> {
         // A call that updates state always passes if it has succeeded (error number 0) or is in
         // progress.
@@ -485,8 +497,9 @@ fn open_bits(any: u64) -> Option<u32> {
         }
     }
 
-    // A kernel bit matters if it alone causes a tested flag, or if a tested flag is lost without
-    // it. The second case finds flags that consist of several bits, such as `O_TMPFILE`.
+    // The remaining kernel flags are examined bit by bit. A bit matters if it alone causes a tested
+    // flag, or if a tested flag is lost without it. The second case finds flags that consist of
+    // several bits, such as `O_TMPFILE`.
     let tested_non_mode_flags = |flags: u32| tested_flags(flags) & !READ_WRITE;
     let all_non_mode_bits = !(ACCESS_MODES - 1);
     // The bit after those of the access modes is skipped, because it is `BIT_NO_DIRECTORY`.

@@ -111,6 +111,8 @@ impl Shared {
                     drop(state);
                     let found = resolve(&name);
                     state = self.state();
+
+                    // `update` returns whether the addresses have changed.
                     if state.table.update(&name, found, self.started.elapsed()) {
                         self.publish(&state.table);
                     }

@@ -237,7 +237,8 @@ fn spool_with_an_unwritable_identity_uses_a_temporary_id() {
         ids.push(simulation.spool().id());
     }
 
-    // When the identity can be written again, the spool returns to its first ID.
+    // When the identity can be written again, the spool returns to its first ID. This is only the
+    // second run with that ID, so the generation is 2.
     fs::remove_dir(obstacle).unwrap();
     simulation.open();
     assert_eq!(
@@ -245,7 +246,7 @@ fn spool_with_an_unwritable_identity_uses_a_temporary_id() {
         (id, Generation(2))
     );
 
-    // The cluster gets the four alerts of all runs.
+    // `drain` sends everything to a model of the cluster, which gets the four alerts of all runs.
     simulation.drain();
     assert_eq!(
         (simulation.cluster.counted.len(), simulation.cluster.skipped),
@@ -403,7 +404,8 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
     "#]],
     );
 
-    // 200 alerts of 100 kB exceed the limit for memory, so some of them are dropped.
+    // 200 alerts of 100 kB exceed the limit for memory, 8 MiB, which holds about 80 of them. The
+    // others are dropped. `check_sums` checks that the counters of the spool add up.
     for _ in 0..20 {
         simulation.append(Priority::Warning, 10, 100_000);
         simulation.check_sums();
@@ -415,7 +417,8 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
         "{lost} of 202 alerts of 100 kB did not fit into 8 MiB"
     );
 
-    // The disk works again, and the spool notices that after its retry interval.
+    // The disk works again. An append after the retry interval goes to the disk, and the next sync
+    // ends the degraded state. `produced` is the number of alerts so far.
     fs::rename(&moved, simulation.directory.path()).unwrap();
     let late = [alert(simulation.produced, Priority::Warning, 10)];
     simulation.produced += 1;
@@ -459,7 +462,7 @@ fn alerts_in_memory_are_dropped_at_the_end_if_the_disk_still_fails() {
         3
     );
 
-    // The next run does not mistake the dropped alerts for damaged ones.
+    // The next run, which `open` starts, does not mistake the dropped alerts for damaged ones.
     simulation.open();
     let skipped = simulation
         .spool()
@@ -511,6 +514,8 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
         );
         return;
     }
+
+    // The spool may use 64 MiB, but is opened again on a disk of only 128 KiB.
     let mut simulation = Simulation::new(64 * 1024 * 1024);
     let disk = SmallDisk::mount(simulation.directory.path());
     simulation.open();
@@ -524,6 +529,7 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
     );
 
     // For a minute, one alert arrives each second, and the spool keeps retrying the full disk.
+    // `produced` is the number of alerts so far, and `check_sums` checks that the counters add up.
     for second in 1..60 {
         let late = [alert(simulation.produced, Priority::Warning, 10)];
         simulation.produced += 1;
@@ -564,10 +570,13 @@ fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
         );
         return;
     }
+
+    // The spool may use 64 MiB, but is opened again on a disk of only 128 KiB.
     let mut simulation = Simulation::new(64 * 1024 * 1024);
     let disk = SmallDisk::mount(simulation.directory.path());
     simulation.open();
     let mut lost = 0;
+
     // Each of three runs appends alerts of 3,000 bytes to the full disk, and is killed by the next
     // `open`. The next run must count the alerts that were only in memory as lost.
     for (priority, count) in [
@@ -577,16 +586,18 @@ fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
     ] {
         simulation.append(priority, count, 3000);
         assert!(simulation.spool().counts().is_degraded);
-        let before = simulation.spool().counts().pending;
+        let pending_before_kill = simulation.spool().counts().pending;
         simulation.open();
         let counts = simulation.spool().counts();
         lost += counts.skipped[&SkipReason::DiskFailed];
         assert_eq!(
             counts.pending + counts.skipped[&SkipReason::DiskFailed],
-            before
+            pending_before_kill
         );
         simulation.check_sums();
     }
+
+    // The disk holds at most about 40 of the 160 alerts, so the others are lost.
     assert!(
         (120..160).contains(&lost),
         "{lost} of 160 alerts of 3 kB did not fit on a disk of 128 KiB"

@@ -32,6 +32,7 @@ fn process_to_kill() {
     let first: u64 = env::var("FIRST").unwrap().parse().unwrap();
     let mut output = std::io::stdout();
     for number in first.. {
+        // The alerts go to the three lanes in turn.
         let priority = [Priority::Critical, Priority::Error, Priority::Notice]
             [usize::try_from(number % 3).unwrap()];
         spool.append(&[alert(number, priority, 300)], Instant::now());
@@ -72,10 +73,15 @@ fn number_of(item: &v1::Item) -> u64 {
     }
 }
 
+/// Eight child processes use the same spool in turn. Each appends numbered alerts, and is killed
+/// soon after it has reached the number `goal`. `appended` is the number with which the next
+/// process continues.
 #[test]
 fn killed_process_loses_no_appended_alert() {
     const RUNS: u64 = 8;
     let mut simulation = Simulation::new(BYTES_MAX);
+
+    // The spool is closed, so that the child processes can lock its directory.
     simulation.spool = None;
     let mut appended = 0;
     for run in 0..RUNS {
@@ -93,6 +99,7 @@ fn killed_process_loses_no_appended_alert() {
 
     simulation.open();
     simulation.drain();
+
     // `drain` has checked that no alert was counted twice. The one number that was left out after
     // each run may or may not belong to an alert.
     let counted = simulation.cluster.counted.len() as u64;

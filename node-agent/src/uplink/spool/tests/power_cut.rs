@@ -147,6 +147,8 @@ fn alerts_of_a_killed_run_are_synced_by_the_next_one() {
 }
 
 /// Restarts the agent after a power failure. All synced and all new alerts must reach the cluster.
+/// `produced` is the number of alerts that were appended before, so the new alerts are numbered
+/// from there on.
 fn check_restart(
     journal: &Journal,
     steps: usize,

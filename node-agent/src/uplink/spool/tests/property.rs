@@ -70,6 +70,8 @@ fn destructive_operations() -> BoxedStrategy<Operation> {
 }
 
 /// Applies one operation to the spool, and checks that its counters still add up.
+/// `simulation.open()` kills and restarts the agent, and `damage` changes a segment file between
+/// the kill and the restart.
 fn perform(simulation: &mut Simulation, operation: &Operation) {
     match operation {
         Operation::Append {
