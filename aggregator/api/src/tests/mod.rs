@@ -2876,33 +2876,36 @@ async fn user_with_a_scope_sees_no_other_alerts() {
         assert_eq!(get(path).await.0, StatusCode::FORBIDDEN, "{path}");
     }
 
-    // This route is checked separately: it shows the visible alert, whose host is also named web-1.
     assert_eq!(
         get("/events/search").await.1["statistics"],
         json!({"returned": 1, "all": 1})
     );
 
-    // No other GET route mentions the pods of the hidden alerts. The parameter `field` makes the
-    // facets count pods.
+    // The facets count only the pod of the visible alert.
+    let (status, facets) = get("/facets?field=k8s.pod.name").await;
+    let facets = facets.to_string();
+    assert_eq!(status, StatusCode::OK, "{facets}");
+    assert!(
+        facets.contains("web-2") && !facets.contains("web-1") && !facets.contains("web-3"),
+        "{facets}"
+    );
+
+    // No GET route shows the output of a hidden alert, which ends with the number of that alert.
+    // The stream is left out, because it never ends.
     let is_checked = |(method, url, _): &(Method, String, Permission)| {
-        method == Method::GET && !url.ends_with("/events/search")
+        method == Method::GET && !url.ends_with("/stream")
     };
+    let mut routes_with_alerts = 0;
     for (method, url, _) in server.routes().into_iter().filter(is_checked) {
-        let url = format!("{url}?field=k8s.pod.name");
-        let text = client
-            .request(method, &url)
-            .bearer_auth(&session)
-            .send()
-            .await
-            .unwrap()
-            .text()
-            .await
-            .unwrap();
+        let response = client.request(method, &url).bearer_auth(&session).send();
+        let text = response.await.unwrap().text().await.unwrap();
         assert!(
-            !text.contains("web-1") && !text.contains("web-3"),
+            !text.contains("number=1") && !text.contains("number=3") && !text.contains("web-3"),
             "{url}: {text}"
         );
+        routes_with_alerts += usize::from(text.contains("number=2"));
     }
+    assert!(routes_with_alerts >= 3, "{routes_with_alerts}");
 
     // The user can test the routes only with an alert within the scope.
     for (number, expected) in [(1, StatusCode::BAD_REQUEST), (2, StatusCode::OK)] {
