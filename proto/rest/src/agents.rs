@@ -20,6 +20,8 @@ pub struct Agents {
     pub total: usize,
     /// Number of all agents by state.
     pub counts: BTreeMap<String, usize>,
+    /// Events that all agents have dropped, each since its start.
+    pub dropped: u64,
     /// Value of the parameter `cursor` for the next page. Absent on the last page.
     pub next_cursor: Option<String>,
 }

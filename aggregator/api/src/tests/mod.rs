@@ -1783,6 +1783,9 @@ async fn agents_that_want_attention_come_first() {
         (&json!(["rules"]), &json!([]))
     );
 
+    // Each agent has dropped 7 events. The sum includes the agent that is not on this page.
+    assert_eq!(list["dropped"], 4 * 7);
+
     // The second page has only the remaining agent.
     let next = list["next_cursor"].as_str().unwrap();
     let (_, last) = server

@@ -129,6 +129,11 @@ pub(crate) async fn list(
         document.counts = AgentState::ALL
             .map(|state| (state.name().to_owned(), count(cluster, state)))
             .into();
+        document.dropped = cluster
+            .agents()
+            .iter()
+            .map(|(_, agent)| agent.report.dropped)
+            .fold(0, u64::saturating_add);
     });
     Ok(Json(document))
 }

@@ -55,7 +55,7 @@ export function Coverage() {
 
   // `counts` has the number of agents in each state. ISO times sort as texts, so `oldest` is the
   // time of the oldest pending notification.
-  const dropped = agents?.agents.reduce((sum, agent) => sum + agent.dropped, 0) ?? 0;
+  const dropped = agents?.dropped ?? 0;
   const total = Object.values(agents?.counts ?? {}).reduce((sum, number) => sum + number, 0);
   const pending = receivers?.reduce((sum, receiver) => sum + receiver.pending, 0) ?? 0;
   const oldest = receivers?.flatMap(({ oldest_at }) => oldest_at ?? []).sort()[0];
