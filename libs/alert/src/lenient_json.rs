@@ -16,13 +16,6 @@ const DEPTH_MAX: usize = 100;
 /// Limit for the listed names of corrected members.
 const LISTED_MAX: usize = 16;
 
-/// Matches the tokens of JSON: strings, brackets, and all other values. Commas and colons are
-/// skipped.
-static TOKENS: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"(?s)"(?:[^"\\]|\\.)*"|["{}\[\]]|[^\s"{}\[\],:]+"#)
-        .expect("the expression is valid")
-});
-
 /// Matches, within a string: pairs of surrogates, single surrogates, other escape sequences, and
 /// characters that lack an escape. Python and JavaScript write single surrogates for file names
 /// that are not UTF-8.
@@ -77,13 +70,13 @@ pub fn correct_within(text: &str, values_max: usize) -> Result<CorrectedJson, Un
         name: String::new(),
     };
 
-    for token in TOKENS.find_iter(text) {
-        match token.as_str() {
-            "{" | "[" => corrector.begin(token.start()),
-            "}" | "]" => corrector.end(token.range())?,
-            // A quote is a token of its own only if the end of its string is missing.
-            "\"" => break,
-            _ => corrector.add_value(token.range())?,
+    let mut position = 0;
+    while let Some(token) = next_token(text, position) {
+        position = token.end;
+        match &text[token.clone()] {
+            "{" | "[" => corrector.begin(token.start),
+            "}" | "]" => corrector.end(token)?,
+            _ => corrector.add_value(token)?,
         }
         corrector.limit_values()?;
 
@@ -91,14 +84,43 @@ pub fn correct_within(text: &str, values_max: usize) -> Result<CorrectedJson, Un
         // and anything after the closing bracket is ignored.
         if corrector.open.is_empty() {
             let mut corrected = corrector.corrected;
-            corrected
-                .text
-                .push_str(&text[corrector.copied..token.end()]);
-            corrected.original_len = token.end();
+            corrected.text.push_str(&text[corrector.copied..position]);
+            corrected.original_len = position;
             return Ok(corrected);
         }
     }
     Err(Uncorrectable::Incomplete)
+}
+
+/// Returns the first token at or after `position`: a string, a bracket, or any other value. Commas
+/// and colons are skipped. Returns `None` at the end of the text, and for a string without an end.
+fn next_token(text: &str, position: usize) -> Option<Range<usize>> {
+    let is_separator = |letter: char| letter.is_whitespace() || matches!(letter, ',' | ':');
+    let is_bracket = |letter: char| matches!(letter, '{' | '}' | '[' | ']');
+
+    let rest = text[position..].trim_start_matches(is_separator);
+    let length = match rest.chars().next()? {
+        '"' => string_len(rest)?,
+        letter if is_bracket(letter) => 1,
+        _ => rest
+            .find(|letter| is_separator(letter) || is_bracket(letter) || letter == '"')
+            .unwrap_or(rest.len()),
+    };
+
+    let start = text.len() - rest.len();
+    Some(start..start + length)
+}
+
+/// Returns the length of the string at the start of a text, with both of its quotes.
+fn string_len(text: &str) -> Option<usize> {
+    let mut position = 1;
+    loop {
+        match text.as_bytes().get(position)? {
+            b'"' => return Some(position + 1),
+            b'\\' => position += 2,
+            _ => position += 1,
+        }
+    }
 }
 
 /// Follows the tokens of a text, and writes the corrected text.
@@ -279,7 +301,26 @@ fn quoted(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        /// The regular expression is an independent definition of the tokens. It matches a quote
+        /// alone if the end of its string is missing.
+        #[test]
+        fn tokens_are_strings_brackets_and_other_values(text in r#"["\\{}\[\],: \n\u{a0}a1é]{0,24}"#) {
+            static TOKENS: LazyLock<Regex> = LazyLock::new(|| {
+                Regex::new(r#"(?s)"(?:[^"\\]|\\.)*"|["{}\[\]]|[^\s"{}\[\],:]+"#).unwrap()
+            });
+            let expected = TOKENS.find_iter(&text).take_while(|token| token.as_str() != "\"");
+            let expected: Vec<_> = expected.map(|token| token.range()).collect();
+
+            let first = next_token(&text, 0);
+            let found = std::iter::successors(first, |token| next_token(&text, token.end));
+            prop_assert_eq!(found.collect::<Vec<_>>(), expected);
+        }
+    }
 
     #[test]
     fn invalid_values_become_texts() {
