@@ -18,8 +18,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::header::{CONTENT_TYPE, HOST, ORIGIN, X_CONTENT_TYPE_OPTIONS};
-use axum::http::{HeaderMap, StatusCode, Uri};
-use axum::middleware::{map_request, map_response};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, post};
 use rustls::ServerConfig;
@@ -79,17 +79,18 @@ pub fn serve(
     rejections: Rejections,
     input: HttpInput,
 ) -> io::Result<RunningServer> {
-    // A sender may post alerts to any path except `/test`, as with falcosidekick.
+    // A sender may post alerts to any path except `/test`, as with falcosidekick. The usual path,
+    // `/`, has a route of its own only because the router finds that faster than the fallback.
     let alerts = || post(handlers::alerts);
     let router = Router::new()
+        .route("/", alerts().fallback(handlers::wrong_method))
         .route("/test", any(handlers::test))
         .route("/ping", alerts().fallback(async || "pong\n"))
         .route("/healthz", alerts().fallback(healthz))
         .route("/readyz", alerts().fallback(readyz))
         .route("/metrics", alerts().fallback(scrape))
         .fallback(alerts().fallback(handlers::wrong_method))
-        .layer(map_request(reject_web_pages))
-        .layer(map_response(forbid_sniffing))
+        .layer(from_fn(guard_browsers))
         .with_state(Arc::new(input));
 
     Server::new("listen.http_input", LIMITS, router, rejections)
@@ -99,23 +100,27 @@ pub fn serve(
 
 /// Rejects requests that a browser sends on behalf of a web page. Without this check, any site
 /// could forge alerts through the browser of an operator.
-async fn reject_web_pages(request: Request) -> Result<Request, (StatusCode, &'static str)> {
-    // Falco and log shippers send neither `Origin` nor `Sec-Fetch-Site`. A browser sends
-    // `Sec-Fetch-Site: none` when a person opens `/metrics` directly.
-    let headers = request.headers();
-    let site = headers.get("sec-fetch-site");
-    if headers.contains_key(ORIGIN) || site.is_some_and(|site| site != "none") {
-        return Err((
-            StatusCode::FORBIDDEN,
-            "requests of web pages are not accepted\n",
-        ));
-    }
-    Ok(request)
+async fn guard_browsers(request: Request, next: Next) -> Response {
+    let mut response = if is_from_web_page(request.headers()) {
+        let message = "requests of web pages are not accepted\n";
+        (StatusCode::FORBIDDEN, message).into_response()
+    } else {
+        next.run(request).await
+    };
+
+    // Errors quote what a sender has sent, which a browser must not take for HTML.
+    let nosniff = HeaderValue::from_static("nosniff");
+    response
+        .headers_mut()
+        .insert(X_CONTENT_TYPE_OPTIONS, nosniff);
+    response
 }
 
-/// Errors quote what a sender has sent, which a browser must not take for HTML.
-async fn forbid_sniffing(response: Response) -> impl IntoResponse {
-    ([(X_CONTENT_TYPE_OPTIONS, "nosniff")], response)
+/// Falco and log shippers send neither `Origin` nor `Sec-Fetch-Site`. A browser sends
+/// `Sec-Fetch-Site: none` when a person opens `/metrics` directly.
+fn is_from_web_page(headers: &HeaderMap) -> bool {
+    let site = headers.get("sec-fetch-site");
+    headers.contains_key(ORIGIN) || site.is_some_and(|site| site != "none")
 }
 
 /// The liveness probe. It reports only that the process responds.
