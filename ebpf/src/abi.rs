@@ -448,7 +448,7 @@ structures! {
     }
 
     /// Counters of one CPU, by class.
-    ClassCounters = "class_counters", 80 bytes {
+    ClassCounters = "class_counters", 88 bytes {
         /// Captured records, including dropped and rate-limited ones.
         captured: [u64; 3],
         /// Records dropped because the ring was full.
@@ -460,6 +460,8 @@ structures! {
         /// Calls that were filtered because no rule can match them: first the count of calls
         /// excluded by their values, then the count of calls excluded by their paths.
         filtered: [u64; 2],
+        /// Runs of a main program that the kernel has skipped, and a standby has made up for.
+        reruns: u64,
     }
 
     /// A test of the bits of an argument, as part of a [`ValueFilter`].

@@ -63,9 +63,16 @@ const CALL_HELPER: u64 = 0x85;
 /// Lower half of a BPF instruction that calls a kernel function (`BPF_PSEUDO_KFUNC_CALL`). The
 /// upper half is the BTF ID of the function.
 const CALL_KERNEL_FUNCTION: u64 = 0x2085;
-/// The made-up helper number that `kernel.h` uses in place of `bpf_rdonly_cast`, whose BTF ID is
-/// known only at run time.
-const PLACEHOLDER: u64 = 0x7ca5_7ca5;
+/// The kernel functions that the programs call, each with the made-up helper number that stands for
+/// it in `kernel.h` or `preemption.h`. The BTF ID of a function is known only at run time.
+const KERNEL_FUNCTIONS: [(&str, u64); 3] = [
+    (RDONLY_CAST, 0x7ca5_7ca5),
+    ("bpf_preempt_disable", 0x7ca5_7ca6),
+    ("bpf_preempt_enable", 0x7ca5_7ca7),
+];
+
+/// The kernel function that [`Object::direct`] needs (Linux 6.2).
+pub const RDONLY_CAST: &str = "bpf_rdonly_cast";
 
 impl Object {
     /// Returns the variant for all supported kernels. It reads kernel memory by helper calls.
@@ -73,20 +80,29 @@ impl Object {
         self.portable
     }
 
-    /// Returns the faster variant that reads kernel memory by plain loads, given the BTF ID of the
-    /// kernel function `bpf_rdonly_cast` (Linux 6.2).
-    pub fn with_direct_reads(&self, rdonly_cast: u32) -> Vec<u8> {
-        let placeholder_call = PLACEHOLDER << 32 | CALL_HELPER;
-        let real_call = u64::from(rdonly_cast) << 32 | CALL_KERNEL_FUNCTION;
+    /// Returns the faster variant, which reads kernel memory by plain loads.
+    pub fn direct(&self) -> &'static [u8] {
+        self.direct
+    }
+}
+
+/// Returns a variant of an [`Object`] that is ready for loading, with its calls of kernel functions
+/// linked. `btf_id_of` looks up a function in the running kernel. The programs do not reach their
+/// calls of an optional function that the kernel lacks.
+pub fn link(variant: &[u8], btf_id_of: impl Fn(&str) -> Option<u32>) -> Vec<u8> {
+    let mut object = variant.to_vec();
+    for (name, placeholder) in KERNEL_FUNCTIONS {
+        let Some(id) = btf_id_of(name) else { continue };
+        let placeholder_call = (placeholder << 32 | CALL_HELPER).to_le_bytes();
+        let real_call = (u64::from(id) << 32 | CALL_KERNEL_FUNCTION).to_le_bytes();
 
         // Sections with instructions are aligned in the file, so the whole file can be searched in
         // steps of one instruction.
-        let mut object = self.direct.to_vec();
         for instruction in object.as_chunks_mut().0 {
-            if u64::from_le_bytes(*instruction) == placeholder_call {
-                *instruction = real_call.to_le_bytes();
+            if *instruction == placeholder_call {
+                *instruction = real_call;
             }
         }
-        object
     }
+    object
 }

@@ -47,7 +47,7 @@ impl Input {
     /// Captures the events of this machine. `node_name` is the host name in alerts.
     ///
     /// # Errors
-    /// If no BPF program can be attached, or /proc cannot be read.
+    /// If the BPF programs cannot be loaded, or /proc cannot be read.
     pub fn live(
         options: &KernelOptions,
         containers: &ContainerOptions,
@@ -176,12 +176,21 @@ fn log_hooks(capabilities: &CapabilityMatrix) {
             HookState::NotNeeded => {
                 info!(hook = hook.name, purpose, "hook is not needed by any rule")
             }
+            HookState::Unsupported(reason) => {
+                warn!(
+                    hook = hook.name,
+                    purpose, reason, "kernel does not support hook"
+                )
+            }
             HookState::Failed(reason) => {
                 error!(hook = hook.name, purpose, reason, "failed to attach hook")
             }
         }
     }
     for note in &capabilities.notes {
-        warn!("{note}");
+        info!("{note}");
+    }
+    if let Some(obstacle) = &capabilities.obstacle {
+        error!("{obstacle}");
     }
 }

@@ -33,8 +33,8 @@ const REASON_BYTES_MAX: usize = 384;
 /// Limit for classes of dropped events. Agents have five.
 const CLASSES_MAX: usize = 8;
 
-/// Suffix of failed hooks in the heartbeat.
-const FAILED: &str = "=failed";
+/// The states in a heartbeat of hooks that are needed and not attached.
+const MISSING_STATES: [&str; 2] = ["failed", "unsupported"];
 
 /// The last heartbeat of each agent.
 #[derive(Debug)]
@@ -151,18 +151,20 @@ impl PendingHeartbeats {
 /// Builds the report about an agent from the first message of its stream and its latest heartbeat.
 /// All texts and lists are cut to their limits.
 pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentReport {
-    // The capabilities list a BPF hook that could not be attached as `NAME=failed`.
-    let failed_hooks = heartbeat
+    // The capabilities list each BPF hook as `NAME=STATE`.
+    let missing_hooks = heartbeat
         .capabilities
         .iter()
-        .filter_map(|word| word.strip_suffix(FAILED));
+        .filter_map(|word| word.split_once('='))
+        .filter(|(_, state)| MISSING_STATES.contains(state))
+        .map(|(name, _)| name);
     AgentReport {
         version: short(&hello.agent_version),
         kernel: short(&hello.kernel_release),
         boot_id: short(&hello.boot_id),
         rules_sha256: short(&heartbeat.rules_sha256),
         programs_sha256: short(&heartbeat.programs_sha256),
-        missing: failed_hooks.take(MISSING_MAX).map(short).collect(),
+        missing: missing_hooks.take(MISSING_MAX).map(short).collect(),
         not_monitored: heartbeat
             .not_monitored
             .iter()
@@ -249,9 +251,14 @@ mod tests {
 
     #[test]
     fn report_contains_failed_hooks() {
-        let capabilities = ["sys_exit=tp_btf", "io_uring=failed", "exec=not_needed"]
-            .map(str::to_owned)
-            .into();
+        let capabilities = [
+            "sys_exit=tp_btf",
+            "io_uring=failed",
+            "exec=not_needed",
+            "ring=unsupported",
+        ]
+        .map(str::to_owned)
+        .into();
         let heartbeat = v1::Heartbeat {
             capabilities,
             rules_sha256: "é".repeat(100),
@@ -266,7 +273,7 @@ mod tests {
         );
         assert_eq!(
             (&*report.version, &report.missing[..]),
-            ("1", &["io_uring".into()][..])
+            ("1", &["io_uring".into(), "ring".into()][..])
         );
         assert_eq!(report.rules_sha256.len(), TEXT_BYTES_MAX);
     }

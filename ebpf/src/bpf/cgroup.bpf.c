@@ -35,23 +35,27 @@ static __always_inline int record_cgroup(u64 *ctx, u32 made)
 SEC("tp_btf/cgroup_mkdir")
 int BPF_PROG(on_cgroup_mkdir)
 {
-	return record_cgroup(ctx, 1);
+	WITHOUT_PREEMPTION(record_cgroup(ctx, 1));
+	return 0;
 }
 
 SEC("raw_tp/cgroup_mkdir")
 int raw_cgroup_mkdir(u64 *ctx)
 {
-	return record_cgroup(ctx, 1);
+	WITHOUT_PREEMPTION(record_cgroup(ctx, 1));
+	return 0;
 }
 
 SEC("tp_btf/cgroup_rmdir")
 int BPF_PROG(on_cgroup_rmdir)
 {
-	return record_cgroup(ctx, 0);
+	WITHOUT_PREEMPTION(record_cgroup(ctx, 0));
+	return 0;
 }
 
 SEC("raw_tp/cgroup_rmdir")
 int raw_cgroup_rmdir(u64 *ctx)
 {
-	return record_cgroup(ctx, 0);
+	WITHOUT_PREEMPTION(record_cgroup(ctx, 0));
+	return 0;
 }

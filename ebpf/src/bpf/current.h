@@ -2,7 +2,7 @@
 /* The current task and its open files. */
 #pragma once
 
-#include "kernel.h"
+#include "pids.h"
 
 /*
  * Since 5.11 the kernel provides the current task with its type, so that members are plain loads
@@ -19,11 +19,33 @@ static __always_inline struct task_struct *current_task(void)
 	return (struct task_struct *)bpf_get_current_task();
 }
 
+/* Returns the ID of the current process, or 0 if that process is outside of the node. */
 static __always_inline u32 current_pid(void)
 {
+	if (NODE_IS_NESTED)
+		return pid_of(current_task());
 	if (TASK_IS_TYPED)
 		return bpf_get_current_task_btf()->tgid;
 	return bpf_get_current_pid_tgid() >> 32;
+}
+
+static __always_inline u32 current_tid(void)
+{
+	return NODE_IS_NESTED ? tid_of(current_task()) : (u32)bpf_get_current_pid_tgid();
+}
+
+/* Returns the user who has logged in, or -1 if there is none or the kernel has no auditing. */
+static __always_inline u32 login_uid_of(struct task_struct *task)
+{
+	struct task_struct___separate_audit *with_audit = (void *)task;
+
+	if (bpf_core_field_exists(task->loginuid))
+		return BPF_CORE_READ(task, loginuid.val);
+	if (bpf_core_field_exists(with_audit->audit) &&
+	    bpf_core_field_exists(struct audit_task_info, loginuid) &&
+	    BPF_CORE_READ(with_audit, audit))
+		return BPF_CORE_READ(with_audit, audit, loginuid.val);
+	return -1;
 }
 
 /* Returns the open file of a descriptor of the current task. */

@@ -38,11 +38,12 @@ struct {
 	__type(value, u32);
 } protected_files SEC(".maps");
 
+/* The managers are init, the parent of the agent, and all processes outside of a nested node. */
 static __always_inline bool is_agent_or_manager(void)
 {
 	u32 pid = current_pid();
 
-	return pid == config_own_pid || pid == 1 || is_own(OWN_PARENT, pid);
+	return pid == config_own_pid || pid <= 1 || is_own(OWN_PARENT, pid);
 }
 
 __noinline int report_denied(u32 action, u32 detail, u32 object)
@@ -57,7 +58,7 @@ __noinline int report_denied(u32 action, u32 detail, u32 object)
 SEC("lsm/task_kill")
 int BPF_PROG(deny_signal, struct task_struct *target, void *info, int signal)
 {
-	if ((u32)target->tgid != config_own_pid || !signal || is_harmless(signal) ||
+	if (pid_of(target) != config_own_pid || !signal || is_harmless(signal) ||
 	    is_agent_or_manager())
 		return 0;
 	report_denied(TAMPER_SIGNAL, signal, 0);
@@ -71,7 +72,7 @@ int BPF_PROG(deny_signal, struct task_struct *target, void *info, int signal)
 SEC("lsm/ptrace_access_check")
 int BPF_PROG(deny_trace, struct task_struct *target, unsigned int mode)
 {
-	if ((u32)target->tgid != config_own_pid || !(mode & PTRACE_MODE_ATTACH) ||
+	if (pid_of(target) != config_own_pid || !(mode & PTRACE_MODE_ATTACH) ||
 	    is_agent_or_manager())
 		return 0;
 	if (mode & PTRACE_MODE_FSCREDS)

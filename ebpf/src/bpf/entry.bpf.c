@@ -56,13 +56,20 @@ static __always_inline int record_entry(struct pt_regs *regs)
 SEC("tp_btf/sys_enter")
 int BPF_PROG(on_sys_enter, struct pt_regs *regs)
 {
-	return record_entry(regs);
+	WITHOUT_PREEMPTION(record_entry(regs));
+	return 0;
+}
+
+static __always_inline int record_raw_entry(u64 *ctx)
+{
+	struct pt_regs *regs = copied_registers(ctx[0]);
+
+	return regs ? record_entry(regs) : 0;
 }
 
 SEC("raw_tp/sys_enter")
 int raw_sys_enter(u64 *ctx)
 {
-	struct pt_regs *regs = copied_registers(ctx[0]);
-
-	return regs ? record_entry(regs) : 0;
+	WITHOUT_PREEMPTION(record_raw_entry(ctx));
+	return 0;
 }

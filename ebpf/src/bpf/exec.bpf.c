@@ -179,16 +179,19 @@ static __always_inline int record_exec(struct linux_binprm *binprm)
 	return 0;
 }
 
+STANDBYS_OF(on_exec, sched_process_exec)
+
 SEC("tp_btf/sched_process_exec")
 int BPF_PROG(on_exec, struct task_struct *traced, int old_pid, struct linux_binprm *binprm)
 {
-	return record_exec(binprm);
+	return RUN_WITH_STANDBYS(on_exec, record_exec(binprm));
 }
 
 SEC("raw_tp/sched_process_exec")
 int raw_exec(u64 *ctx)
 {
-	return record_exec((struct linux_binprm *)ctx[2]);
+	WITHOUT_PREEMPTION(record_exec((struct linux_binprm *)ctx[2]));
+	return 0;
 }
 
 /* Records a failed execve. `on_exec` records successful ones, with the program that was started. */

@@ -142,15 +142,15 @@ static __always_inline void fill_submission(struct scratch *scratch, struct io_k
 	struct submission *submission = &scratch->call.submission;
 	struct call_plan *plan = &scratch->call.plan;
 	struct record_header actor = {};
-	u64 id = bpf_get_current_pid_tgid();
 
 	fill_actor(&actor);
 	submission->started_boot_ns = actor.started_boot_ns;
 	submission->uid = actor.uid;
 	submission->gid = actor.gid;
-	submission->pid = id >> 32;
+	submission->pid = current_pid();
 	/* The kernel thread that polls the ring acts for the process. */
-	submission->tid = BPF_CORE_READ(request, ctx, flags) & SETUP_SQPOLL ? id >> 32 : (u32)id;
+	submission->tid = BPF_CORE_READ(request, ctx, flags) & SETUP_SQPOLL ? submission->pid
+									    : current_tid();
 	submission->file = (u64)file_of_request(request);
 
 	scratch->tail_bytes = 0;
@@ -269,16 +269,19 @@ static __always_inline int record_submission(u64 *ctx)
 	return 0;
 }
 
+STANDBYS_OF(on_ring_submit, io_uring_submit_req)
+
 SEC("tp_btf/io_uring_submit_req")
 int BPF_PROG(on_ring_submit)
 {
-	return record_submission(ctx);
+	return RUN_WITH_STANDBYS(on_ring_submit, record_submission(ctx));
 }
 
 SEC("raw_tp/io_uring_submit_req")
 int raw_ring_submit(u64 *ctx)
 {
-	return record_submission(ctx);
+	WITHOUT_PREEMPTION(record_submission(ctx));
+	return 0;
 }
 
 /*
@@ -328,16 +331,19 @@ static __always_inline int record_completion(u64 *ctx)
 	return 0;
 }
 
+STANDBYS_OF(on_ring_complete, io_uring_complete)
+
 SEC("tp_btf/io_uring_complete")
 int BPF_PROG(on_ring_complete)
 {
-	return record_completion(ctx);
+	return RUN_WITH_STANDBYS(on_ring_complete, record_completion(ctx));
 }
 
 SEC("raw_tp/io_uring_complete")
 int raw_ring_complete(u64 *ctx)
 {
-	return record_completion(ctx);
+	WITHOUT_PREEMPTION(record_completion(ctx));
+	return 0;
 }
 
 /*
@@ -355,11 +361,13 @@ static __always_inline int record_overflow(u64 *ctx)
 SEC("tp_btf/io_uring_cqe_overflow")
 int BPF_PROG(on_ring_overflow)
 {
-	return record_overflow(ctx);
+	WITHOUT_PREEMPTION(record_overflow(ctx));
+	return 0;
 }
 
 SEC("raw_tp/io_uring_cqe_overflow")
 int raw_ring_overflow(u64 *ctx)
 {
-	return record_overflow(ctx);
+	WITHOUT_PREEMPTION(record_overflow(ctx));
+	return 0;
 }

@@ -316,9 +316,22 @@ struct task_struct {
 	struct css_set *cgroups;
 };
 
+struct audit_task_info {
+	kuid_t loginuid;
+};
+
+/* The kernel of Google's Container-Optimized OS. */
+struct task_struct___separate_audit {
+	struct audit_task_info *audit;
+};
+
 struct linux_binprm {
 	const char *filename;
 	unsigned int secureexec : 1;
+};
+
+struct bpf_subprog_info {
+	bool might_sleep : 1;
 };
 
 struct seq_file;
@@ -630,6 +643,7 @@ static __always_inline struct dentry *dentry_of_alias(struct hlist_node *alias)
 }
 
 /* Order of `enum pid_type`, unchanged since 4.19. */
+#define PIDTYPE_TGID 1
 #define PIDTYPE_PGID 2
 #define PIDTYPE_SID 3
 

@@ -227,6 +227,8 @@ struct class_counters {
 	u64 untracked;
 	/* System calls that no rule can match, by reason. They are neither captured nor dropped. */
 	u64 filtered[FILTERED_COUNT];
+	/* Runs of a main program that the kernel has skipped, and a standby has made up for. */
+	u64 reruns;
 };
 
 struct {
@@ -320,8 +322,8 @@ struct head {
  * the tail follows, so that the record is contiguous. The bytes after the tail are unused; they let
  * the verifier prove the bounds.
  *
- * One buffer per CPU is enough, because tracing programs run with preemption disabled and do not
- * interrupt each other.
+ * One buffer per CPU is enough only while preemption is disabled. So every program that uses the
+ * buffer must do so within WITHOUT_PREEMPTION (preemption.h).
  */
 struct scratch {
 	struct call call;

@@ -89,8 +89,7 @@ static __always_inline int record_fork(u64 *ctx)
 	 * accept only numbers.
 	 */
 	bpf_probe_read_kernel(&child, sizeof(child), &ctx[1]);
-	if (!scratch ||
-	    (!in_scope() && !(current_pid() != config_own_pid && starts_in_scope_cgroup(child))))
+	if (!scratch || !(in_scope() || (is_other_process() && starts_in_scope_cgroup(child))))
 		return 0;
 
 	record = START_RECORD(fork_record, scratch);
@@ -98,8 +97,8 @@ static __always_inline int record_fork(u64 *ctx)
 	fill_forking_call(&record->header);
 	fill_task(&record->child, child);
 	record->child_started_boot_ns = BPF_CORE_READ(child, group_leader, start_boottime);
-	record->child_pid = BPF_CORE_READ(child, tgid);
-	record->child_tid = BPF_CORE_READ(child, pid);
+	record->child_pid = pid_of(child);
+	record->child_tid = tid_of(child);
 
 	/* The child inherits being captured, and having left a container for the host. */
 	inherit_scope(record->child_pid);
@@ -108,16 +107,19 @@ static __always_inline int record_fork(u64 *ctx)
 	return 0;
 }
 
+STANDBYS_OF(on_fork, sched_process_fork)
+
 SEC("tp_btf/sched_process_fork")
 int BPF_PROG(on_fork)
 {
-	return record_fork(ctx);
+	return RUN_WITH_STANDBYS(on_fork, record_fork(ctx));
 }
 
 SEC("raw_tp/sched_process_fork")
 int raw_fork(u64 *ctx)
 {
-	return record_fork(ctx);
+	WITHOUT_PREEMPTION(record_fork(ctx));
+	return 0;
 }
 
 /*
@@ -133,7 +135,7 @@ __noinline int reaper_of(u64 task_address)
 	struct signal_struct *signal = BPF_CORE_READ(task, signal);
 
 	if (!BPF_CORE_READ_BITFIELD_PROBED(signal, has_child_subreaper))
-		return BPF_CORE_READ(init, tgid);
+		return pid_of(init);
 
 	for (int step = 0; step < ANCESTORS_MAX; step++) {
 		task = BPF_CORE_READ(task, real_parent);
@@ -141,9 +143,9 @@ __noinline int reaper_of(u64 task_address)
 			break;
 		signal = BPF_CORE_READ(task, signal);
 		if (BPF_CORE_READ_BITFIELD_PROBED(signal, is_child_subreaper))
-			return BPF_CORE_READ(task, tgid);
+			return pid_of(task);
 	}
-	return BPF_CORE_READ(init, tgid);
+	return pid_of(init);
 }
 
 /*
@@ -196,14 +198,17 @@ static __always_inline int record_exit(void)
 	return 0;
 }
 
+STANDBYS_OF(on_exit, sched_process_exit)
+
 SEC("tp_btf/sched_process_exit")
 int BPF_PROG(on_exit)
 {
-	return record_exit();
+	return RUN_WITH_STANDBYS(on_exit, record_exit());
 }
 
 SEC("raw_tp/sched_process_exit")
 int raw_exit(void *ctx)
 {
-	return record_exit();
+	WITHOUT_PREEMPTION(record_exit());
+	return 0;
 }

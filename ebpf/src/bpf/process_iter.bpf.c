@@ -5,6 +5,7 @@
  * This is a separate object without maps, because it runs on request and not on events.
  */
 #include "overlayfs.h"
+#include "pids.h"
 #include "records.h"
 
 #define PF_KTHREAD 0x00200000
@@ -40,9 +41,9 @@ int process_iter(struct bpf_iter__task *context)
 	if (!BPF_CORE_READ(task, signal, live.counter))
 		return 0;
 
-	process.pid = task->tgid;
+	process.pid = pid_of(task);
 	process.started_boot_ns = task->start_boottime;
-	process.parent_pid = BPF_CORE_READ(task, real_parent, tgid);
+	process.parent_pid = pid_of(BPF_CORE_READ(task, real_parent));
 	inode = BPF_CORE_READ(task, mm, exe_file, f_inode);
 	if (inode) {
 		process.exe_inode = BPF_CORE_READ(inode, i_ino);

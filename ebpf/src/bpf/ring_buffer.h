@@ -3,6 +3,7 @@
 #pragma once
 
 #include "current.h"
+#include "preemption.h"
 #include "rate.h"
 #include "text.h"
 
@@ -14,15 +15,36 @@ static __always_inline bool is_in_scope_cgroup(void)
 	return bpf_get_current_ancestor_cgroup_id(config_scope_level) == config_scope_cgroup;
 }
 
+/* The name of the thread with which the agent tests its capture: see probe.rs. */
+#define PROBE_THREAD "tiercel-probe"
+
+static __always_inline bool has_name_of_probe(void)
+{
+	char name[16] = {};
+
+	bpf_get_current_comm(name, sizeof(name));
+	return !__builtin_memcmp(name, PROBE_THREAD, sizeof(PROBE_THREAD));
+}
+
+/* Returns whether the current process belongs to the node, and is not the agent. */
+static __always_inline bool is_other_process(void)
+{
+	u32 pid = current_pid();
+
+	return pid && pid != config_own_pid;
+}
+
 /*
- * Returns whether events of the current task are captured. Events of the agent itself are not: each
- * would cause the next one.
+ * Returns whether events of the current task are captured. Events of the agent itself are not,
+ * because each would cause the next one. Only its probe is an exception.
  */
 static __always_inline bool in_scope(void)
 {
 	u32 pid = current_pid();
 
 	if (pid == config_own_pid)
+		return has_name_of_probe();
+	if (NODE_IS_NESTED && !pid)
 		return false;
 	if (config_scope_cgroup && !is_in_scope_cgroup())
 		return false;
@@ -52,12 +74,10 @@ static __always_inline void fill_actor(struct record_header *header)
 static __always_inline void fill_header(struct record_header *header, u16 kind, u8 class,
 					u16 number, s64 result)
 {
-	u64 id = bpf_get_current_pid_tgid();
-
 	header->boot_ns = bpf_ktime_get_boot_ns();
 	header->result = result;
-	header->pid = id >> 32;
-	header->tid = id;
+	header->pid = current_pid();
+	header->tid = current_tid();
 	header->kind = kind;
 	header->syscall = number;
 	header->cpu = bpf_get_smp_processor_id();
@@ -222,8 +242,14 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 		return 0;
 
 	header->class = class;
-	header->sequence = ++counter->captured[class];
 	size = fixed_bytes + tail_bytes;
+
+	/* A record of the agent's probe keeps the sequence number 0, and is not counted. */
+	if (header->pid == config_own_pid) {
+		output(class, header, size);
+		return 0;
+	}
+	header->sequence = ++counter->captured[class];
 
 	if (class == CLASS_BULK && exceeds_share())
 		counter->rate_limited++;

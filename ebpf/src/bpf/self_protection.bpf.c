@@ -7,6 +7,7 @@
  * a flood of captured events cannot displace its events.
  */
 #include "self_protection.h"
+#include "program_slot.h"
 #include "rate.h"
 #include "registers.h"
 
@@ -115,10 +116,9 @@ static __always_inline void describe_current(struct actor *out)
 	out->started_boot_ns = BPF_CORE_READ(task, group_leader, start_boottime);
 	out->cgroup = bpf_get_current_cgroup_id();
 	out->pid = current_pid();
-	out->parent_pid = BPF_CORE_READ(parent, tgid);
+	out->parent_pid = pid_of(parent);
 	out->uid = BPF_CORE_READ(task, cred, euid.val);
-	out->login_uid = bpf_core_field_exists(task->loginuid) ? BPF_CORE_READ(task, loginuid.val)
-							       : (u32)-1;
+	out->login_uid = login_uid_of(task);
 	BPF_CORE_READ_INTO(&out->name, task, group_leader, comm);
 	BPF_CORE_READ_INTO(&out->parent_name, parent, comm);
 	bpf_probe_read_kernel_str(out->program, sizeof(out->program), program);
@@ -226,7 +226,7 @@ SEC("tp_btf/signal_generate")
 int BPF_PROG(on_signal, int signal, u64 info, struct task_struct *target)
 {
 	struct tamper_event event, *last;
-	u32 zero = 0, pid = target->tgid;
+	u32 zero = 0, pid = pid_of(target);
 
 	if (pid != config_own_pid || is_harmless(signal) || current_pid() == config_own_pid)
 		return 0;
@@ -246,6 +246,8 @@ int BPF_PROG(on_executed)
 {
 	struct actor actor;
 
+	if (!current_pid())
+		return 0;
 	describe_current(&actor);
 	bpf_map_update_elem(&executed, &actor.pid, &actor, BPF_ANY);
 	return 0;
@@ -362,7 +364,16 @@ static __always_inline bool is_watched_somewhere(u32 number)
 
 static __always_inline bool is_agent(struct pid *pid)
 {
-	return pid && is_own(OWN_THREAD, BPF_CORE_READ(pid, numbers[0].nr));
+	return pid && is_own(OWN_THREAD, pid_in_node(pid));
+}
+
+/*
+ * Returns whether an ID that the current task has passed to a system call names the agent. In
+ * another PID namespace, the same number names another process.
+ */
+static __always_inline bool names_agent(u32 id)
+{
+	return is_own(OWN_THREAD, id) && uses_pids_of_node(current_task());
 }
 
 #define O_ACCMODE 3
@@ -451,7 +462,7 @@ static __always_inline int check_open(s64 result, bool is_read_only)
 
 /*
  * Returns the PID of the process to which the current task has attached last, which is at the head
- * of its list. This is the global PID, whatever the namespace of the tracer is.
+ * of its list. This is the PID in the node, whatever the namespace of the tracer is.
  */
 static __always_inline u32 newest_tracee(void)
 {
@@ -460,21 +471,21 @@ static __always_inline u32 newest_tracee(void)
 	struct task_struct *tracee =
 		(void *)(entry - bpf_core_field_offset(struct task_struct___traced, ptrace_entry));
 
-	return BPF_CORE_READ(tracee, tgid);
+	return pid_of(tracee);
 }
 
 static __always_inline int check_trace(const u64 *arguments, s64 result)
 {
 	if (arguments[0] != PTRACE_ATTACH && arguments[0] != PTRACE_SEIZE)
 		return 0;
-	if (result ? !is_own(OWN_THREAD, arguments[1]) : newest_tracee() != config_own_pid)
+	if (result ? !names_agent(arguments[1]) : newest_tracee() != config_own_pid)
 		return 0;
 	return report_access(TAMPER_TRACE, arguments[0], result, (struct own_object){});
 }
 
 static __always_inline int check_memory(const u64 *arguments, s64 result, bool writes)
 {
-	if (!is_own(OWN_THREAD, arguments[0]))
+	if (!names_agent(arguments[0]))
 		return 0;
 	return report_access(TAMPER_MEMORY, writes, result, (struct own_object){});
 }
@@ -482,7 +493,7 @@ static __always_inline int check_memory(const u64 *arguments, s64 result, bool w
 /* Reports a prlimit on the agent, unless the call has no new value and so only reads the limit. */
 static __always_inline int check_limit(const u64 *arguments, s64 result)
 {
-	if (!arguments[2] || !is_own(OWN_THREAD, arguments[0]))
+	if (!arguments[2] || !names_agent(arguments[0]))
 		return 0;
 	return report_access(TAMPER_LIMIT, arguments[1], result, (struct own_object){});
 }
@@ -565,12 +576,8 @@ static __always_inline int check_bpf(const u64 *arguments, s64 result)
 	return report_access(TAMPER_BPF, arguments[0], result, object);
 }
 
-/*
- * Checks each finished system call for access to the agent. Where possible, `on_sys_exit` of the
- * sensor calls this program; otherwise it is attached separately.
- */
-SEC("tp_btf/sys_exit")
-int BPF_PROG(on_call, struct pt_regs *regs, long result)
+/* Checks a finished system call for access to the agent. */
+static __always_inline int check_call(struct pt_regs *regs, long result)
 {
 	u32 number = call_number(regs);
 	enum watched_call call;
@@ -615,6 +622,20 @@ int BPF_PROG(on_call, struct pt_regs *regs, long result)
 	default:
 		return 0;
 	}
+}
+
+PROGRAM_SLOT(empty_slot);
+
+/*
+ * Where possible, `on_sys_exit` of the sensor calls this program. Otherwise it is attached
+ * separately.
+ */
+SEC("tp_btf/sys_exit")
+int BPF_PROG(on_call, struct pt_regs *regs, long result)
+{
+	check_call(regs, result);
+	USE_STACK_OF_TASK(ctx, empty_slot);
+	return 0;
 }
 
 char LICENSE[] SEC("license") = "Dual BSD/GPL";

@@ -7,6 +7,7 @@
  * buffer of its CPU (maps.h), and `emit` (ring_buffer.h) writes the record to a ring buffer.
  *
  * Most hooks have two programs: `on_*` for a tracepoint with BTF, and `raw_*` for a raw tracepoint.
+ * preemption.h explains the macros around their bodies.
  */
 #include "exec.bpf.c"
 #include "process.bpf.c"

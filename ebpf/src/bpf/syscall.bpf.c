@@ -83,19 +83,25 @@ static __always_inline struct call_row *compat_row(struct call_row *row, struct 
 	return bpf_map_lookup_elem(&calls, &native);
 }
 
-/* Records a finished system call, if its row in `calls` has a handler and the filters pass it. */
-static __always_inline int record_call(struct pt_regs *regs, long result)
+/* Returns the row of a system call in `calls`, or NULL if the call is not captured. */
+static __always_inline struct call_row *captured_row(u32 number)
 {
-	u32 number = call_number(regs);
 	struct call_row *row = bpf_map_lookup_elem(&calls, &number);
-	struct scratch *scratch;
 
 	/*
-	 * Leave early if the call is not captured. `row->plan` is for the native call with this
-	 * number. A 32-bit call has another plan, to which `row->compat` leads.
+	 * `row->plan` is for the native call with this number. A 32-bit call has another plan, to
+	 * which `row->compat` leads.
 	 */
 	if (!row || (!row->plan.handler && (row->compat == COMPAT_NONE || !is_compat())))
-		return 0;
+		return NULL;
+	return row;
+}
+
+/* Records a finished system call with this row, if the filters pass it. */
+static __always_inline int record_call(struct pt_regs *regs, long result, struct call_row *row)
+{
+	u32 number = call_number(regs);
+	struct scratch *scratch;
 
 	scratch = scratch_of_cpu();
 	if (!scratch || !in_scope())
@@ -138,25 +144,33 @@ static __always_inline int record_call(struct pt_regs *regs, long result)
  * call costs almost nothing, while attaching a second program to this tracepoint would more than
  * double the cost for each system call.
  */
-struct {
-	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
-	__uint(max_entries, 1);
-	__type(key, u32);
-	__type(value, u32);
-} self_protection SEC(".maps");
+PROGRAM_SLOT(self_protection);
+
+STANDBYS_OF(on_sys_exit, sys_exit)
 
 SEC("tp_btf/sys_exit")
 int BPF_PROG(on_sys_exit, struct pt_regs *regs, long result)
 {
-	record_call(regs, result);
+	struct call_row *row = captured_row(call_number(regs));
+
+	take_turn(TRACEPOINT_SYSCALL);
+	if (row)
+		WITHOUT_PREEMPTION(record_call(regs, result, row));
 	bpf_tail_call(ctx, &self_protection, 0);
 	return 0;
+}
+
+static __always_inline int record_raw_call(u64 *ctx)
+{
+	struct pt_regs *regs = copied_registers(ctx[0]);
+	struct call_row *row = regs ? captured_row(call_number(regs)) : NULL;
+
+	return row ? record_call(regs, ctx[1], row) : 0;
 }
 
 SEC("raw_tp/sys_exit")
 int raw_sys_exit(u64 *ctx)
 {
-	struct pt_regs *regs = copied_registers(ctx[0]);
-
-	return regs ? record_call(regs, ctx[1]) : 0;
+	WITHOUT_PREEMPTION(record_raw_call(ctx));
+	return 0;
 }

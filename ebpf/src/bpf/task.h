@@ -4,24 +4,6 @@
 
 #include "file_object.h"
 
-static __always_inline struct upid *upid_at_level(struct pid *pid, u32 level)
-{
-	return (void *)((u64)&pid->numbers[0] + level * sizeof(struct upid));
-}
-
-/* Returns the PID in the namespace at this level, or 0 if it is not visible there. */
-static __always_inline u32 pid_at_level(struct pid *pid, u32 level)
-{
-	if (!pid || level > BPF_CORE_READ(pid, level))
-		return 0;
-	return BPF_CORE_READ(upid_at_level(pid, level), nr);
-}
-
-static __always_inline struct pid_namespace *pid_namespace_of(struct pid *pid, u32 level)
-{
-	return BPF_CORE_READ(upid_at_level(pid, level), ns);
-}
-
 static __always_inline void fill_pids(struct task_identity *out, struct task_struct *task)
 {
 	struct pid *pid = BPF_CORE_READ(task, thread_pid);
@@ -33,7 +15,7 @@ static __always_inline void fill_pids(struct task_identity *out, struct task_str
 
 	out->virtual_tid = pid_at_level(pid, level);
 	out->virtual_pid = pid_at_level(leader, level);
-	out->group_id = pid_at_level(group, 0);
+	out->group_id = pid_in_node(group);
 	out->virtual_group_id = pid_at_level(group, level);
 	out->session_id = pid_at_level(session, level);
 	out->pid_namespace = BPF_CORE_READ(namespace, ns.inum);
@@ -68,11 +50,10 @@ static __always_inline void fill_task(struct task_identity *out, struct task_str
 
 	fill_pids(out, task);
 	fill_credentials(out, BPF_CORE_READ(task, cred));
-	out->parent_pid = BPF_CORE_READ(parent, tgid);
+	out->parent_pid = pid_of(parent);
 	out->parent_started_boot_ns = BPF_CORE_READ(parent, group_leader, start_boottime);
 	out->tty = terminal_of(task);
-	out->login_uid = bpf_core_field_exists(task->loginuid) ? BPF_CORE_READ(task, loginuid.val)
-							       : (u32)-1;
+	out->login_uid = login_uid_of(task);
 	out->mount_namespace = BPF_CORE_READ(task, nsproxy, mnt_ns, ns.inum);
 	out->net_namespace = BPF_CORE_READ(task, nsproxy, net_ns, ns.inum);
 	out->cgroup = span_of(append_cgroup(cgroup_directory((u64)task)));

@@ -8,6 +8,7 @@
  */
 #pragma once
 
+#include "current.h"
 #include "maps.h"
 
 /* Components of a path, including mounts. Deeper paths lose the components next to the root. */
@@ -306,11 +307,29 @@ __noinline u64 cgroup_directory(u64 task_address)
 	return (u64)unified;
 }
 
-/* Appends the path of a cgroup directory as names from the leaf to the root. */
+/* Returns whether the cgroup directory `inner` is the directory `outer`, or is below it. */
+__noinline int is_within_cgroup(u64 inner, u64 outer)
+{
+	struct kernfs_node *node = (void *)inner;
+
+	for (int step = 0; step < CGROUP_STEPS_MAX && node; step++) {
+		if ((u64)node == outer)
+			return 1;
+		node = kernfs_parent(node);
+	}
+	return 0;
+}
+
+/*
+ * Appends the path of a cgroup directory as names from the leaf to the root. The cgroups of a
+ * nested node lie within the cgroup of the container that the node is. Their paths leave out the
+ * directories that also contain the node's init, so that the node does not count as a container.
+ */
 __noinline u32 append_cgroup(u64 directory)
 {
 	struct scratch *scratch = scratch_of_cpu();
 	struct kernfs_node *node = (void *)directory;
+	u64 of_init = NODE_IS_NESTED ? cgroup_directory((u64)init_of_node(current_task())) : 0;
 	bool cut = true;
 	u32 start;
 
@@ -323,7 +342,7 @@ __noinline u32 append_cgroup(u64 directory)
 	for (int step = 0; step < CGROUP_STEPS_MAX; step++) {
 		struct kernfs_node *parent = kernfs_parent(node);
 
-		if (!parent) {
+		if (!parent || (NODE_IS_NESTED && is_within_cgroup(of_init, (u64)node))) {
 			cut = false;
 			break;
 		}

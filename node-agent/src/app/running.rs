@@ -14,8 +14,8 @@ use tracing::{error, info};
 
 use super::parts::{Parts, RuleSources};
 use super::supervision::Supervision;
-use crate::capture::Source;
-use crate::capture::actor::{CaptureActor, StopCapture};
+use crate::capture::actor::{CaptureActor, SendProbe, StopCapture};
+use crate::capture::{FIRST_PROBE_TIMEOUT, SharedCapabilities, Source};
 use crate::clock::now;
 use crate::config::{Config, ConfigSource};
 use crate::detect::Statistics;
@@ -220,7 +220,7 @@ async fn start_capture(
         supervision.failure.clone(),
     );
     let capabilities = capture.capabilities();
-    supervision.check_hooks(capabilities.clone(), engine_name);
+    supervision.check_capture(capabilities.clone(), engine_name);
 
     let capture = start_on_arbiter(
         c"capture",
@@ -229,13 +229,35 @@ async fn start_capture(
 
     let subscribers = RuleSubscribers {
         capture: capture.clone().recipient(),
-        capabilities,
+        capabilities: capabilities.clone(),
     };
     detect
         .send(subscribers)
         .await
         .context("detection has stopped")?;
+
+    capture
+        .send(SendProbe)
+        .await
+        .context("capture has stopped")?;
+    wait_for_probe(&capabilities).await;
     Ok(capture)
+}
+
+/// Waits until the first probe has reached detection, so that the agent does not begin with failed
+/// capture. Returns at once if no probe can arrive.
+async fn wait_for_probe(capabilities: &SharedCapabilities) {
+    let deadline = Instant::now() + FIRST_PROBE_TIMEOUT;
+    let is_expected = || {
+        let current = capabilities.get();
+        !current.hooks.is_empty()
+            && !current.lacks_essential_hook()
+            && !current.has_passed_probe(Instant::now().into_std())
+    };
+
+    while is_expected() && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
 }
 
 /// Starts self-protection after all other BPF objects and threads of the agent exist. A failure

@@ -7,14 +7,15 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_health::{Component, State};
 use tracing::{info, warn};
 
-use crate::capture::SharedCapabilities;
+use crate::capture::{SharedCapabilities, Verdict};
 use crate::health::{PROGRESS_TIMEOUT, Stage, components};
+use crate::host_files::is_agent_alone;
 use crate::metrics::gauge_with;
 use crate::rules::RulesState;
 use crate::shutdown::{Failure, ShutdownReport};
@@ -54,20 +55,23 @@ impl Supervision {
         self.probes.push(Box::new(probe));
     }
 
-    /// Adds a probe that marks capture as failed while a hook that the rules need is not attached.
-    pub(super) fn check_hooks(
+    /// Keeps the component `capture` up to date. Only the kernel as a source has hooks to judge.
+    pub(super) fn check_capture(
         &mut self,
         capabilities: SharedCapabilities,
         engine_name: &'static str,
     ) {
+        if capabilities.get().hooks.is_empty() {
+            return components().set("capture", State::Ok, engine_name);
+        }
+
         self.add_probe(move || {
-            let capabilities = capabilities.get();
-            let reason = format!("{engine_name}: {}", capabilities.hook_states().join(" "));
-            let state = if capabilities.is_complete() {
-                State::Ok
-            } else {
-                State::Failed
-            };
+            // A nested node can get its other processes after the agent has started.
+            if capabilities.get().sees_only_itself && !is_agent_alone() {
+                capabilities.note_other_processes();
+            }
+
+            let Verdict { state, reason } = capabilities.get().verdict(Instant::now());
             components().set("capture", state, &reason);
         });
     }

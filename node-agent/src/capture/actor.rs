@@ -16,7 +16,8 @@ use tracing::{debug, error, info, warn};
 use super::metrics::{CaptureMetrics, publish_hooks};
 use super::ring::SETTLE_NS;
 use super::{
-    DropReport, KernelEvent, Progress, Repair, RequiredSyscalls, SharedCapabilities, Source,
+    DropReport, KernelEvent, PROBE_INTERVAL, Progress, Repair, RequiredSyscalls,
+    SharedCapabilities, Source,
 };
 use crate::health::{HEARTBEAT, Stage};
 use crate::shutdown::{Failure, ShutdownReport};
@@ -57,6 +58,11 @@ pub struct SetSyscalls(pub RequiredSyscalls);
 #[derive(Debug, Message)]
 #[rtype(result = "Vec<Repair>")]
 pub struct VerifyHooks;
+
+/// Causes the events of a probe, without waiting for its interval.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct SendProbe;
 
 /// Reads and forwards the remaining events, then stops the actor.
 #[derive(Debug, Message)]
@@ -300,6 +306,7 @@ impl Actor for CaptureActor {
         Stage::Capture.report_progress();
         ctx.set_mailbox_capacity(MAILBOX_MAX);
         ctx.run_interval(HEARTBEAT, |actor, _| actor.heartbeat());
+        ctx.run_interval(PROBE_INTERVAL, |actor, _| actor.source.send_probe());
         self.watch_ring_buffers(ctx);
         self.drain(ctx);
     }
@@ -334,7 +341,16 @@ impl Handler<SetSyscalls> for CaptureActor {
         if let Err(error) = self.source.set_syscalls(&calls) {
             error!(%error, "failed to update the captured system calls, keeping the previous ones");
         }
+        self.source.send_probe();
         self.publish_capabilities();
+    }
+}
+
+impl Handler<SendProbe> for CaptureActor {
+    type Result = ();
+
+    fn handle(&mut self, _: SendProbe, _: &mut Self::Context) {
+        self.source.send_probe();
     }
 }
 

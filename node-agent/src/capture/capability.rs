@@ -1,7 +1,12 @@
 //! Capabilities of a source: its hooks, how each is attached, and which system calls need it.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use tiercel_alert::Text;
+
+use super::{KernelEvent, ProbeArrivals};
 
 /// How a BPF program is attached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,21 +34,30 @@ pub enum HookState {
     Attached(BackEnd),
     /// No active rule needs the hook.
     NotNeeded,
+    /// Needed, but the kernel lacks a feature for it; the text says which, and what to do.
+    Unsupported(&'static str),
     /// Needed, but loading or attaching failed; the text is the reason.
     Failed(String),
 }
 
 impl HookState {
     /// All state names, as used in metrics.
-    pub const NAMES: [&'static str; 4] = ["tp_btf", "raw_tp", "not_needed", "failed"];
+    pub const NAMES: [&'static str; 5] =
+        ["tp_btf", "raw_tp", "not_needed", "unsupported", "failed"];
 
     /// Returns the name of this state; it is in [`Self::NAMES`].
     pub fn name(&self) -> &'static str {
         match self {
             Self::Attached(back_end) => back_end.name(),
             Self::NotNeeded => "not_needed",
+            Self::Unsupported(_) => "unsupported",
             Self::Failed(_) => "failed",
         }
+    }
+
+    /// Returns whether the hook is needed and not attached.
+    pub fn is_missing(&self) -> bool {
+        matches!(self, Self::Unsupported(_) | Self::Failed(_))
     }
 }
 
@@ -52,6 +66,7 @@ impl fmt::Display for HookState {
         match self {
             Self::Attached(back_end) => write!(f, "attached ({})", back_end.name()),
             Self::NotNeeded => f.write_str("not needed"),
+            Self::Unsupported(reason) => f.write_str(reason),
             Self::Failed(reason) => f.write_str(reason),
         }
     }
@@ -66,6 +81,10 @@ pub struct Hook {
     pub purpose: &'static str,
     /// Why the hook is needed; empty if it is not needed.
     pub needed_for: String,
+    /// Whether capture is useless without this hook.
+    pub is_essential: bool,
+    /// The names of the rules that evaluate events of this hook.
+    pub rules: Vec<Text>,
     pub state: HookState,
 }
 
@@ -76,12 +95,19 @@ pub struct CapabilityMatrix {
     pub hooks: Vec<Hook>,
     /// Limitations of this host, one sentence each.
     pub notes: Vec<String>,
+    /// The setting of this host that is known to make hooks fail, and how to change it.
+    pub obstacle: Option<String>,
+    /// Whether the node had no processes other than those of the agent, when that was last checked.
+    pub sees_only_itself: bool,
+    /// Whether system calls are captured, so that a probe must have one.
+    pub captures_syscalls: bool,
+    pub probe: ProbeArrivals,
     /// Digest of the loaded BPF programs; empty if there are none.
     pub programs_sha256: String,
 }
 
 impl CapabilityMatrix {
-    /// Returns whether every hook that is needed is attached.
+    /// Returns whether no hook has failed.
     pub fn is_complete(&self) -> bool {
         !self
             .hooks
@@ -89,19 +115,18 @@ impl CapabilityMatrix {
             .any(|hook| matches!(hook.state, HookState::Failed(_)))
     }
 
-    /// Returns the number of attached hooks.
-    pub fn attached(&self) -> usize {
+    /// Returns whether an essential hook is missing.
+    pub fn lacks_essential_hook(&self) -> bool {
         self.hooks
             .iter()
-            .filter(|hook| matches!(hook.state, HookState::Attached(_)))
-            .count()
+            .any(|hook| hook.is_essential && hook.state.is_missing())
     }
 
-    /// Returns what is not captured because hooks failed.
+    /// Returns what is not captured because hooks are missing.
     pub fn not_monitored(&self) -> impl Iterator<Item = &'static str> {
         self.hooks
             .iter()
-            .filter(|hook| matches!(hook.state, HookState::Failed(_)))
+            .filter(|hook| hook.state.is_missing())
             .map(|hook| hook.purpose)
     }
 
@@ -120,15 +145,30 @@ impl CapabilityMatrix {
 pub struct SharedCapabilities(Arc<Mutex<CapabilityMatrix>>);
 
 impl SharedCapabilities {
-    /// Replaces the capabilities.
+    /// Replaces the capabilities, but keeps the arrivals of probes.
     pub fn publish(&self, matrix: CapabilityMatrix) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = matrix;
+        let mut current = self.lock();
+        *current = CapabilityMatrix {
+            probe: current.probe,
+            ..matrix
+        };
+    }
+
+    /// Notes that an event of a probe has reached detection.
+    pub fn note_probe(&self, event: &KernelEvent) {
+        self.lock().probe.note(event, Instant::now());
+    }
+
+    /// Notes that the node has processes other than those of the agent.
+    pub fn note_other_processes(&self) {
+        self.lock().sees_only_itself = false;
     }
 
     pub fn get(&self) -> CapabilityMatrix {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, CapabilityMatrix> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -56,6 +56,9 @@ pub struct DropReport {
     pub classes: Vec<ClassDrops>,
     /// Records that could not be decoded.
     pub malformed: u64,
+    /// Runs of BPF programs that the kernel has skipped, and that no standby has made up for. Each
+    /// may have been an event of any class, or a system call that is not captured anyway.
+    pub skipped: u64,
     /// Processes of the captured process tree that are not captured, because the BPF map of the
     /// scope was full.
     pub untracked: u64,

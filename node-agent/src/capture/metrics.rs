@@ -39,6 +39,7 @@ pub(super) struct CaptureMetrics {
     falco_dropped: [Counter; 8],
     dropped_malformed: Counter,
     dropped_rate_limited: Counter,
+    dropped_skipped: Counter,
     processes_untracked: Counter,
     filtered_by_values: Counter,
     filtered_by_path: Counter,
@@ -69,6 +70,7 @@ impl Default for CaptureMetrics {
             falco_dropped: FALCO_DROPS.map(|drop| falco_dropped_counter("exit", drop)),
             dropped_malformed: dropped_counter("malformed"),
             dropped_rate_limited: dropped_counter("rate_limited"),
+            dropped_skipped: dropped_counter("skipped"),
             processes_untracked: counter(
                 "tiercel_agent_processes_untracked_total",
                 "Processes in capture.scope that are not monitored because the scope table is full.",
@@ -85,7 +87,7 @@ impl CaptureMetrics {
     pub(super) fn publish(&mut self, report: &DropReport) {
         self.captured.absolute(report.captured());
         self.dropped
-            .absolute(report.undelivered() + report.malformed);
+            .absolute(report.undelivered() + report.malformed + report.skipped);
 
         for (index, (class, _)) in CLASSES.into_iter().enumerate() {
             let rows = report.classes.iter().filter(|row| row.class == class);
@@ -98,6 +100,7 @@ impl CaptureMetrics {
 
         self.dropped_malformed.absolute(report.malformed);
         self.dropped_rate_limited.absolute(report.rate_limited());
+        self.dropped_skipped.absolute(report.skipped);
         self.processes_untracked.absolute(report.untracked);
         self.filtered_by_values.absolute(report.filtered.values);
         self.filtered_by_path.absolute(report.filtered.path);
@@ -133,7 +136,8 @@ fn dropped_counter(class: &'static str) -> Counter {
     counter_with(
         "tiercel_agent_events_dropped_total",
         "Events dropped before detection, by class. Class rate_limited: bulk events above the rate \
-         limit of their cgroup. Class malformed: records that could not be decoded.",
+         limit of their cgroup. Class malformed: records that could not be decoded. \
+         Class skipped: runs of BPF programs that the kernel has skipped, and that were not repeated.",
         &[("class", class)],
     )
 }

@@ -73,7 +73,7 @@ fn is_unified(path: &Path) -> io::Result<bool> {
 /// Returns a process and its running descendants.
 pub(super) fn descendants_of(root: u32) -> BTreeSet<u32> {
     let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
-    for (pid, parent) in parents() {
+    for (pid, parent) in crate::host_files::parents() {
         children.entry(parent).or_default().push(pid);
     }
 
@@ -87,19 +87,6 @@ pub(super) fn descendants_of(root: u32) -> BTreeSet<u32> {
         }
     }
     found
-}
-
-/// Returns (process, parent) for all readable processes.
-fn parents() -> impl Iterator<Item = (u32, u32)> {
-    let processes = procfs::process::all_processes_with_root(crate::host_files::host_proc())
-        .into_iter()
-        .flatten();
-    processes.filter_map(Result::ok).filter_map(|process| {
-        let stat = process.stat().ok()?;
-        let pid = u32::try_from(stat.pid).ok()?;
-        let parent = u32::try_from(stat.ppid).ok()?;
-        Some((pid, parent))
-    })
 }
 
 #[cfg(test)]

@@ -46,6 +46,9 @@ pub trait Source: Send {
     /// Refreshes state that becomes outdated; called about once a second.
     fn refresh(&mut self) {}
 
+    /// Causes the events of a probe, if this source is a kernel.
+    fn send_probe(&mut self) {}
+
     /// Returns the counts of captured and dropped events since the source was opened.
     fn drops(&mut self) -> DropReport;
 

@@ -2,11 +2,16 @@
 
 use std::fs;
 use std::io::Write as _;
+use std::time::{Duration, Instant};
 
-use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
-use tiercel_agent::capture::{HookState, KernelOptions, KernelSource, RequiredSyscalls, Source};
+use tiercel_agent::capture::{
+    CapabilityMatrix, FIRST_PROBE_TIMEOUT, HookState, KernelOptions, KernelSource,
+    RequiredSyscalls, Scope, Source, Verdict,
+};
+use tiercel_agent::config::{CaptureSource, Config};
 use tiercel_agent::containers::{ContainerOptions, Runtime, Socket, runtimes};
 use tiercel_detection::LoadReport;
+use tiercel_health::State;
 
 use super::shared::{ConfigArguments, load_rules, stdout};
 
@@ -26,20 +31,16 @@ enum Status {
     Missing,
 }
 
-/// The smallest ring buffer is enough to check whether the programs can be loaded.
-const RING_BYTES: u32 = 128 << 10;
-
 /// Prints a table of checks, including one for each hook that the configured rules need. Returns
 /// false if the agent cannot capture events.
 pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let config = arguments.load()?;
     let (loaded, pulled) = load_rules(&config)?;
-    let calls = RequiredSyscalls::for_kinds(&loaded.rules.required_kinds());
+    let calls = RequiredSyscalls::for_rules(&loaded.rules).unfiltered();
 
     let mut checks = vec![
         kernel(),
         btf(),
-        locked_memory(),
         cgroup2(),
         processes(),
         rules(&loaded.report),
@@ -55,7 +56,7 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
         ));
     }
     checks.extend(container_runtimes(&config.containers));
-    checks.extend(programs(calls));
+    checks.extend(programs(&config, calls));
 
     let out = &mut stdout();
     for Check {
@@ -108,20 +109,6 @@ fn btf() -> Check {
             format!("/sys/kernel/btf/vmlinux: {error}"),
         ),
     }
-}
-
-fn locked_memory() -> Check {
-    let (status, detail) = match getrlimit(Resource::RLIMIT_MEMLOCK) {
-        Ok((_, RLIM_INFINITY)) => (Status::Ok, "unlimited".to_owned()),
-        Ok((soft, hard)) => (
-            Status::Ok,
-            format!(
-                "limit {soft}, maximum {hard} bytes; kernels before 5.11 count BPF maps as locked memory"
-            ),
-        ),
-        Err(error) => (Status::Limited, error.to_string()),
-    };
-    check("locked memory", status, detail)
 }
 
 fn cgroup2() -> Check {
@@ -191,14 +178,20 @@ fn container_runtime(socket: &Socket, runtime: anyhow::Result<Runtime>) -> Check
     }
 }
 
-/// Loads the BPF programs, and returns a check for each hook.
-fn programs(calls: RequiredSyscalls) -> Vec<Check> {
-    let options = KernelOptions {
-        ring_buffer_size: RING_BYTES,
+/// Loads the BPF programs as the agent would, and returns a check for each hook. The last check is
+/// the verdict that the agent would give for its component `capture`.
+fn programs(config: &Config, calls: RequiredSyscalls) -> Vec<Check> {
+    // No other process is captured.
+    let mut options = KernelOptions {
         syscalls: calls,
+        scope: Scope::ProcessTree(tiercel_agent::host_files::own_host_pid()),
         ..KernelOptions::default()
     };
-    let source = match KernelSource::open(&options) {
+    if let CaptureSource::Kernel { ring_buffer_size } = config.capture.source {
+        options.ring_buffer_size = ring_buffer_size;
+    }
+
+    let mut source = match KernelSource::open(&options) {
         Ok(source) => source,
         Err(error) => {
             return vec![check(
@@ -209,7 +202,7 @@ fn programs(calls: RequiredSyscalls) -> Vec<Check> {
         }
     };
 
-    let capabilities = source.capabilities();
+    let capabilities = after_probe(&mut source);
     let mut checks = Vec::new();
     for hook in &capabilities.hooks {
         let purpose = hook.purpose;
@@ -218,13 +211,45 @@ fn programs(calls: RequiredSyscalls) -> Vec<Check> {
                 Status::Ok,
                 format!("{purpose} ({}), for {}", back_end.name(), hook.needed_for),
             ),
-            HookState::NotNeeded => (Status::Ok, format!("{purpose}: not needed by any rule")),
-            HookState::Failed(reason) => (Status::Limited, format!("{purpose}: {reason}")),
+            HookState::NotNeeded => (Status::Ok, format!("{purpose}: not needed")),
+            HookState::Failed(reason) if hook.is_essential => {
+                (Status::Missing, format!("{purpose}: {reason}"))
+            }
+            HookState::Failed(_) | HookState::Unsupported(_) => {
+                (Status::Limited, format!("{purpose}: {}", hook.state))
+            }
         };
         checks.push(check(hook.name, status, detail));
     }
-    for note in &capabilities.notes {
-        checks.push(check("note", Status::Limited, note.as_str()));
-    }
+
+    let Verdict { state, reason } = capabilities.verdict(Instant::now());
+    let status = match state {
+        State::Ok => Status::Ok,
+        State::Degraded => Status::Limited,
+        State::Failed => Status::Missing,
+    };
+    checks.push(check("capture", status, reason));
     checks
+}
+
+/// Sends a probe, waits for its events, and returns the capabilities with the result.
+fn after_probe(source: &mut KernelSource) -> CapabilityMatrix {
+    let mut capabilities = source.capabilities().clone();
+    if capabilities.lacks_essential_hook() {
+        return capabilities;
+    }
+
+    source.send_probe();
+    let deadline = Instant::now() + FIRST_PROBE_TIMEOUT;
+    let mut events = Vec::new();
+    while !capabilities.has_passed_probe(Instant::now())
+        && Instant::now() < deadline
+        && source.next_batch(&mut events).is_ok()
+    {
+        for event in events.drain(..).filter(|event| event.is_probe()) {
+            capabilities.probe.note(&event, Instant::now());
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    capabilities
 }

@@ -9,6 +9,7 @@ use std::time::Instant;
 use actix::prelude::*;
 use tiercel_alert::Alert;
 use tiercel_detection::OutputContext;
+use tiercel_health::LOSS_SHOWN;
 use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
 
@@ -20,7 +21,7 @@ use crate::capture::SharedCapabilities;
 use crate::capture::actor::{DropCounts, KernelEventBatch, SetSyscalls};
 use crate::clock::now;
 use crate::config::DropPolicy;
-use crate::health::{HEARTBEAT, Stage};
+use crate::health::{HEARTBEAT, Stage, components};
 use crate::internal_alert::InternalAlert;
 use crate::kubernetes_audit::AuditBatch;
 use crate::outputs::Outputs;
@@ -281,10 +282,19 @@ impl Actor for DetectActor {
 impl Handler<KernelEventBatch> for DetectActor {
     type Result = ();
 
-    fn handle(&mut self, KernelEventBatch(batch): KernelEventBatch, ctx: &mut Self::Context) {
+    fn handle(&mut self, KernelEventBatch(mut batch): KernelEventBatch, ctx: &mut Self::Context) {
         self.metrics.queued.decrement(1);
+        let events = batch.len();
+
+        // The events of a probe have arrived where they had to, and are not evaluated.
+        if let Some(RuleSubscribers { capabilities, .. }) = &self.subscribers {
+            for event in batch.extract_if(.., |event| event.is_probe()) {
+                capabilities.note_probe(&event);
+            }
+        }
+
         let alerts = self.detector.handle(&batch);
-        self.shutdown_report.count_evaluated(batch.len());
+        self.shutdown_report.count_evaluated(events);
         self.send(alerts, ctx);
         // actix runs no timer while a flood keeps the mailbox filled.
         if self.ticked_at.elapsed() >= 2 * TICK {
@@ -306,6 +316,12 @@ impl Handler<DropCounts> for DetectActor {
     type Result = ();
 
     fn handle(&mut self, DropCounts(report): DropCounts, ctx: &mut Self::Context) {
+        if report.skipped > self.dropped.skipped {
+            let reason = "the kernel has skipped BPF programs, because many tasks were preempted within them on one CPU; \
+                look for a process that starts many busy tasks, which can be an attempt to hide events";
+            components().warn("capture", reason, LOSS_SHOWN);
+        }
+
         self.dropped = DroppedEvents::of(&report);
         self.detector.update_drops(&self.dropped);
         let notice = self.drop_log.update(report, now(), &self.context);

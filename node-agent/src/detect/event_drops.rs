@@ -34,6 +34,8 @@ pub struct DroppedEvents {
     pub rate_limited: u64,
     /// Records that could not be decoded.
     pub malformed: u64,
+    /// Runs of BPF programs that the kernel has skipped. The class of their events is unknown.
+    pub skipped: u64,
     /// Processes (not events) in the scope that are not monitored.
     pub untracked: u64,
 }
@@ -44,6 +46,7 @@ impl DroppedEvents {
         let mut dropped = Self {
             rate_limited: report.rate_limited(),
             malformed: report.malformed,
+            skipped: report.skipped,
             untracked: report.untracked,
             ..Self::default()
         };
@@ -59,22 +62,23 @@ impl DroppedEvents {
 
     /// Returns the number of dropped events that may have changed the process table.
     pub fn of_processes(self) -> u64 {
-        self.critical + self.normal + self.malformed
+        self.critical + self.normal + self.malformed + self.skipped
     }
 
     /// Returns the number of dropped events.
     pub fn total(self) -> u64 {
-        self.critical + self.normal + self.bulk + self.rate_limited + self.malformed
+        self.critical + self.normal + self.bulk + self.rate_limited + self.malformed + self.skipped
     }
 
     /// Returns the number of dropped events of each class, with the name of the class in metrics.
-    pub fn by_class(self) -> [(&'static str, u64); 5] {
+    pub fn by_class(self) -> [(&'static str, u64); 6] {
         [
             ("critical", self.critical),
             ("normal", self.normal),
             ("bulk", self.bulk),
             ("rate_limited", self.rate_limited),
             ("malformed", self.malformed),
+            ("skipped", self.skipped),
         ]
     }
 
@@ -85,6 +89,7 @@ impl DroppedEvents {
             bulk: self.bulk.saturating_sub(earlier.bulk),
             rate_limited: self.rate_limited.saturating_sub(earlier.rate_limited),
             malformed: self.malformed.saturating_sub(earlier.malformed),
+            skipped: self.skipped.saturating_sub(earlier.skipped),
             untracked: self.untracked.saturating_sub(earlier.untracked),
         }
     }
@@ -249,6 +254,12 @@ impl Interval {
             "{DROP_RULE}. {} events dropped in the last {seconds} s.",
             self.dropped.total()
         );
+        if self.dropped.skipped > 0 {
+            message += &format!(
+                " The kernel has skipped {} runs of BPF programs, because many tasks were preempted within them.",
+                self.dropped.skipped
+            );
+        }
         if self.dropped.untracked > 0 {
             message += &format!(
                 " {} processes are not monitored: the scope table is full.",
@@ -269,6 +280,7 @@ impl Interval {
             number("n_drops_bulk", dropped.bulk),
             number("n_drops_rate_limited", dropped.rate_limited),
             number("n_drops_malformed", dropped.malformed),
+            number("n_drops_skipped", dropped.skipped),
             number("n_drops_since_start", self.since_start),
             number("n_processes_untracked", dropped.untracked),
             number("interval_start_ns", self.start.0),

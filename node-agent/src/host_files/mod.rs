@@ -6,6 +6,7 @@
 mod mounts;
 mod named_files;
 mod namespaces;
+mod nested;
 
 use std::fs::{self, File};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -20,13 +21,14 @@ pub(crate) use named_files::{NAMED_PATHS_MAX, NamedFilesQuery, named_files};
 pub(crate) use namespaces::{
     MOUNT_NAMESPACE, PID_NAMESPACE, USER_NAMESPACE, host_namespaces, mount_namespace, namespaces,
 };
+pub(crate) use nested::{is_agent_alone, nested_pid_namespace, parents};
 
 /// If these paths lead to the same files for the agent as for init, the agent sees the files of the
 /// host. Comparing mount namespaces would not work: a service on the host can have its own too.
 const LANDMARKS: [&str; 3] = ["/", "/etc/passwd", "/etc/shadow"];
 
 /// Inode number of the kernel's initial PID namespace (`PROC_PID_INIT_INO`).
-const INITIAL_PID_NAMESPACE: u32 = 0xEFFF_FFFC;
+pub(crate) const INITIAL_PID_NAMESPACE: u32 = 0xEFFF_FFFC;
 
 /// The directory in `HOST_ROOT`, unless it is missing or the root directory itself.
 static MOUNTED_ROOT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
@@ -121,7 +123,7 @@ pub fn host_proc() -> &'static Path {
 }
 
 /// Returns the process ID of the agent on the host.
-pub(crate) fn own_host_pid() -> u32 {
+pub fn own_host_pid() -> u32 {
     let link = fs::read_link(host_proc().join("self")).ok();
     link.and_then(|link| link.to_str()?.parse().ok())
         .unwrap_or_else(std::process::id)

@@ -70,9 +70,8 @@ pub struct RecordingSource {
 impl RecordingSource {
     fn new(frames: Frames) -> Self {
         let capabilities = CapabilityMatrix {
-            programs_sha256: String::new(),
-            hooks: Vec::new(),
             notes: vec!["events are read from a capture file, not from this host".to_owned()],
+            ..CapabilityMatrix::default()
         };
         Self {
             frames,

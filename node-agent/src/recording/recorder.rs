@@ -60,6 +60,10 @@ impl Recorder {
             ..KernelOptions::default()
         };
         let mut source = KernelSource::open(&options)?;
+        if source.capabilities().lacks_essential_hook() {
+            let verdict = source.capabilities().verdict(std::time::Instant::now());
+            anyhow::bail!("failed to start capture: {}", verdict.reason);
+        }
 
         let runtimes = Lookups::start(ContainerOptions::default())
             .context("failed to start container metadata lookups")?;

@@ -99,6 +99,12 @@ impl BpfMaps {
             .map_err(failed("scope_tree"))
     }
 
+    /// Returns how many skipped runs the standbys have made up for.
+    pub(super) fn reruns(&self) -> Result<u64, BpfMapError> {
+        let cpus = self.counters.get(&0, 0).map_err(failed("counters"))?;
+        Ok(cpus.iter().map(|counters| counters.0.reruns).sum())
+    }
+
     /// Reads the counters of all CPUs, and of the cgroups that caused drops.
     pub(super) fn drops(&mut self) -> Result<DropReport, BpfMapError> {
         // The map has one entry, with a value for each CPU. The second 0 means no flags.

@@ -1,7 +1,12 @@
 //! All BPF objects that the agent holds, as the kernel lists them, whichever module loaded them.
 
 use std::collections::BTreeSet;
+use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::str::FromStr;
 use std::{fs, io};
+
+/// The key in the `fdinfo` of a program for the number of its skipped runs.
+const SKIPPED_RUNS: &str = "recursion_misses";
 
 /// IDs of programs, maps and links.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -48,13 +53,19 @@ impl BpfObjects {
             self.maps.insert(map);
         } else {
             self.programs.extend(id("prog_id"));
-            self.skipped_runs += id("recursion_misses").map_or(0, u64::from);
+            self.skipped_runs += fdinfo_number(text, SKIPPED_RUNS).unwrap_or(0);
         }
     }
 }
 
+/// Returns how often the kernel has skipped a program; 0 on kernels that do not count that.
+pub(super) fn skipped_runs(program: BorrowedFd<'_>) -> u64 {
+    let text = fs::read_to_string(format!("/proc/self/fdinfo/{}", program.as_raw_fd()));
+    fdinfo_number(&text.unwrap_or_default(), SKIPPED_RUNS).unwrap_or(0)
+}
+
 /// Returns the number in the line `key: number` of an `fdinfo` file.
-fn fdinfo_number(text: &str, key: &str) -> Option<u32> {
+fn fdinfo_number<N: FromStr>(text: &str, key: &str) -> Option<N> {
     let value = text
         .lines()
         .find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;

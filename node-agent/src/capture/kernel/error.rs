@@ -8,9 +8,12 @@ use crate::capture::scope::ScopeError;
 /// [`KernelSource::open`](super::KernelSource::open) failed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The kernel lacks ring buffers or CLOCK_BOOTTIME for BPF programs.
-    #[error("failed to start capture: kernel {0} is too old; update it to 5.8 or later")]
-    KernelTooOld(String),
+    /// The kernel lacks ring buffers for BPF programs.
+    #[error(
+        "failed to start capture: the kernel has no BPF ring buffers; update it to Linux 5.8 or later, or to a kernel \
+         with backports, such as that of RHEL 8.5"
+    )]
+    NoRingBuffers,
     /// The kernel has no BTF.
     #[error(
         "failed to start capture: the kernel has no BTF (/sys/kernel/btf/vmlinux is missing); use a kernel built with \
@@ -22,10 +25,13 @@ pub enum OpenError {
     Btf(#[source] aya::BtfError),
     /// The agent lacks the privileges to load BPF programs.
     #[error(
-        "failed to start capture: not permitted to load BPF programs; run as root, or with the capabilities CAP_BPF, \
-         CAP_PERFMON and CAP_SYS_RESOURCE"
+        "failed to start capture: not permitted to load BPF programs; run as root, or with the capabilities CAP_BPF and \
+         CAP_PERFMON, and allow the system call bpf in seccomp, AppArmor and SELinux"
     )]
     NotAllowed,
+    /// The BPF maps exceed the limit of locked memory. The text says what to change.
+    #[error("failed to start capture: {0}")]
+    LockedMemory(String),
     /// The kernel or aya rejected the object file.
     #[error("failed to load the BPF programs")]
     Load(#[source] EbpfError),
@@ -38,9 +44,6 @@ pub enum OpenError {
     /// The cgroup to capture was not found.
     #[error("failed to set the capture scope")]
     Scope(#[from] ScopeError),
-    /// The kernel rejected every program.
-    #[error("failed to attach any BPF program: {0}")]
-    NothingAttached(String),
     /// The kernel rejected a program with direct reads. The portable variant is loaded instead.
     #[error("failed to attach all BPF programs: {0}")]
     DirectReads(String),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::os::fd::AsFd as _;
 
 use aya::maps::Map;
 use aya::programs::raw_trace_point::RawTracePointLinkId;
@@ -10,9 +11,13 @@ use aya::programs::{BtfTracePoint, ProgramError, RawTracePoint};
 use aya::{Btf, Ebpf};
 use aya_obj::btf::BtfKind;
 use ring::digest::{SHA256, digest};
+use tiercel_alert::Text;
+use tiercel_detection::event::kinds;
 
-use super::kernel_support;
+use super::bpf_objects::skipped_runs;
+use super::kernel_support::{self, has_type};
 use super::loader::find;
+use super::standby::{self, Preemptible, Standbys};
 use crate::capture::syscall::{Call, call_of};
 use crate::capture::{
     BackEnd, BpfObjects, CapabilityMatrix, Hook, HookState, Repair, RequiredSyscalls,
@@ -57,6 +62,46 @@ impl Need {
             Self::IoUring => list("io_uring operations", calls, Call::has_operations),
         }
     }
+
+    /// Returns whether capture is useless without the hooks for this feature.
+    fn is_essential(self) -> bool {
+        matches!(self, Self::Processes | Self::Syscalls)
+    }
+
+    /// Returns the names of the rules that can miss events without the hooks for this feature.
+    fn rules(self, calls: &RequiredSyscalls) -> Vec<Text> {
+        let about_calls = |matches: fn(&Call) -> bool| {
+            let captured = || calls.numbers().filter_map(|number| call_of(number.into()));
+            calls.rules_with(|kinds| {
+                captured().any(|call| matches(call) && kinds.contains(call.kind))
+            })
+        };
+
+        match self {
+            Self::Processes => calls.rules_with(|_| true),
+            Self::Containers => Vec::new(),
+            Self::Syscalls => about_calls(|_| true),
+            Self::Paths => calls.rules_with(|kinds| kinds.contains(kinds::ASYNCEVENT)),
+            Self::Connections => about_calls(Call::connects),
+            Self::IoUring => about_calls(Call::has_operations),
+        }
+    }
+
+    /// Returns the state of this feature's hooks if they cannot be attached to this kernel at all.
+    fn state_without_support(self, btf: &Btf) -> Option<HookState> {
+        // The programs for io_uring read the structures that requests have had since 5.19.
+        if self != Self::IoUring || has_type(btf, "io_cqe", BtfKind::Struct) {
+            None
+        } else if has_type(btf, "io_ring_ctx", BtfKind::Struct) {
+            Some(HookState::Unsupported(
+                "requests of io_uring are not monitored on this kernel; update it to Linux 5.19 or later, or forbid \
+                 io_uring with seccomp",
+            ))
+        } else {
+            // A kernel without io_uring has no such requests to miss.
+            Some(HookState::NotNeeded)
+        }
+    }
 }
 
 /// Returns the number and the first names of the matching system calls; `None` if there are none.
@@ -87,6 +132,33 @@ struct Program {
     tracepoint: &'static str,
     purpose: &'static str,
     need: Need,
+}
+
+impl Program {
+    /// Returns whether an event can be lost if the kernel skips a run of this program. The other
+    /// programs only add details to events, or run under a lock that keeps other tasks out.
+    fn records_events(&self) -> bool {
+        matches!(self.need, Need::Processes | Need::Syscalls | Need::IoUring)
+            && self.typed != "on_ring_overflow"
+    }
+
+    fn needs_standbys(&self, preemptible: Preemptible) -> bool {
+        let is_preemptible = if self.need == Need::Syscalls {
+            preemptible.syscalls
+        } else {
+            preemptible.ordinary
+        };
+        is_preemptible && self.records_events()
+    }
+}
+
+/// Returns the names of the maps that must stay writable until standbys are loaded.
+pub(super) fn standby_slots(preemptible: Preemptible) -> Vec<String> {
+    PROGRAMS
+        .iter()
+        .filter(|program| program.needs_standbys(preemptible))
+        .map(|program| standby::slot_of(program.typed))
+        .collect()
 }
 
 /// All programs, in the order in which they are attached: the process table must be up to date
@@ -195,7 +267,14 @@ pub enum Attachment {
 enum Link {
     Typed(BtfTracePointLinkId),
     Raw(RawTracePointLinkId),
-    Failed(String),
+    /// The program is not attached. The state of its hook says why.
+    Missing(HookState),
+}
+
+impl Link {
+    fn failed(reason: String) -> Self {
+        Self::Missing(HookState::Failed(reason))
+    }
 }
 
 /// A hook and its attachment.
@@ -204,6 +283,7 @@ struct Slot {
     program: &'static Program,
     /// `None` while the hook is not needed.
     link: Option<Link>,
+    standbys: Standbys,
     /// The program of this hook also calls the self-protection program, so the hook is needed even
     /// if no rule needs it.
     has_self_protection: bool,
@@ -223,25 +303,80 @@ impl Slot {
     fn is_pending(&self, calls: &RequiredSyscalls) -> bool {
         self.link.is_none() && self.reason(calls).is_some()
     }
+
+    /// Loads and attaches the standbys of a typed program. Without them the hook still works, and
+    /// its skipped runs count as dropped events.
+    fn add_standbys(&mut self, object: &mut Ebpf, btf: &Btf) {
+        if !matches!(self.link, Some(Link::Typed(_))) {
+            return;
+        }
+
+        let Program {
+            typed, tracepoint, ..
+        } = *self.program;
+        let added = standby::load(object, typed, tracepoint, btf)
+            .and_then(|()| Ok(self.standbys.attach(object, typed)?));
+        if let Err(error) = added {
+            tracing::warn!(
+                error = format!("{error:#}"),
+                hook = tracepoint,
+                "failed to attach standby programs"
+            );
+        }
+    }
+
+    /// Attaches the programs of this hook again if another process has detached any of them, and
+    /// returns whether it has. `attached` has the IDs of the programs that still have a link.
+    fn restore(&mut self, object: &mut Ebpf, attached: &BTreeSet<u32>) -> bool {
+        let detached = self
+            .link
+            .take_if(|link| !is_attached(object, self.program, link, attached));
+        if detached.is_none() && self.standbys.are_among(object, attached) {
+            return false;
+        }
+
+        // The standbys must come after the main program, and in their order.
+        let has_standbys = !self.standbys.is_empty();
+        let mut result = self.standbys.detach(object, attached);
+        if let Some(link) = detached {
+            self.link = Some(reattach(object, self.program, link));
+        }
+        if has_standbys && result.is_ok() {
+            result = self.standbys.attach(object, self.program.typed);
+        }
+
+        if let Err(error) = result {
+            tracing::warn!(%error, hook = self.program.tracepoint, "failed to restore standby programs");
+        }
+        true
+    }
 }
 
 /// The loaded object and its attachments. Dropping it detaches all programs.
 pub(super) struct Hooks {
     object: Ebpf,
     attachment: Attachment,
+    preemptible: Preemptible,
     slots: Vec<Slot>,
 }
 
 impl Hooks {
-    pub(super) fn new(object: Ebpf, attachment: Attachment, self_protection: bool) -> Self {
+    pub(super) fn new(
+        object: Ebpf,
+        attachment: Attachment,
+        preemptible: Preemptible,
+        self_protection: bool,
+    ) -> Self {
         let slots = PROGRAMS.iter().map(|program| Slot {
             program,
             link: None,
+            standbys: Standbys::default(),
             has_self_protection: self_protection && program.need == Need::Syscalls,
         });
         Self {
             object,
             attachment,
+            preemptible,
             slots: slots.collect(),
         }
     }
@@ -262,12 +397,21 @@ impl Hooks {
 
     /// Attaches the needed hooks that are not attached yet. A hook that failed is not tried again.
     pub(super) fn attach_needed(&mut self, calls: &RequiredSyscalls, btf: &Btf) {
+        for slot in self.slots.iter_mut().filter(|slot| slot.is_pending(calls)) {
+            slot.link = slot
+                .program
+                .need
+                .state_without_support(btf)
+                .map(Link::Missing);
+        }
         if self.attachment == Attachment::Best {
             self.load_needed(calls, btf);
         }
-        for slot in &mut self.slots {
-            if slot.is_pending(calls) {
-                slot.link = Some(attach(&mut self.object, slot.program, self.attachment, btf));
+
+        for slot in self.slots.iter_mut().filter(|slot| slot.is_pending(calls)) {
+            slot.link = Some(attach(&mut self.object, slot.program, self.attachment, btf));
+            if slot.program.needs_standbys(self.preemptible) {
+                slot.add_standbys(&mut self.object, btf);
             }
         }
     }
@@ -298,7 +442,7 @@ impl Hooks {
     /// kernel are ignored; of the others, the first failure is returned.
     pub(super) fn rejection(&self, btf: &Btf) -> Option<String> {
         self.slots.iter().find_map(|slot| {
-            let Some(Link::Failed(reason)) = &slot.link else {
+            let Some(Link::Missing(HookState::Failed(reason))) = &slot.link else {
                 return None;
             };
             let tracepoint = slot.program.tracepoint;
@@ -316,7 +460,7 @@ impl Hooks {
             let Some(link) = slot.link.take() else {
                 continue;
             };
-            if let Err(error) = detach(&mut self.object, slot.program, link) {
+            if let Err(error) = detach(&mut self.object, slot, link) {
                 tracing::warn!(%error, hook = slot.program.tracepoint, "failed to detach a hook that no rule needs");
             }
         }
@@ -327,16 +471,22 @@ impl Hooks {
         let attached = BpfObjects::read()?.attached;
         let mut repairs = Vec::new();
         for slot in &mut self.slots {
-            let Some(link) = slot
-                .link
-                .take_if(|link| !is_attached(&self.object, slot.program, link, &attached))
-            else {
-                continue;
-            };
-            slot.link = Some(reattach(&mut self.object, slot.program, link));
-            repairs.push(Repair::Hook(slot.program.tracepoint));
+            if slot.restore(&mut self.object, &attached) {
+                repairs.push(Repair::Hook(slot.program.tracepoint));
+            }
         }
         Ok(repairs)
+    }
+
+    /// Returns how often the kernel has skipped the main programs that record events.
+    pub(super) fn skipped_runs(&self) -> u64 {
+        PROGRAMS
+            .iter()
+            .filter(|program| program.records_events())
+            .flat_map(|program| [program.typed, program.raw])
+            .filter_map(|name| self.object.program(name)?.fd().ok())
+            .map(|program| skipped_runs(program.as_fd()))
+            .sum()
     }
 
     /// Returns a digest of the tags that the kernel computes for the loaded programs. The digest is
@@ -358,25 +508,29 @@ impl Hooks {
             name: slot.program.tracepoint,
             purpose: slot.program.purpose,
             needed_for: slot.reason(calls).unwrap_or_default(),
+            is_essential: slot.program.need.is_essential(),
+            rules: slot.program.need.rules(calls),
             state: match &slot.link {
                 None => HookState::NotNeeded,
                 Some(Link::Typed(_)) => HookState::Attached(BackEnd::Typed),
                 Some(Link::Raw(_)) => HookState::Attached(BackEnd::Raw),
-                Some(Link::Failed(reason)) => HookState::Failed(reason.clone()),
+                Some(Link::Missing(state)) => state.clone(),
             },
         });
         let programs_sha256 = self.programs_sha256();
         CapabilityMatrix {
             hooks: hooks.collect(),
             notes: kernel_support::notes(),
+            sees_only_itself: crate::host_files::is_agent_alone(),
+            captures_syscalls: Need::Syscalls.reason(calls).is_some(),
             programs_sha256,
+            ..CapabilityMatrix::default()
         }
     }
 }
 
 fn has_tracepoint(btf: &Btf, tracepoint: &str) -> bool {
-    btf.id_by_type_name_kind(&format!("btf_trace_{tracepoint}"), BtfKind::Typedef)
-        .is_ok()
+    has_type(btf, &format!("btf_trace_{tracepoint}"), BtfKind::Typedef)
 }
 
 /// Attaches the best variant of a program that the kernel accepts.
@@ -398,7 +552,7 @@ fn attach(object: &mut Ebpf, program: &Program, attachment: Attachment, btf: &Bt
             );
             Link::Raw(link)
         }
-        Err(error) => Link::Failed(format!(
+        Err(error) => Link::failed(format!(
             "tp_btf: {typed_error}; raw_tp: {}",
             kernel_support::reason(&error)
         )),
@@ -411,10 +565,9 @@ fn is_attached(object: &Ebpf, program: &Program, link: &Link, attached: &BTreeSe
         Link::Typed(_) => program.typed,
         Link::Raw(_) => program.raw,
         // The program was never attached, so there is nothing to restore.
-        Link::Failed(_) => return true,
+        Link::Missing(_) => return true,
     };
-    let info = object.program(name).and_then(|program| program.info().ok());
-    info.is_some_and(|info| attached.contains(&info.id()))
+    standby::is_among(object, name, attached)
 }
 
 /// Attaches a program whose link was closed by another process. The file descriptor of the old link
@@ -429,11 +582,11 @@ fn reattach(object: &mut Ebpf, program: &Program, link: Link) -> Link {
             std::mem::forget(tracepoint.take_link(link)?);
             tracepoint.attach(program.tracepoint).map(Link::Raw)
         }),
-        Link::Failed(reason) => Ok(Link::Failed(reason)),
+        Link::Missing(state) => Ok(Link::Missing(state)),
     };
 
     attached.unwrap_or_else(|error| {
-        Link::Failed(format!(
+        Link::failed(format!(
             "detached by another process: {}",
             kernel_support::reason(&error)
         ))
@@ -473,11 +626,18 @@ fn try_both_names<T>(
     }
 }
 
-fn detach(object: &mut Ebpf, program: &Program, link: Link) -> Result<(), ProgramError> {
+/// Detaches the standbys of a hook, and then its main program, which has this link.
+fn detach(object: &mut Ebpf, slot: &mut Slot, link: Link) -> Result<(), ProgramError> {
+    if !slot.standbys.is_empty() {
+        slot.standbys
+            .detach(object, &BpfObjects::read()?.attached)?;
+    }
+
+    let program = slot.program;
     match link {
         Link::Typed(link) => find::<BtfTracePoint>(object, program.typed)?.detach(link),
         Link::Raw(link) => find::<RawTracePoint>(object, program.raw)?.detach(link),
-        Link::Failed(_) => Ok(()),
+        Link::Missing(_) => Ok(()),
     }
 }
 

@@ -3,52 +3,80 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use aya::EbpfError;
 use aya::programs::ProgramError;
-use nix::sys::utsname::uname;
+use aya::{Btf, EbpfError};
+use aya_obj::btf::BtfKind;
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
+use rustix::thread::{CapabilitySet, capabilities};
 
 use super::error::OpenError;
-use crate::host_files::host_namespaces;
+use crate::host_files::{MOUNT_NAMESPACE, host_namespaces, host_path, nested_pid_namespace};
 
-/// First version with BPF ring buffers, CLOCK_BOOTTIME for BPF programs, and typed tracepoints.
-const KERNEL_MIN: (u32, u32) = (5, 8);
-/// The initial PID namespace (`PROC_PID_INIT_INO`).
-const INITIAL_PID_NAMESPACE: &str = "pid:[4026531836]";
+/// What the maps and programs occupy besides the ring buffers, as measured on Linux 5.10.
+const FIXED_LOCKED_MIB: u64 = 48;
 
-/// Returns an error if the BPF programs cannot work on this host.
-pub(super) fn check() -> Result<(), OpenError> {
-    let release = uname()
-        .map(|name| name.release().to_string_lossy().into_owned())
-        .unwrap_or_default();
-    if kernel_version(&release).is_some_and(|version| version < KERNEL_MIN) {
-        return Err(OpenError::KernelTooOld(release));
-    }
+/// Reads the types of the kernel, and checks that the BPF programs can work there. The version of
+/// the kernel does not matter, because distributions backport features.
+pub(super) fn read_btf() -> Result<Btf, OpenError> {
     if !Path::new("/sys/kernel/btf/vmlinux").exists() {
         return Err(OpenError::NoBtf);
     }
-    Ok(())
+
+    let btf = Btf::from_sys_fs().map_err(OpenError::Btf)?;
+    if !has_type(&btf, "bpf_ringbuf", BtfKind::Struct) {
+        return Err(OpenError::NoRingBuffers);
+    }
+    Ok(btf)
+}
+
+pub(super) fn has_type(btf: &Btf, name: &str, kind: BtfKind) -> bool {
+    btf.id_by_type_name_kind(name, kind).is_ok()
 }
 
 /// Returns limitations of this host that do not prevent the capture.
 pub(super) fn notes() -> Vec<String> {
-    let mut notes = Vec::new();
-    let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap_or_default();
-    if namespace != Path::new(INITIAL_PID_NAMESPACE)
-        && crate::host_files::host_proc() == Path::new("/proc")
-    {
-        notes.push(
-            "the agent runs in its own PID namespace, so process IDs do not match /proc and the agent captures itself; \
-             share the PID namespace of the host (hostPID: true), or mount its /proc below HOST_ROOT"
-                .to_owned(),
-        );
-    }
-    notes
+    let nested = nested_pid_namespace().map(|_| {
+        "this node has its own PID namespace, and only the processes in it are captured".to_owned()
+    });
+    Vec::from_iter(nested)
 }
 
-/// Parses the major and minor version of a kernel release.
-fn kernel_version(release: &str) -> Option<(u32, u32)> {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+/// Returns advice if lockdown keeps BPF programs from reading the memory of the kernel. A pod may
+/// not see the setting, so `rejection`, the error for a program, is checked too: the kernel then
+/// treats the helper for these reads as unknown.
+pub(super) fn lockdown(rejection: &str) -> Option<String> {
+    let setting = Path::new("/sys/kernel/security/lockdown");
+    let is_set = [setting.to_owned(), host_path(setting)]
+        .iter()
+        .filter_map(|path| std::fs::read_to_string(path).ok())
+        .any(|modes| modes.contains("[confidentiality]"));
+
+    (is_set || rejection.contains("bpf_probe_read")).then(|| {
+        "the kernel is locked down for confidentiality, which forbids BPF programs to read its memory; \
+         boot it with lockdown=integrity"
+            .to_owned()
+    })
+}
+
+/// Returns advice if the limit of locked memory can be why the kernel has not permitted a map or a
+/// program. `ring_bytes` is the size of all ring buffers.
+pub(super) fn locked_memory_limit(btf: &Btf, ring_bytes: u64) -> Option<String> {
+    // Since 5.11, BPF objects count towards the memory of the cgroup instead.
+    let counts_as_locked = has_type(btf, "bpf_map_memory", BtfKind::Struct);
+    let may_load = capabilities(None).is_ok_and(|held| {
+        held.effective
+            .intersects(CapabilitySet::BPF | CapabilitySet::SYS_ADMIN)
+    });
+    let (limit, _) = getrlimit(Resource::RLIMIT_MEMLOCK).ok()?;
+
+    (counts_as_locked && may_load && limit != RLIM_INFINITY).then(|| {
+        format!(
+            "this kernel counts BPF maps as locked memory, and they need about {} MiB, but RLIMIT_MEMLOCK is {} KiB; \
+             grant the capability SYS_RESOURCE, or raise the limit",
+            FIXED_LOCKED_MIB + (ring_bytes >> 20),
+            limit >> 10
+        )
+    })
 }
 
 /// Returns whether EPERM or EACCES is among the causes of an error.
@@ -73,7 +101,12 @@ pub(super) fn reason(error: &ProgramError) -> String {
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let first = lines.next().unwrap_or_default();
 
-    let statistics = ["processed ", "stack depth ", "verification time "];
+    let statistics = [
+        "processed ",
+        "stack depth ",
+        "verification time ",
+        "subprog ",
+    ];
     let last = lines.rfind(|line| !statistics.iter().any(|start| line.starts_with(start)));
     let Some(last) = last else {
         return first.to_owned();
@@ -86,23 +119,8 @@ pub(super) fn reason(error: &ProgramError) -> String {
 /// Returns the inode number by which the BPF programs recognise the mount namespace of the host; 0
 /// if it is unknown, or if the host is itself in a nested PID namespace.
 pub(super) fn mount_namespace() -> u32 {
-    let [pid, mounts, ..] = host_namespaces();
-    if format!("pid:[{pid}]") == INITIAL_PID_NAMESPACE {
-        mounts
-    } else {
-        0
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn kernel_versions_are_compared_by_number() {
-        assert_eq!(kernel_version("5.10.0-28-amd64"), Some((5, 10)));
-        assert_eq!(kernel_version("6.18.44-fc"), Some((6, 18)));
-        assert!(kernel_version("5.4.0").unwrap() < KERNEL_MIN);
-        assert_eq!(kernel_version("unknown"), None);
+    match nested_pid_namespace() {
+        Some(_) => 0,
+        None => host_namespaces()[MOUNT_NAMESPACE],
     }
 }

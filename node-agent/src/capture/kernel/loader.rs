@@ -8,7 +8,7 @@ use tiercel_ebpf::Object;
 /// How the programs read kernel memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reads {
-    /// The programs read kernel memory by plain loads, if the kernel supports that.
+    /// The programs read kernel memory by plain loads.
     Direct,
     /// The programs read kernel memory by helper calls, which every kernel supports.
     Portable,
@@ -20,33 +20,33 @@ pub(super) struct Loader<'a> {
     aya: EbpfLoader<'a>,
     /// The types of the kernel.
     pub(super) btf: &'a Btf,
-    /// BTF ID of the kernel function for direct reads, if they are used.
-    rdonly_cast: Option<u32>,
+    reads: Reads,
+}
+
+impl Reads {
+    /// Returns the fastest way that a kernel supports.
+    pub(super) fn best_for(btf: &Btf) -> Self {
+        match btf.id_by_type_name_kind(tiercel_ebpf::RDONLY_CAST, BtfKind::Func) {
+            Ok(_) => Self::Direct,
+            Err(_) => Self::Portable,
+        }
+    }
 }
 
 impl<'a> Loader<'a> {
     pub(super) fn new(mut aya: EbpfLoader<'a>, btf: &'a Btf, reads: Reads) -> Self {
         aya.btf(Some(btf));
-        let rdonly_cast = btf
-            .id_by_type_name_kind("bpf_rdonly_cast", BtfKind::Func)
-            .ok();
-        Self {
-            aya,
-            btf,
-            rdonly_cast: rdonly_cast.filter(|_| reads == Reads::Direct),
-        }
-    }
-
-    pub(super) fn has_direct_reads(&self) -> bool {
-        self.rdonly_cast.is_some()
+        Self { aya, btf, reads }
     }
 
     /// Relocates an object and creates its maps.
     pub(super) fn load(&mut self, object: Object) -> Result<Ebpf, EbpfError> {
-        match self.rdonly_cast {
-            Some(id) => self.aya.load(&object.with_direct_reads(id)),
-            None => self.aya.load(object.portable()),
-        }
+        let variant = match self.reads {
+            Reads::Direct => object.direct(),
+            Reads::Portable => object.portable(),
+        };
+        let btf_id_of = |name: &str| self.btf.id_by_type_name_kind(name, BtfKind::Func).ok();
+        self.aya.load(&tiercel_ebpf::link(variant, btf_id_of))
     }
 }
 

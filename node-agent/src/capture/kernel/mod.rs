@@ -14,6 +14,7 @@ mod loader;
 mod map_value;
 mod process_iter;
 pub(crate) mod self_protection;
+mod standby;
 
 use std::collections::BTreeSet;
 use std::os::fd::BorrowedFd;
@@ -33,6 +34,7 @@ use self::freeze::freeze_maps;
 use self::hooks::Hooks;
 use self::loader::{Loader, Reads};
 use self::self_protection::{SelfProtectionError, SelfProtectionPrograms, SelfProtectionSlot};
+use self::standby::{LostRuns, Preemptible};
 use super::map_access::{self, BpfMapError};
 use super::ring::{PollInterval, RingBuffers};
 use super::scope::{CgroupScope, Scope, descendants_of};
@@ -126,6 +128,7 @@ pub struct KernelSource {
     poll_interval: PollInterval,
     maps: BpfMaps,
     hooks: Hooks,
+    lost_runs: LostRuns,
     capabilities: CapabilityMatrix,
     process_iter: Option<ProcessIter>,
     self_protection: Option<Result<SelfProtectionPrograms, SelfProtectionError>>,
@@ -148,20 +151,18 @@ impl KernelSource {
     /// [`Source::capabilities`].
     ///
     /// # Errors
-    /// If this host is not supported, or no hook can be attached.
+    /// If this host is not supported, or the maps cannot be created.
     pub fn open(options: &KernelOptions) -> Result<Self, OpenError> {
-        kernel_support::check()?;
         crate::memory::raise_locked_memory_limit();
 
         let cgroup = match &options.scope {
             Scope::Cgroup(path) => CgroupScope::find(path)?,
             Scope::Host | Scope::ProcessTree(_) => CgroupScope::default(),
         };
-        let constants = Constants::new(options, cgroup);
 
         // Try the faster variant first, and fall back if the kernel rejects it.
         if options.attachment == Attachment::Best {
-            match Self::open_with(options, &constants, Reads::Direct) {
+            match Self::open_with(options, cgroup, Reads::Direct) {
                 Err(OpenError::DirectReads(error)) => {
                     tracing::warn!(
                         error,
@@ -171,20 +172,40 @@ impl KernelSource {
                 result => return result,
             }
         }
-        Self::open_with(options, &constants, Reads::Portable)
+        Self::open_with(options, cgroup, Reads::Portable)
     }
 
-    /// Loads and attaches one variant of the programs. `reads` selects it: the programs read kernel
-    /// memory either directly, which needs a recent kernel, or in the portable way.
+    /// Loads and attaches one variant of the programs. `reads` selects it, but a kernel without
+    /// direct reads always gets the portable variant.
     fn open_with(
         options: &KernelOptions,
-        constants: &Constants,
+        cgroup: CgroupScope,
         reads: Reads,
     ) -> Result<Self, OpenError> {
-        let aya = constants.loader();
-        let btf = Btf::from_sys_fs().map_err(OpenError::Btf)?;
-        let mut loader = Loader::new(aya, &btf, reads);
-        let mut object = load_sensor(&mut loader, options)?;
+        let aya = loader_without_btf();
+        let btf = kernel_support::read_btf()?;
+
+        // Only the variant with direct reads has standbys.
+        let has_direct_reads = reads == Reads::Direct && Reads::best_for(&btf) == Reads::Direct;
+        let (reads, preemptible) = if has_direct_reads {
+            (Reads::Direct, Preemptible::of(&btf))
+        } else {
+            (Reads::Portable, Preemptible::default())
+        };
+
+        let constants = Constants::new(options, cgroup, preemptible);
+        let mut loader = Loader::new(constants.add_to(aya), &btf, reads);
+        let locked_memory_limit =
+            kernel_support::locked_memory_limit(&btf, constants.ring_bytes_total());
+        let mut object =
+            load_sensor(&mut loader, options, preemptible).map_err(|error| {
+                match (error, &locked_memory_limit) {
+                    (OpenError::NotAllowed, Some(advice)) => {
+                        OpenError::LockedMemory(advice.clone())
+                    }
+                    (error, _) => error,
+                }
+            })?;
 
         let mut maps = BpfMaps::take(&mut object)?;
 
@@ -200,7 +221,12 @@ impl KernelSource {
 
         // Verification by the kernel is slow. So a second thread attaches the hooks, while this
         // thread loads the process iterator and self-protection.
-        let mut hooks = Hooks::new(object, options.attachment, options.protects_syscalls());
+        let mut hooks = Hooks::new(
+            object,
+            options.attachment,
+            preemptible,
+            options.protects_syscalls(),
+        );
         let (process_iter, self_protection) = std::thread::scope(|scope| {
             scope.spawn(|| hooks.attach_needed(&options.syscalls, &btf));
             let process_iter = ProcessIter::load(&mut loader).inspect_err(|error| {
@@ -209,10 +235,6 @@ impl KernelSource {
             let load = |level| SelfProtectionPrograms::load(&mut loader, level, options.enforce);
             (process_iter, options.self_protection.map(load))
         });
-
-        // `capabilities` lists each hook with its state: attached, not needed or failed.
-        let capabilities = hooks.matrix(&options.syscalls);
-        let has_direct_reads = loader.has_direct_reads();
 
         // With direct reads, any rejected program is an error, so that the caller falls back to the
         // portable variant.
@@ -223,9 +245,14 @@ impl KernelSource {
         if has_direct_reads && let Some(reason) = rejection {
             return Err(OpenError::DirectReads(reason));
         }
-        if capabilities.attached() == 0 {
-            return Err(OpenError::NothingAttached(reasons(&capabilities)));
-        }
+
+        // If the kernel has rejected a program, a setting of the host may be the cause.
+        let obstacle =
+            rejection.and_then(|reason| kernel_support::lockdown(&reason).or(locked_memory_limit));
+        let capabilities = CapabilityMatrix {
+            obstacle,
+            ..hooks.matrix(&options.syscalls)
+        };
 
         if let Scope::ProcessTree(root) = options.scope {
             // Add the processes that were created before the fork program was attached.
@@ -241,6 +268,7 @@ impl KernelSource {
             poll_interval: PollInterval::default(),
             maps,
             hooks,
+            lost_runs: LostRuns::default(),
             capabilities,
             // The iterator sees only the agent's own PID namespace, so it is used only if that is
             // the host's.
@@ -286,6 +314,22 @@ impl KernelSource {
     pub fn add_container_processes(&mut self, processes: &[u32]) -> Result<(), BpfMapError> {
         self.maps.filters.add_container_processes(processes)
     }
+
+    fn update_capabilities(&mut self) {
+        self.capabilities = CapabilityMatrix {
+            obstacle: self.capabilities.obstacle.take(),
+            ..self.hooks.matrix(&self.syscalls)
+        };
+    }
+
+    fn read_drops(&mut self) -> Result<DropReport, BpfMapError> {
+        let skipped_runs = self.hooks.skipped_runs();
+        let reruns = self.maps.reruns()?;
+        Ok(DropReport {
+            skipped: self.lost_runs.update(skipped_runs, reruns),
+            ..self.maps.drops()?
+        })
+    }
 }
 
 impl Source for KernelSource {
@@ -324,14 +368,14 @@ impl Source for KernelSource {
             .map_err(SourceError::Configure)?;
 
         self.hooks.detach_unneeded(syscalls);
-        self.capabilities = self.hooks.matrix(syscalls);
+        self.update_capabilities();
         Ok(())
     }
 
     fn verify_hooks(&mut self) -> Result<Vec<Repair>, SourceError> {
         let mut repairs = self.hooks.restore().map_err(SourceError::BpfObjects)?;
         if !repairs.is_empty() {
-            self.capabilities = self.hooks.matrix(&self.syscalls);
+            self.update_capabilities();
         }
 
         let entries = self
@@ -351,13 +395,19 @@ impl Source for KernelSource {
     }
 
     fn drops(&mut self) -> DropReport {
-        let counted = self.maps.drops().unwrap_or_else(|error| {
+        let counted = self.read_drops().unwrap_or_else(|error| {
             tracing::error!(%error, "failed to read the event counters of the BPF programs");
             DropReport::default()
         });
         DropReport {
             malformed: self.ring_buffers.malformed(),
             ..counted
+        }
+    }
+
+    fn send_probe(&mut self) {
+        if let Err(error) = super::send_probe() {
+            tracing::warn!(%error, "failed to start the thread that tests capture");
         }
     }
 
@@ -378,14 +428,15 @@ fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscall
 /// Values that are set before the programs are loaded, by their names in `maps.h`: constants of 32
 /// and of 64 bits, and the sizes of the ring buffers.
 struct Constants {
-    values_32_bit: [(&'static str, u32); 7],
+    values_32_bit: [(&'static str, u32); 9],
     values_64_bit: [(&'static str, u64); 3],
     ring_bytes: [(&'static str, u32); 3],
+    has_standbys: bool,
 }
 
 impl Constants {
     /// Computes the sizes of the ring buffers and the constants of the BPF programs.
-    fn new(options: &KernelOptions, cgroup: CgroupScope) -> Self {
+    fn new(options: &KernelOptions, cgroup: CgroupScope, preemptible: Preemptible) -> Self {
         // There are three ring buffers. The `bulk` ring gets the configured size, and each of the
         // other two gets half of it.
         let bulk_bytes = options
@@ -405,6 +456,11 @@ impl Constants {
         Self {
             values_32_bit: [
                 ("config_own_pid", crate::host_files::own_host_pid()),
+                (
+                    "config_node_pid_namespace",
+                    crate::host_files::nested_pid_namespace().unwrap_or(0),
+                ),
+                ("config_preemptible", preemptible.bits()),
                 // The reader is woken at the latest when an eighth of the bulk ring is full.
                 ("config_wake_bytes", options.wake_bytes.min(bulk_bytes / 8)),
                 ("config_host_mounts", kernel_support::mount_namespace()),
@@ -425,15 +481,19 @@ impl Constants {
                 ("normal", other_bytes),
                 ("bulk", bulk_bytes),
             ],
+            has_standbys: preemptible != Preemptible::default(),
         }
     }
 
-    /// Returns a loader that sets these values in each object that has them.
-    fn loader(&self) -> EbpfLoader<'_> {
-        let mut loader = EbpfLoader::new();
-        // Frees aya's private copy of the BTF, about 25 MB, before ours is parsed.
-        loader.btf(None);
+    fn ring_bytes_total(&self) -> u64 {
+        self.ring_bytes
+            .iter()
+            .map(|(_, bytes)| u64::from(*bytes))
+            .sum()
+    }
 
+    /// Makes a loader set these values in each object that has them.
+    fn add_to<'a>(&'a self, mut loader: EbpfLoader<'a>) -> EbpfLoader<'a> {
         for (name, value) in &self.values_32_bit {
             loader.override_global(name, value, false);
         }
@@ -443,12 +503,27 @@ impl Constants {
         for (name, bytes) in self.ring_bytes {
             loader.map_max_entries(name, bytes);
         }
+        if !self.has_standbys {
+            loader.map_max_entries("turns", 1);
+        }
         loader
     }
 }
 
+/// Returns a loader that has freed aya's private copy of the BTF, about 25 MB. Call this before our
+/// own copy is parsed.
+fn loader_without_btf<'a>() -> EbpfLoader<'a> {
+    let mut loader = EbpfLoader::new();
+    loader.btf(None);
+    loader
+}
+
 /// Loads the object of the capture, and freezes the maps that the agent does not write.
-fn load_sensor(loader: &mut Loader<'_>, options: &KernelOptions) -> Result<Ebpf, OpenError> {
+fn load_sensor(
+    loader: &mut Loader<'_>,
+    options: &KernelOptions,
+    preemptible: Preemptible,
+) -> Result<Ebpf, OpenError> {
     let object = loader.load(tiercel_ebpf::SENSOR).map_err(|error| {
         if kernel_support::is_permission_error(&error) {
             OpenError::NotAllowed
@@ -462,10 +537,12 @@ fn load_sensor(loader: &mut Loader<'_>, options: &KernelOptions) -> Result<Ebpf,
     let self_protection_map = options
         .protects_syscalls()
         .then_some(SelfProtectionSlot::MAP);
+    let standby_slots = hooks::standby_slots(preemptible);
     let writable: Vec<&str> = WRITABLE_MAPS
         .into_iter()
         .chain(scope_map)
         .chain(self_protection_map)
+        .chain(standby_slots.iter().map(String::as_str))
         .collect();
     freeze_maps(&object, &writable).map_err(OpenError::Freeze)?;
     Ok(object)
@@ -479,16 +556,6 @@ fn map_ring_buffers(
     Ok(RingBuffers::new(critical?, normal?, bulk?))
 }
 
-/// Lists the state of each hook in one line, for an error message.
-fn reasons(capabilities: &CapabilityMatrix) -> String {
-    let reasons: Vec<String> = capabilities
-        .hooks
-        .iter()
-        .map(|hook| format!("{}: {}", hook.name, hook.state))
-        .collect();
-    reasons.join("; ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -497,14 +564,20 @@ mod tests {
     /// this test notices a misspelt name.
     #[test]
     fn constants_exist_in_the_object() {
-        let constants = Constants::new(&KernelOptions::default(), CgroupScope::default());
+        let constants = Constants::new(
+            &KernelOptions::default(),
+            CgroupScope::default(),
+            Preemptible::default(),
+        );
         let short = constants
             .values_32_bit
             .map(|(name, _)| (name, ([0; 4].as_slice(), true)));
         let long = constants
             .values_64_bit
             .map(|(name, _)| (name, ([0; 8].as_slice(), true)));
-        let mut object = aya_obj::Object::parse(tiercel_ebpf::SENSOR.portable()).unwrap();
+        let mut object =
+            aya_obj::Object::parse(&tiercel_ebpf::link(tiercel_ebpf::SENSOR.direct(), |_| None))
+                .unwrap();
         object
             .patch_map_data(short.into_iter().chain(long).collect())
             .unwrap();
@@ -514,5 +587,6 @@ mod tests {
                 .iter()
                 .all(|(name, _)| object.maps.contains_key(*name))
         );
+        assert!(object.maps.contains_key("turns"));
     }
 }

@@ -5,6 +5,7 @@ pub(super) mod kernel_filter;
 
 use std::sync::Arc;
 
+use tiercel_alert::Text;
 use tiercel_detection::RuleSet;
 use tiercel_detection::event::{KindSet, kinds};
 use tiercel_detection::field::FieldId;
@@ -31,6 +32,8 @@ pub struct RequiredSyscalls {
     environment: bool,
     /// Filters for system calls that no rule can match.
     filters: Arc<SyscallFilters>,
+    /// The names and event types of the enabled rules, if the system calls were derived from rules.
+    rules: Arc<[(Text, KindSet)]>,
 }
 
 impl RequiredSyscalls {
@@ -90,12 +93,25 @@ impl RequiredSyscalls {
         });
         let filters = Arc::new(SyscallFilters::new(filterable, rules));
 
+        let rules_of_kernel = rules
+            .rules()
+            .iter()
+            .filter(|rule| rule.enabled && &*rule.source == "syscall");
         Self {
             streams,
             filters,
+            rules: rules_of_kernel
+                .map(|rule| (rule.name.clone(), rule.kinds))
+                .collect(),
             environment: reads_environment(rules),
             ..calls
         }
+    }
+
+    /// Returns the names of the rules for whose event types `selects` is true.
+    pub(super) fn rules_with(&self, selects: impl Fn(&KindSet) -> bool) -> Vec<Text> {
+        let selected = self.rules.iter().filter(|(_, kinds)| selects(kinds));
+        selected.map(|(name, _)| name.clone()).collect()
     }
 
     /// Sets whether exec events contain the environment.
@@ -137,6 +153,7 @@ impl RequiredSyscalls {
             streams: false,
             environment: false,
             filters: Arc::default(),
+            rules: Arc::default(),
         }
     }
 

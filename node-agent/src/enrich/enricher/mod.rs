@@ -30,6 +30,7 @@ use crate::enrich::on_demand::OnDemandState;
 use crate::enrich::parameters::{self, Built, ParameterContext};
 use crate::enrich::process::{ProcessInstance, ProcessTable};
 use crate::enrich::sockets::SocketTable;
+use crate::host_files::{INITIAL_PID_NAMESPACE, PID_NAMESPACE};
 use resync::Resync;
 
 pub use counters::Counters;
@@ -83,6 +84,13 @@ impl Default for Options {
             supervisor_pid: None,
         }
     }
+}
+
+/// Returns whether an event is a fork by kthreadd. In a node that is a container, an ordinary
+/// process has the ID of kthreadd.
+fn starts_kernel_thread(event: &KernelEvent) -> bool {
+    matches!(&event.data, KernelEventData::Fork(fork)
+        if event.pid == KTHREADD_PID && fork.child.namespaces[PID_NAMESPACE] == INITIAL_PID_NAMESPACE)
 }
 
 /// Tracks the state of the host and adds it to events.
@@ -253,9 +261,7 @@ impl Enricher {
     /// order of their timestamps, except for small deviations between CPUs.
     pub fn handle(&mut self, kernel_event: &KernelEvent) -> Option<Event> {
         self.counters.events += 1;
-        let starts_kernel_thread = matches!(kernel_event.data, KernelEventData::Fork(_))
-            && kernel_event.pid == KTHREADD_PID;
-        if starts_kernel_thread {
+        if starts_kernel_thread(kernel_event) {
             return None;
         }
 
