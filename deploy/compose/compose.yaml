@@ -46,7 +46,8 @@ services:
     cgroup: host
     cap_drop: [ALL]
     # Add BPF and PERFMON if your Docker knows them: the agent then drops SYS_ADMIN after its start.
-    cap_add: [SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN, SYS_CHROOT]
+    # With SYS_RESOURCE, the agent raises its limit of locked memory, which Linux 5.10 and older apply to BPF maps.
+    cap_add: [SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN, SYS_CHROOT, SYS_RESOURCE]
     security_opt: ["no-new-privileges:true", "apparmor:unconfined", "seccomp:unconfined"]
     environment:
       HOST_ROOT: /host

@@ -17,9 +17,9 @@ controller.kind: {daemonset: "", else: "- the agent runs on each node"}
 controller.deployment: ""
 controller.else: "- the chart has no such value"
 daemonset.else: "- set `agent.env`"
-podSecurityContext: "- the agent has only the privileges that it needs"
-containerSecurityContext: "- the agent has only the privileges that it needs"
-securityContext: "- the agent has only the privileges that it needs"
+podSecurityContext: "- the agent needs other privileges than Falco; to change them, set `agent.securityContext`"
+containerSecurityContext: "- the agent needs other privileges than Falco; to change them, set `agent.securityContext`"
+securityContext: "- the agent needs other privileges than Falco; to change them, set `agent.securityContext`"
 leastPrivileged: ""
 serviceAccount.create: {"true": "", else: "- the chart creates its own accounts and roles"}
 serviceAccount.else: "- the chart creates its own accounts and roles"

@@ -37,6 +37,17 @@ agent:
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 512Mi}
+  # The security context of the agent's container. Keys that you do not set keep these defaults, and a list replaces the default.
+  securityContext:
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities:
+      drop: [ALL]
+      # docs/kubernetes.md says what each capability is for. Only Linux 5.10 and older need SYS_RESOURCE.
+      add: [BPF, PERFMON, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_CHROOT, SYS_RESOURCE]
+    # Other types of SELinux, and the default profile of AppArmor, deny access to the host.
+    seLinuxOptions: {type: spc_t}
+    appArmorProfile: {type: Unconfined}
   tolerations: [{operator: Exists}]
   nodeSelector: {}
   affinity: {}

@@ -107,3 +107,21 @@
 - values: {falcoctl: {artifact: {install: {args: [--plain-http, "shop-rules:1"]}, follow: {args: [--log-format=json]}}}}
   agent: ["plain_http: true"]
   aggregator: [falcoctl.artifact.install.args, not follow.args]
+- values: {}
+  arguments: [--kube-version=1.30, --api-versions=security.openshift.io/v1]
+  DaemonSet/falco-agent: ["SYS_CHROOT, SYS_RESOURCE], drop: [ALL]", "appArmorProfile: {type: Unconfined}", not container.apparmor]
+  SecurityContextConstraints/falco-falco-agent: [SYS_RESOURCE, "allowPrivilegedContainer: false", "seccompProfiles: [runtime/default]"]
+- values: {agent: {securityContext: {capabilities: {add: [SYS_ADMIN]}, readOnlyRootFilesystem: false}}}
+  arguments: [--api-versions=security.openshift.io/v1]
+  DaemonSet/falco-agent: ["capabilities: {add: [SYS_ADMIN], drop: [ALL]}", "readOnlyRootFilesystem: false", spc_t]
+  SecurityContextConstraints/falco-falco-agent: ["allowedCapabilities: [SYS_ADMIN]", "readOnlyRootFilesystem: false"]
+- values: {agent: {securityContext: {privileged: true}}}
+  arguments: [--api-versions=security.openshift.io/v1]
+  DaemonSet/falco-agent: ["privileged: true", "allowPrivilegeEscalation: true"]
+  SecurityContextConstraints/falco-falco-agent: ["allowPrivilegedContainer: true", "allowPrivilegeEscalation: true"]
+- {values: {}, arguments: [--kube-version=1.29], DaemonSet/falco-agent: ["kubernetes.io/agent: unconfined", not appArmorProfile]}
+- values: {agent: {securityContext: {appArmorProfile: {type: Localhost, localhostProfile: own}}}}
+  arguments: [--kube-version=1.29]
+  DaemonSet/falco-agent: ["kubernetes.io/agent: localhost/own"]
+- {values: {agent: {securityContext: {capabilities: {ad: [BPF]}}}}, error: [capabilities]}
+- {values: {containerSecurityContext: {privileged: true}}, DaemonSet/falco-agent: ["not privileged: true"], aggregator: [containerSecurityContext]}

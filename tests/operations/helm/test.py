@@ -88,7 +88,7 @@ def check_installations(cases):
     subprocess.run(["helm", "lint", "--strict", "--quiet", CHART], check=True)
 
     for case in read("effects.yaml"):
-        objects = install(case.pop("values"), variables=case.pop("variables", {}))
+        objects = install(case.pop("values"), *case.pop("arguments", []), variables=case.pop("variables", {}))
         for key, expected in case.items():
             found = objects["error"] if "error" in objects else flow(objects.get(key))
             for text in expected:
@@ -112,6 +112,16 @@ def check_reused_values(cases):
                 validate(f"{name}, with --reuse-values", values, VERSIONS[-1:], ours, chart=chart)
                 if "images" not in defaults and install(values, ours, chart=chart) != install({"tty": False, **values}, ours):
                     failures.append(f"{name}: --reuse-values gives other objects")
+
+    # A release from before `agent.securityContext` has all sections of the values, but not this key.
+    with tempfile.TemporaryDirectory() as directory:
+        chart = shutil.copytree(CHART, Path(directory, "tiercel"))
+        defaults = yaml.safe_load((CHART / "values.yaml").read_text())
+        del defaults["agent"]["securityContext"]
+        (chart / "values.yaml").write_text(yaml.safe_dump(defaults))
+        for values in [{}, {"agent": {"securityContext": {"capabilities": {"add": ["SYS_ADMIN"]}}}}]:
+            if install(values, chart=chart) != install(values):
+                failures.append(f"{values}: --reuse-values gives another security context")
 
 
 check = {"install": check_installations, "reuse-values": check_reused_values}[sys.argv[2]]

@@ -47,6 +47,18 @@ read from their copy. `.Values.ofFalco` gets the values that are not ours, of wh
 {{- end }}
 {{- end }}
 
+{{/*
+The security context of the agent's container, as JSON. With `--reuse-values`, the values may lack all or some of its keys.
+Kubernetes refuses a privileged container that forbids the escalation of privileges.
+*/}}
+{{- define "tiercel.agentSecurityContext" -}}
+{{- $defaults := .Files.Get "defaults.yaml" | fromYaml }}
+{{- $context := .Values.agent.securityContext | default dict | deepCopy }}
+{{- include "tiercel.fill" (list $context $defaults.agent.securityContext) }}
+{{- if $context.privileged }}{{ $_ := set $context "allowPrivilegeEscalation" true }}{{ end }}
+{{- toJson $context }}
+{{- end }}
+
 {{/* Falco's chart has a higher limit, which requests may need. */}}
 {{- define "tiercel.completeResources" -}}
 {{- range $kind, $default := dict "requests" (dict "cpu" "100m" "memory" "128Mi") "limits" (dict "memory" "1Gi") }}

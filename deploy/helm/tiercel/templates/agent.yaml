@@ -7,6 +7,9 @@
 {{- $grpc := dig "outputs" "grpc" dict $config }}
 {{- $readsPods := dig "containers" "kubernetes_api" "enabled" false $config }}
 {{- $readsNode := dig "node" "kubernetes_labels" false $config }}
+{{- $securityContext := include "tiercel.agentSecurityContext" . | fromJson }}
+{{- /* Before Kubernetes 1.30, an annotation selects the profile of AppArmor. */}}
+{{- $hasAppArmorField := semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version }}
 {{- $certs := .Values.certs }}
 {{- $hasCerts := or ($certs.ca).crt ($certs.server).crt ($certs.server).key ($certs.client).crt ($certs.client).key }}
 {{- if and $grpc.tls (not $certs.existingSecret) (not (and ($certs.ca).crt ($certs.server).crt ($certs.server).key)) }}
@@ -73,8 +76,8 @@ spec:
       annotations:
         # The agent reads its configuration only at the start.
         checksum/config: {{ list $config $imported $certs | toYaml | sha256sum }}
-        {{- if semverCompare "<1.30-0" .Capabilities.KubeVersion.Version }}
-        container.apparmor.security.beta.kubernetes.io/agent: unconfined
+        {{- if not $hasAppArmorField }}
+        container.apparmor.security.beta.kubernetes.io/agent: {{ include "tiercel.appArmorAnnotation" $securityContext.appArmorProfile }}
         {{- end }}
         {{- range $key, $value := .Values.agent.podAnnotations }}
         {{- if not (hasPrefix "container.apparmor.security.beta.kubernetes.io/falco" $key) }}
@@ -112,16 +115,7 @@ spec:
           {{- with .Values.agent.envFrom }}
           envFrom: {{ toJson . }}
           {{- end }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            # BPF programs, /proc of other users, their files and sockets, and the name service of the host.
-            capabilities: {drop: [ALL], add: [BPF, PERFMON, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_CHROOT]}
-            # Other types, and the default profile of AppArmor, deny access to the host.
-            seLinuxOptions: {type: spc_t}
-            {{- if semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version }}
-            appArmorProfile: {type: Unconfined}
-            {{- end }}
+          securityContext: {{ ternary $securityContext (omit $securityContext "appArmorProfile") $hasAppArmorField | toJson }}
           ports: [{name: metrics, containerPort: 8765}{{ if $grpc.tls }}, {name: grpc, containerPort: 5060}{{ end }}]
           startupProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 2, failureThreshold: 60}
           livenessProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 15, timeoutSeconds: 5}
@@ -205,6 +199,13 @@ apiVersion: v1
 kind: Service
 {{ include "tiercel.metadata" (prepend $agent (printf "%s-%s" (include "tiercel.name" $) .name)) }}
 spec: {{ set (omit . "name") "selector" (include "tiercel.selector" $agent | fromJson) | toJson }}
+{{- end }}
+
+{{- define "tiercel.appArmorAnnotation" -}}
+{{- if eq .type "Localhost" }}localhost/{{ .localhostProfile }}
+{{- else if eq .type "RuntimeDefault" }}runtime/default
+{{- else }}unconfined
+{{- end }}
 {{- end }}
 
 {{- define "tiercel.agentRules" -}}

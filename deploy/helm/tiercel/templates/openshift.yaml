@@ -1,6 +1,7 @@
 {{- include "tiercel.values" . }}
 {{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
 {{- $name := printf "%s-agent" (include "tiercel.name" .) }}
+{{- $context := include "tiercel.agentSecurityContext" . | fromJson }}
 apiVersion: security.openshift.io/v1
 kind: SecurityContextConstraints
 metadata: {name: {{ include "tiercel.namespace" . }}-{{ $name }}, labels: {{ include "tiercel.labels" (list "agent" .) }}}
@@ -11,12 +12,12 @@ allowHostDirVolumePlugin: true
 allowHostIPC: false
 allowHostNetwork: false
 allowHostPorts: false
-allowPrivilegedContainer: false
-allowPrivilegeEscalation: false
-allowedCapabilities: [BPF, PERFMON, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_CHROOT]
+allowPrivilegedContainer: {{ $context.privileged | default false }}
+allowPrivilegeEscalation: {{ $context.allowPrivilegeEscalation }}
+allowedCapabilities: {{ toJson $context.capabilities.add }}
 requiredDropCapabilities: []
-readOnlyRootFilesystem: true
-seccompProfiles: [runtime/default]
+readOnlyRootFilesystem: {{ $context.readOnlyRootFilesystem }}
+seccompProfiles: [{{ if $context.seccompProfile }}"*"{{ else }}runtime/default{{ end }}]
 runAsUser: {type: RunAsAny}
 fsGroup: {type: RunAsAny}
 supplementalGroups: {type: RunAsAny}
