@@ -8,6 +8,10 @@ skip() { # skip REASON
   [ -z "${CI:-}" ] || exit 1
 }
 
+# Whether this machine can give CAP_SYS_RESOURCE to a container. Some sandboxes withhold it even from
+# root, and a container that asks for it then does not start.
+can_grant_sys_resource() { setpriv --dump | grep -q '^Capability bounding set:.*sys_resource'; }
+
 # After the time limit, shows the output of a last attempt.
 wait_until() { # wait_until SECONDS COMMAND...
   local deadline=$((SECONDS + $1))

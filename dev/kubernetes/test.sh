@@ -240,7 +240,7 @@ in_existing_cluster() {
 }
 
 in_new_cluster() {
-  local environment
+  local environment capabilities
   [ -e "$root/target/packages/SHA256SUMS" ] || {
     echo "no images; run 'make packages'" >&2
     exit 1
@@ -250,6 +250,10 @@ in_new_cluster() {
   source "$environment"
   # Agents capture only the pods, not the rest of this machine.
   install_arguments+=(--set "agent.config.capture.scope.process_tree=$CONTAINERD_PID")
+  if ! can_grant_sys_resource; then
+    capabilities=$(sed -n 's/^ *add: \[\(.*\), SYS_RESOURCE\]$/\1/p' "$root/deploy/helm/tiercel/values.yaml")
+    install_arguments+=(--set "agent.securityContext.capabilities.add={${capabilities// /}}")
+  fi
   (cd "$root/target/packages" && follow air-gapped)
   for test in ${TESTS:-chart members falco}; do "test_$test"; done
 }
