@@ -8,7 +8,8 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 CARGO ?= cargo
 # Programs for operators.
-PROGRAMS := -p tiercel-agent -p tiercel-aggregator -p tiercel-certs -p tiercelctl
+PROGRAM_NAMES := tiercel-agent tiercel-aggregator tiercel-certs tiercelctl
+PROGRAMS := $(addprefix -p ,$(PROGRAM_NAMES))
 # Data for the tests of compatibility with Falco: see docs/compatibility-data.md.
 export TIERCEL_COMPAT_DIR ?= $(abspath $(firstword $(wildcard ../shared/data) .compat-data))
 # Profile of benchmarks and the simulation. Published figures are those of `release`, which takes much longer to build.
@@ -39,10 +40,9 @@ docs: ## build the documentation as a book in target/book
 	@dev/setup.sh docs
 	PATH="$$PATH:.tools/mdbook/bin" mdbook build docs
 
-# `cargo auditable` writes the list of its crates into each program, where scanners find it.
 packages: ## create deb and rpm packages, archives, images and the chart in target/packages; the agent's image gets RULES/*.yaml
 	@dev/setup.sh packages
-	$(CARGO) auditable build --release --locked $(PROGRAMS)
+	deploy/packages/compile.sh $$(dpkg --print-architecture) $(PROGRAM_NAMES)
 	@deploy/packages/build.sh
 
 .PHONY: release release-programs test-release check-workflows
@@ -54,8 +54,8 @@ release: ## create the same for x86-64 and arm64 in target/dist, for REGISTRY an
 release-programs:
 	@dev/setup.sh cross
 	@dev/setup.sh release
-	dev/cross.sh amd64 $(CARGO) auditable build --release --locked $(PROGRAMS)
-	dev/cross.sh arm64 $(CARGO) auditable build --release --locked $(PROGRAMS)
+	deploy/packages/compile.sh amd64 $(PROGRAM_NAMES)
+	deploy/packages/compile.sh arm64 $(PROGRAM_NAMES)
 
 demo: ## start one aggregator and one agent, and show an incident
 	@dev/setup.sh build
@@ -94,9 +94,10 @@ test-unit: ## run the unit tests: needs no root and no servers, and installs not
 	  --no-fail-fast --quiet -- --skip _with_server
 	@$(if $(HAS_CLANG),,echo 'SKIPPED: the tests of the agent, whose BPF programs need the packages clang and libbpf-dev')
 
-test-packages: ## test the results of `make packages` in a container with systemd, and with Docker Compose (as root)
+test-packages: ## test the results of `make packages` in containers of Debian 12 and 11 with systemd, and with Docker Compose (as root)
 	@dev/setup.sh test-packages
 	@dev/packages/test.sh
+	@dev/packages/test-debian-11.sh
 	@dev/packages/test-images.sh
 
 test-release: ## publish the results of `make release` to a registry on this machine, and verify them (as root)

@@ -350,6 +350,18 @@ install_web_packages() {
     say "npm packages are not available; the tests of the web UI will be skipped"
 }
 
+# Installs what deploy/packages/compile.sh needs besides the compilers: cargo-auditable, and the headers and libraries of an
+# old glibc in .tools/glibc-ARCHITECTURE.
+need_compile_tools() { # need_compile_tools ARCHITECTURE...
+  local -A sysroots=([amd64]=sysroot_linux-64 [arm64]=sysroot_linux-aarch64)
+  local architecture
+  for architecture in "$@"; do
+    need_conda_packages "glibc-$architecture" "${sysroots[$architecture]}=2.17" ||
+      fail "the programs of packages are linked with glibc 2.17 from conda-forge, which could not be installed"
+  done
+  need_cargo_tool auditable cargo-auditable
+}
+
 # Unpacks what archives and images take from the distribution to .tools/system/ARCHITECTURE. The description of each
 # package is where scanners look for it in an image without dpkg.
 install_system_files() { # install_system_files ARCHITECTURE
@@ -400,13 +412,13 @@ case $purpose in
     ;;
   docs) need_mdbook || cargo install --locked --quiet mdbook ;;
   packages)
-    need_cargo_tool auditable cargo-auditable
+    need_compile_tools "$(dpkg --print-architecture)"
     install_bundled_web_packages
     update_package_lists
     install_system_files "$(dpkg --print-architecture)"
     ;;
   release)
-    need_cargo_tool auditable cargo-auditable
+    need_compile_tools amd64 arm64
     need_conda_packages release cosign=3.0 syft=1 kubernetes-helm=4
     install_bundled_web_packages
     need_arm64_lists

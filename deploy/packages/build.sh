@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Creates packages, archives, container images and the chart for one architecture.
 #
-#   build.sh [deb|rpm|images]
+#   build.sh [deb|rpm|images|agent-deb]
 #
-# `deb` includes the archives. `dev/setup.sh packages` installs what this needs.
+# `deb` includes the archives. `agent-deb` creates only the deb of the agent, and needs no other
+# program. `dev/setup.sh packages` installs what this needs.
 #
 #   TIERCEL_ARCH         amd64 or arm64; default: that of this machine
-#   TIERCEL_BIN_DIR      the programs; default: target/release
+#   TIERCEL_BIN_DIR      the programs; default: the results of compile.sh
 #   TIERCEL_PACKAGE_DIR  the results; default: target/packages
 #   RULES                a directory whose *.yaml go to /usr/share/tiercel/rules in the image
 #                        of the agent
@@ -16,15 +17,11 @@ umask 022
 cd "$(dirname "$0")/../.."
 source deploy/packages/common.sh
 
-readonly formats=${1:-deb rpm images} programs=${TIERCEL_BIN_DIR:-target/release} \
-  out=${TIERCEL_PACKAGE_DIR:-target/packages}
+readonly formats=${1:-deb rpm images} out=${TIERCEL_PACKAGE_DIR:-target/packages}
 readonly architecture=${TIERCEL_ARCH:-$(dpkg --print-architecture)}
+machine=$(machine_of "$architecture")
+readonly machine programs=${TIERCEL_BIN_DIR:-target/$machine-unknown-linux-gnu/release}
 readonly system=.tools/system/$architecture work=$out/work
-case $architecture in
-  amd64) readonly machine=x86_64 ;;
-  arm64) readonly machine=aarch64 ;;
-  *) fail "unknown architecture '$architecture': expected amd64 or arm64" ;;
-esac
 
 declare -rA descriptions=(
   ['tiercel-agent']='runtime security monitoring of this host'
@@ -34,7 +31,7 @@ declare -rA descriptions=(
 
 # run PROGRAM ARGUMENT...: also for another architecture
 run() {
-  if [ $machine = "$(uname -m)" ]; then
+  if [ "$machine" = "$(uname -m)" ]; then
     "$programs/$1" "${@:2}"
   else
     "qemu-$machine-static" -L "$system" "$programs/$1" "${@:2}"
@@ -65,7 +62,7 @@ add_system_licenses() {
   cp -r "$system/usr/share/common-licenses" "$licenses/"
 }
 
-# add_libraries DIRECTORY NAME: makes the programs independent of the distribution. Unlike static
+# add_libraries DIRECTORY NAME: lets the programs run where there is no glibc. Unlike static
 # linking, this is safe on hosts that resolve names with modules of their own C library.
 add_libraries() {
   local root=$1 directory=/usr/lib/$2 library program loader
@@ -100,9 +97,7 @@ script() { sed "s/@UNIT@/$1/g" "deploy/packages/$2"; }
 # deb DIRECTORY NAME
 deb() {
   local root=$1 name=$2 depends file
-  depends=$(readelf --version-info "$root"/usr/bin/* | grep -o 'GLIBC_[0-9.]*' | sort -Vu |
-    tail -n 1)
-  depends="libc6 (>= ${depends#GLIBC_}), libgcc-s1"
+  depends="libc6 (>= $(needed_glibc "$root"/usr/bin/*)), libgcc-s1"
   mkdir "$root/DEBIAN"
   if has_unit "$name"; then
     depends+=", systemd"
@@ -122,7 +117,8 @@ Recommends: ca-certificates, tzdata
 Installed-Size: $(du -ks "$root/usr" | cut -f1)
 Description: ${descriptions[$name]}
 END
-  dpkg-deb --root-owner-group --build "$root" "$out/${name}_${version}_$architecture.deb"
+  # On Ubuntu the default is zstd, which the dpkg of Debian 11 cannot read.
+  dpkg-deb -Zxz --root-owner-group --build "$root" "$out/${name}_${version}_$architecture.deb"
   rm -r "$root/DEBIAN"
 }
 
@@ -157,8 +153,8 @@ package() {
   mkdir -p "$root/etc/tiercel"
 
   if [[ $formats = *rpm* ]]; then rpm "$root" "$name"; fi
-  if [[ $formats = *deb* ]]; then
-    deb "$root" "$name"
+  if [[ $formats = *deb* ]]; then deb "$root" "$name"; fi
+  if [[ $formats = deb* ]]; then
     add_libraries "$root" "$name"
     tar -C "$root" --owner=0 --group=0 -czf "$out/$name-$version-linux-$architecture.tar.gz" etc usr
   fi
@@ -203,12 +199,18 @@ image() {
   gzip <"$root.tar" >"$out/$name-$version-image.tar.gz"
 }
 
-[[ ${1:-deb} =~ ^(deb|rpm|images)$ ]] || fail "unknown format '$1': expected deb, rpm or images"
-[ -d "$system" ] || fail "$system is missing: run dev/setup.sh packages"
+[[ ${1:-deb} =~ ^(deb|rpm|images|agent-deb)$ ]] ||
+  fail "unknown format '$1': expected deb, rpm, images or agent-deb"
+[ "$formats" = agent-deb ] || [ -d "$system" ] ||
+  fail "$system is missing: run dev/setup.sh packages"
 [ -z "${RULES:-}" ] || compgen -G "$RULES/*.yaml" >/dev/null || fail "RULES: no *.yaml in $RULES"
 rm -rf "$work"
 mkdir -p "$work"
 trap 'rm -rf "$work"' EXIT
+if [ "$formats" = agent-deb ]; then
+  package tiercel-agent tiercel-agent
+  exit
+fi
 if [ "$formats" != images ]; then
   package tiercel-agent tiercel-agent
   package tiercel-aggregator tiercel-aggregator

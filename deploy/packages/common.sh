@@ -14,6 +14,20 @@ fail() {
   exit 1
 }
 
+# Prints the name that compilers and rpm have for an architecture of Debian.
+machine_of() { # machine_of amd64|arm64
+  case $1 in
+    amd64) echo x86_64 ;;
+    arm64) echo aarch64 ;;
+    *) fail "unknown architecture '$1': expected amd64 or arm64" ;;
+  esac
+}
+
+# Prints the oldest version of glibc that has all symbols of these programs.
+needed_glibc() { # needed_glibc PROGRAM...
+  readelf --version-info "$@" | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -n 1
+}
+
 # Prints the digest of the index in an OCI archive.
 index_digest() { tar -xOf "$1" index.json | jq -er '.manifests[0].digest'; }
 

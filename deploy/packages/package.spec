@@ -2,7 +2,8 @@
 %bcond_with unit
 %global _build_name_fmt %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm
 %global _build_id_links none
-%global _binary_payload w9.zstdio
+# The rpm of Amazon Linux 2 cannot read zstd.
+%global _binary_payload w6.xzdio
 # The files are final.
 %global __os_install_post %{nil}
 

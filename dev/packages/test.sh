@@ -5,51 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source dev/shell.sh
-
-readonly base=$PWD/target/debian-12 root=$PWD/target/debian-12-test
-
-say() { printf 'packages: %s\n' "$*"; }
-fail() {
-  printf 'packages: %s\n' "$*" >&2
-  exit 1
-}
-
-stop() {
-  [ $? -eq 0 ] || inside journalctl --no-pager --lines 20 --unit 'tiercel-*' || true
-  kill "$container" 2>/dev/null || true
-  wait "$container" 2>/dev/null || true
-  rm -rf "$root"
-}
-
-# Starts the container and waits for its systemd. It has its own loopback interface and no other
-# network.
-start() {
-  [ -e target/packages/SHA256SUMS ] || fail "no packages; run 'make packages'"
-  [ -e "$base/etc" ] ||
-    mmdebstrap --quiet --variant=minbase --include=systemd-sysv,dbus,curl bookworm "$base"
-  rm -rf "$root"
-  cp -a "$base" "$root"
-  cp -r target/packages/* "$root/root/"
-  echo '127.0.0.1 localhost aggregator-1.example.org' >"$root/etc/hosts"
-  echo web-1 >"$root/etc/hostname"
-  systemd-nspawn --quiet --directory "$root" --register=no --keep-unit --private-network \
-    --console=pipe \
-    --capability=CAP_BPF,CAP_PERFMON \
-    --system-call-filter='bpf perf_event_open fanotify_init fanotify_mark' \
-    --boot </dev/null >"$root.log" 2>&1 &
-  container=$!
-  trap stop EXIT
-  expect inside systemctl is-active --quiet multi-user.target
-}
-
-# Runs a command in the container.
-inside() {
-  local init ca=/root/tiercel-ca
-  init=$(pgrep -P "$container")
-  nsenter -t "$init" -a -r -w env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin \
-    TIERCEL_SERVER=https://aggregator-1.example.org:2802 \
-    TIERCEL_CA=$ca/ca.pem TIERCEL_CERT=$ca/client-admin.pem TIERCEL_KEY=$ca/client-admin.key "$@"
-}
+source dev/packages/container.sh
 
 # follow CHAPTER [TEXT]: runs the commands of a chapter in the container, which is also the host
 # that `ssh` connects to
@@ -59,11 +15,10 @@ follow() {
   inside bash -eo pipefail -c "cd /root; ssh() { \"\${@:2}\"; }; $commands"
 }
 
-expect() { wait_until 120 "$@" || fail "no success within 2 minutes: $*"; }
-
 has_alert() { inside tiercelctl alerts list --rule 'Sensitive file read*' | grep -F "$1"; }
 
-start
+[ -e target/packages/SHA256SUMS ] || fail "no packages; run 'make packages'"
+start bookworm target/packages/*
 say 'install'
 follow air-gapped
 follow install 'tiercel-certs init'
@@ -71,13 +26,8 @@ follow install 'apt install ./tiercel-agent'
 expect inside tiercelctl agents list
 
 say 'join'
-# Captures only what the systemd of the container starts, not the rest of the machine.
-mkdir "$root/etc/systemd/system/tiercel-agent.service.d"
-cat >"$root/etc/systemd/system/tiercel-agent.service.d/scope.conf" <<END
-[Service]
-Environment=TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE=$(pgrep -P "$container")
-Environment=TIERCEL_AGENT__OUTPUTS__GRPC__ENABLED=true
-END
+limit_capture
+echo 'Environment=TIERCEL_AGENT__OUTPUTS__GRPC__ENABLED=true' >>"$root/$drop_in"
 inside systemctl daemon-reload
 token=$(inside tiercelctl agents token create | sed -n 's/.*--token //p')
 ! inside tiercel-agent join --server 127.0.0.2:2802 --token "$token" ||
