@@ -54,7 +54,7 @@ expect() { wait_until 120 "$@" || fail "no success within 2 minutes: $*"; }
 limit_capture() {
   install -D -m 644 /dev/stdin "$root/$drop_in" <<END
 [Service]
-Environment=TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE=$(pgrep -P "$container")
+Environment=TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE=1
 END
   inside systemctl daemon-reload
 }
