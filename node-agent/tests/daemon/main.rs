@@ -10,6 +10,7 @@ mod correlations;
 mod falco;
 mod host;
 mod hung_mount;
+mod nested;
 mod outputs;
 mod progress;
 mod rules;
@@ -807,6 +808,26 @@ fn check_and_doctor_warn_of_switches_that_disable_everything_or_nothing() {
             "{text}"
         );
     }
+}
+
+/// Kernels with backports, such as that of RHEL 8, report an old version.
+#[test]
+fn doctor_tries_the_kernel_whatever_its_version() {
+    if !can_capture() {
+        return;
+    }
+
+    let output = Command::new("setarch")
+        .args(["--uname-2.6", env!("CARGO_BIN_EXE_tiercel-agent"), "doctor"])
+        .output()
+        .unwrap();
+
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{text}");
+    assert!(
+        text.contains(" 2.6.") && text.contains("a test event has passed"),
+        "{text}"
+    );
 }
 
 #[test]

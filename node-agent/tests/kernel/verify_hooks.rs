@@ -7,7 +7,7 @@ use std::os::fd::RawFd;
 use aya::maps::{Array, Map, MapData};
 use tiercel_agent::capture::{KernelSource, Repair, Source};
 
-use crate::harness::{Workload, capture_with};
+use crate::harness::{Workload, capture, capture_with};
 
 /// Values of `enum bpf_map_type`.
 const HASH: &str = "1";
@@ -52,6 +52,41 @@ fn detached_hooks_are_reattached() {
         capture_with(workload, source).paths().count() > 10,
         "events are captured again"
     );
+}
+
+/// Returns the descriptors of the links on `sys_exit`, in the order in which their programs run:
+/// the main program, and then its standbys if the kernel needs any.
+fn links_of_sys_exit() -> Vec<RawFd> {
+    let mut links = objects("link_id");
+    links.retain(|(_, link)| link["tp_name"] == "sys_exit");
+    links.sort_by_key(|(_, link)| link["link_id"].parse::<u32>().unwrap());
+    links.into_iter().map(|(link, _)| link).collect()
+}
+
+/// Returns the number of events with paths in a workload. Before it runs, the selected links of
+/// `sys_exit` are closed, and the agent repairs the hook.
+fn paths_after_repair(select: impl Fn(&[RawFd]) -> &[RawFd]) -> Option<usize> {
+    let workload = Workload::start("paths")?;
+    let mut source = KernelSource::open(&workload.options()).unwrap();
+
+    for link in select(&links_of_sys_exit()) {
+        nix::unistd::close(*link).unwrap();
+    }
+    assert_eq!(source.verify_hooks().unwrap(), [Repair::Hook("sys_exit")]);
+    Some(capture_with(workload, source).paths().count())
+}
+
+/// The main program must run before its standbys, or each event would be recorded twice.
+#[test]
+fn each_event_is_recorded_once_after_any_program_of_a_hook_was_restored() {
+    let Some(expected) = capture("paths").map(|captured| captured.paths().count()) else {
+        return;
+    };
+
+    let first = paths_after_repair(|links| &links[..1]);
+    let last = paths_after_repair(|links| &links[links.len() - 1..]);
+    let all = paths_after_repair(|links| links);
+    assert_eq!([first, last, all], [Some(expected); 3]);
 }
 
 #[test]
