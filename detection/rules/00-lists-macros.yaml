@@ -103,11 +103,20 @@
 - list: offline_programs
   items: [ls, cat, cp, mv, rm, ln, chmod, chown, mkdir, touch, dd, df, du, ps, top, id, whoami, uname, date, sleep, sort, head, tail, wc, cut, tr, sed, awk, mawk, gawk, grep, egrep, find, xargs, tee, base64, md5sum, sha1sum, sha256sum, gzip, gunzip, bzip2, xz, zstd, tar, cpio, strings, file, stat, env, true, "false"]
 
-# Programs that are started through links with other names.
+# File names of programs that are started through links with other names.
 - list: multi_call_programs
+  items: [kmod, udevadm, newgrp, vipw, systemd, systemd-executor, xtables-nft-multi, xtables-legacy-multi, mariadbd]
+
+- list: systemd_programs
   items: [
-    /bin/kmod, /usr/bin/kmod, /bin/udevadm, /usr/bin/udevadm, /usr/bin/newgrp, /usr/sbin/vipw, /lib/systemd/systemd, /usr/lib/systemd/systemd, /usr/lib/systemd/systemd-executor,
-    /usr/sbin/xtables-nft-multi, /usr/sbin/xtables-legacy-multi, /usr/sbin/mariadbd
+    /usr/lib/systemd/systemd, /lib/systemd/systemd,
+    /x86_64-bottlerocket-linux-gnu/sys-root/usr/lib/systemd/systemd, /aarch64-bottlerocket-linux-gnu/sys-root/usr/lib/systemd/systemd
+    ]
+
+- list: systemd_executor_programs
+  items: [
+    /usr/lib/systemd/systemd-executor, /lib/systemd/systemd-executor,
+    /x86_64-bottlerocket-linux-gnu/sys-root/usr/lib/systemd/systemd-executor, /aarch64-bottlerocket-linux-gnu/sys-root/usr/lib/systemd/systemd-executor
     ]
 
 # Accounts of services, which have no interactive logins.
@@ -123,6 +132,15 @@
 # Directories that only root can write to.
 - list: system_program_directories
   items: [/bin, /sbin, /lib, /lib64, /usr, /opt, /snap, /nix/store, /run/current-system, /var/lib/dpkg/info]
+
+# Further directories of programs, which count only on the host: a container can have a writable volume at any of them.
+# They belong to Bottlerocket, NixOS, Flatcar, Fedora CoreOS, snap on Fedora, k3s, RKE2, k0s and minikube. On other
+# systems, only root can create them.
+- list: host_program_directories
+  items: [
+    /x86_64-bottlerocket-linux-gnu/sys-root/usr, /aarch64-bottlerocket-linux-gnu/sys-root/usr, /run/wrappers, /oem/bin, /var/usrlocal, /var/lib/snapd/snap,
+    /var/lib/rancher/k3s/data, /var/lib/rancher/rke2/data, /var/lib/k0s/bin, /var/lib/minikube/binaries
+    ]
 
 - list: scratch_directories
   items: [/tmp, /var/tmp, /dev/shm, /run/user, /dev/mqueue]
@@ -242,8 +260,13 @@
 - macro: in_container
   condition: (container.id != host)
 
+# The nodes of GKE have programs in /home/kubernetes/bin. Elsewhere that directory can belong to a user, so it counts
+# only for processes of root.
 - macro: run_from_system_directory
-  condition: (proc.exepath pmatch (system_program_directories))
+  condition: >
+    (proc.exepath pmatch (system_program_directories)
+     or (not in_container and proc.exepath pmatch (host_program_directories))
+     or (not in_container and user.uid = 0 and proc.exepath pmatch (/home/kubernetes/bin)))
 
 - macro: is_shell
   condition: (proc.name in (shells) or (proc.name in (busybox, toybox) and proc.args[0] in (shells)))
@@ -262,7 +285,7 @@
 # A process name is accepted only if the executable or script has that name and is in a system directory. A link named
 # "passwd" to cat and a script with this name in /tmp are not accepted.
 - macro: is_genuine
-  condition: (run_from_system_directory and (proc.exepath contains val(proc.name) or proc.exepath in (multi_call_programs) or is_system_script))
+  condition: (run_from_system_directory and (proc.exepath contains val(proc.name) or basename(proc.exepath) in (multi_call_programs) or is_system_script))
 
 - macro: run_by_package_manager
   condition: ((proc.name in (package_managers) and is_genuine) or proc.aexepath in (package_manager_programs) or proc.aname in (package_manager_scripts))
@@ -282,9 +305,9 @@
 # systemd 255 and later prepares each service in this program, whose name is the number of a descriptor at first.
 - macro: is_service_launcher
   condition: >
-    (proc.exepath in (/usr/lib/systemd/systemd-executor, /lib/systemd/systemd-executor)
+    (proc.exepath in (systemd_executor_programs)
      and not proc.is_exe_upper_layer = true and proc.aname = systemd
-     and proc.pexepath in (/usr/lib/systemd/systemd, /lib/systemd/systemd, /usr/lib/systemd/systemd-executor, /lib/systemd/systemd-executor))
+     and proc.pexepath in (systemd_programs, systemd_executor_programs))
 
 # A step of an image build. Unlike other containers, it has no monitor process between itself and the engine. Docker's
 # classic builder is the exception: it runs each step from an image without a name.

@@ -42,10 +42,16 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: login, proc.exepath: /usr/bin/dash, proc.args: /tmp/login}
       # With an accepted name, but not in a system directory.
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /tmp/sshd}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/storage/pvc-1/sshd}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/data/sshd, container.id: 3ad7b26ded6d}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /home/kubernetes/bin/sshd, user.uid: 1000}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/tiercel/certs/agent-web-1.key, proc.name: cat}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: runc, proc.exepath: /usr/bin/python3.11}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /usr/sbin/sshd}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /x86_64-bottlerocket-linux-gnu/sys-root/usr/sbin/sshd}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/data/5e1f/bin/sshd}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /home/kubernetes/bin/sshd, user.uid: 0}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ssl/private/site.key, proc.name: nginx, proc.exepath: /usr/sbin/nginx}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sed, proc.exepath: /usr/bin/sed, proc.aexepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hostname, proc.name: cat, proc.exepath: /usr/bin/cat}
