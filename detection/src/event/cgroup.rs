@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 
 /// Length of the IDs of OCI containers.
-const ID_LENGTH: usize = 64;
+pub const ID_LENGTH: usize = 64;
 
 /// Length of the short form of an ID, as in the output of the runtimes.
 const SHORT_ID_LENGTH: usize = 12;
@@ -103,7 +103,8 @@ fn id_in<'a>(element: &'a str, above: &[&str]) -> Option<(&'static str, &'a str)
     if !prefix.is_empty() || above.last() == Some(&"libpod_parent") {
         return None;
     }
-    if above.iter().any(|element| element.contains("kubepods")) {
+    let is_in_pod = above.iter().any(|element| element.contains("kubepods"));
+    if is_in_pod || above.last() == Some(&"k8s.io") {
         Some(("containerd", id))
     } else {
         Some(("docker", id))
@@ -125,6 +126,8 @@ const ID_PREFIXES: [(&str, &str); 7] = [
 fn by_name(elements: &[&str]) -> Option<(&'static str, String)> {
     let (engine, name) = if let [.., "libvirt", "lxc", name] = elements {
         ("libvirt_lxc", (*name).to_owned())
+    } else if let Some(name) = ecs_name(elements) {
+        ("containerd", name.to_owned())
     } else if let Some(name) = lxc_name(elements) {
         ("lxc", name.to_owned())
     } else if let Some(name) = elements.iter().find_map(|element| libvirt_name(element)) {
@@ -139,6 +142,15 @@ fn by_name(elements: &[&str]) -> Option<(&'static str, String)> {
         )
     };
     (!name.is_empty()).then_some((engine, name))
+}
+
+/// Finds the name of a container that Amazon ECS runs without Docker: `/ecs/TASK/TASK-NUMBER`.
+fn ecs_name<'a>(elements: &[&'a str]) -> Option<&'a str> {
+    let ["ecs", task, name, ..] = elements else {
+        return None;
+    };
+    let number = name.strip_prefix(task)?.strip_prefix('-')?;
+    number.parse::<u64>().is_ok().then_some(*name)
 }
 
 fn lxc_name<'a>(elements: &[&'a str]) -> Option<&'a str> {
@@ -356,6 +368,39 @@ mod tests {
                 "containerd %",
             ),
             ("/system.slice/nerdctl-%.scope", "containerd %"),
+        ] {
+            check(cgroup, expected);
+        }
+    }
+
+    #[test]
+    fn layouts_of_distributions_and_orchestrators_are_recognised() {
+        let user = "/user.slice/user-1000.slice/user@1000.service";
+        for (cgroup, expected) in [
+            // k3s in a container of k3d, and the node itself.
+            ("/docker/&/kubepods/besteffort/pod1/%", "containerd %"),
+            ("/system.slice/docker-%.scope/k3s", "docker %"),
+            // Rootless k3s.
+            (
+                &format!("{user}/app.slice/k3s-rootless.service/kubepods/pod1/%"),
+                "containerd %",
+            ),
+            // A container of CRI whose pod has no parent cgroup.
+            ("/k8s.io/%", "containerd %"),
+            // Amazon ECS, with and without Docker.
+            (
+                "/ecstasks.slice/ecstasks-7c.slice/docker-%.scope",
+                "docker %",
+            ),
+            ("/ecs/7c1f/7c1f-2495160603", "containerd 7c1f-2495160603"),
+            ("/ecs/7c1f", "candidate 7c1f in ecs"),
+            // Nomad.
+            ("/nomad.slice/docker-%.scope", "docker %"),
+            ("/nomad.slice/libpod-%.scope/container", "podman %"),
+            // A service of Talos.
+            ("/podruntime/kubelet", "candidate kubelet in podruntime"),
+            // A path as seen from another cgroup namespace.
+            ("/../cri-containerd-%.scope", "containerd %"),
         ] {
             check(cgroup, expected);
         }

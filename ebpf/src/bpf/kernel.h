@@ -276,8 +276,27 @@ struct kernfs_node___rcu {
 	struct kernfs_node *__parent;
 };
 
+struct list_head {
+	struct list_head *next;
+};
+
+enum cgroup_subsys_id {
+	freezer_cgrp_id,
+};
+
+struct cgroup_root {
+	int hierarchy_id;
+};
+
 struct cgroup {
 	struct kernfs_node *kn;
+	struct cgroup_root *root;
+	int level;
+};
+
+struct cgrp_cset_link {
+	struct cgroup *cgrp;
+	struct list_head cgrp_link;
 };
 
 struct cgroup_subsys_state {
@@ -287,6 +306,7 @@ struct cgroup_subsys_state {
 struct css_set {
 	struct cgroup_subsys_state *subsys[1];
 	struct cgroup *dfl_cgrp;
+	struct list_head cgrp_links;
 };
 
 struct thread_info {

@@ -79,10 +79,6 @@ struct kernel_siginfo {
 	int si_code;
 };
 
-struct list_head {
-	struct list_head *next;
-};
-
 struct task_struct___traced {
 	struct list_head ptraced;
 	struct list_head ptrace_entry;

@@ -17,7 +17,8 @@
 /* Every dentry has at least this much space for its name. */
 #define SHORT_NAME_BYTES 32
 #define CGROUP_STEPS_MAX 24
-#define SUBSYSTEMS_MAX 16
+#define HIERARCHIES_MAX 20
+#define CONTAINER_ID_LENGTH 64
 
 /*
  * Hides a value from the optimiser after a bounds check. Otherwise clang merges two comparisons
@@ -277,33 +278,76 @@ static __always_inline struct kernfs_node *kernfs_parent(struct kernfs_node *nod
 	return BPF_CORE_READ(rcu, __parent);
 }
 
+/* Returns the task's cgroup in the freezer controller, or NULL if the kernel has none. */
+static __always_inline struct cgroup *freezer_cgroup(struct css_set *set)
+{
+	u64 subsystems = (u64)set + bpf_core_field_offset(struct css_set, subsys);
+	struct cgroup_subsys_state *state = NULL;
+
+	if (!bpf_core_enum_value_exists(enum cgroup_subsys_id, freezer_cgrp_id))
+		return NULL;
+
+	u64 index = bpf_core_enum_value(enum cgroup_subsys_id, freezer_cgrp_id);
+
+	read_kernel(&state, sizeof(state), (void *)(subsystems + index * sizeof(void *)));
+	return BPF_CORE_READ(state, cgroup);
+}
+
 /*
- * Returns the cgroup directory of the task in the unified hierarchy. If that is the root, returns
- * the first other hierarchy in which the task has a directory.
+ * Returns a number that is higher the more likely a cgroup is that of a container, and 0 for the
+ * root of a hierarchy. `Rank` in node-agent/src/enrich/linux_host/cgroups.rs explains the criteria,
+ * and must have the same order.
+ */
+__noinline u32 cgroup_rank(u64 cgroup_address, u64 freezer_address)
+{
+	struct cgroup *cgroup = (void *)cgroup_address;
+	u32 depth = BPF_CORE_READ(cgroup, level);
+	char name[CONTAINER_ID_LENGTH + 1];
+
+	if (!depth)
+		return 0;
+
+	long name_bytes = bpf_probe_read_kernel_str(name, sizeof(name),
+						    BPF_CORE_READ(cgroup, kn, name));
+	u32 hierarchy = BPF_CORE_READ(cgroup, root, hierarchy_id);
+	u32 has_room_for_id = name_bytes == sizeof(name);
+	u32 is_freezer = cgroup_address == freezer_address;
+	u32 is_unified = hierarchy == 0;
+
+	return has_room_for_id << 30 | is_freezer << 29 | is_unified << 28 | (depth & 0xfff) << 16 |
+	       (~hierarchy & 0xffff);
+}
+
+/*
+ * A task has one cgroup in each hierarchy. Returns the directory of the one with the highest rank,
+ * or the root of the unified hierarchy if the task is in the root of all.
  */
 __noinline u64 cgroup_directory(u64 task_address)
 {
 	struct task_struct *task = (void *)task_address;
 	struct css_set *set = BPF_CORE_READ(task, cgroups);
-	struct kernfs_node *unified = BPF_CORE_READ(set, dfl_cgrp, kn);
-	u64 subsystems = (u64)set + bpf_core_field_offset(struct css_set, subsys);
-	u32 count = bpf_core_field_size(set->subsys) / sizeof(void *);
+	struct cgroup *freezer = freezer_cgroup(set);
+	struct cgroup *best = BPF_CORE_READ(set, dfl_cgrp);
+	u64 head = (u64)set + bpf_core_field_offset(struct css_set, cgrp_links);
+	u64 link_offset = bpf_core_field_offset(struct cgrp_cset_link, cgrp_link);
+	struct list_head *entry = (void *)head;
+	u32 best_rank = 0;
 
-	if (kernfs_parent(unified))
-		return (u64)unified;
-
-	for (u32 i = 0; i < SUBSYSTEMS_MAX; i++) {
-		struct cgroup_subsys_state *state = NULL;
-
-		if (i >= count)
+	for (u32 i = 0; i < HIERARCHIES_MAX; i++) {
+		entry = BPF_CORE_READ(entry, next);
+		if (!entry || (u64)entry == head)
 			break;
-		read_kernel(&state, sizeof(state), (void *)(subsystems + i * sizeof(void *)));
-		struct kernfs_node *node = BPF_CORE_READ(state, cgroup, kn);
 
-		if (node && kernfs_parent(node))
-			return (u64)node;
+		struct cgrp_cset_link *link = (void *)((u64)entry - link_offset);
+		struct cgroup *cgroup = BPF_CORE_READ(link, cgrp);
+		u32 rank = cgroup_rank((u64)cgroup, (u64)freezer);
+
+		if (rank > best_rank) {
+			best_rank = rank;
+			best = cgroup;
+		}
 	}
-	return (u64)unified;
+	return (u64)BPF_CORE_READ(best, kn);
 }
 
 /* Appends the path of a cgroup directory as names from the leaf to the root. */

@@ -14,6 +14,9 @@ use crate::host_files::host_path;
 
 const RUNC_STATES: &str = "/run/runc";
 
+/// The states of the runc that containerd starts, by namespace.
+const CONTAINERD_RUNC_STATES: &str = "/run/containerd/runc";
+
 /// Bundles of containerd, by namespace.
 const CONTAINERD_BUNDLES: &str = "/run/containerd/io.containerd.runtime.v2.task";
 
@@ -24,6 +27,19 @@ const STATE_BYTES_MAX: u64 = 4 << 20;
 pub(crate) fn find(candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
     containerd(&host_path(Path::new(CONTAINERD_BUNDLES)), candidate)
         .or_else(|| runc(&host_path(Path::new(RUNC_STATES)), candidate))
+        .or_else(|| runc_in_any_namespace(&host_path(Path::new(CONTAINERD_RUNC_STATES)), candidate))
+}
+
+/// Finds a container of containerd whose cgroup is not named after its namespace, such as
+/// `/podruntime/kubelet` on Talos.
+fn runc_in_any_namespace(
+    states: &Path,
+    candidate: &ContainerCandidate,
+) -> Option<RuntimeContainer> {
+    std::fs::read_dir(states)
+        .ok()?
+        .flatten()
+        .find_map(|namespace| runc(&namespace.path(), candidate))
 }
 
 /// Reads the state file of runc for a cgroup that may be a container. Returns `None` unless the
@@ -145,6 +161,21 @@ mod tests {
         );
         assert!(runc(states.path(), &candidate("/process_api/web")).is_some());
         assert_eq!(runc(states.path(), &candidate("/system/web")), None);
+    }
+
+    #[test]
+    fn cgroup_need_not_be_named_after_the_namespace() {
+        let states = tempfile::tempdir().unwrap();
+        let text =
+            r#"{"id": "web", "config": {}, "cgroup_paths": {"": "/sys/fs/cgroup/podruntime/web"}}"#;
+        write(&states.path().join("system/web"), "state.json", text);
+
+        let found = runc_in_any_namespace(states.path(), &candidate("/podruntime/web"));
+        assert_eq!(&*found.unwrap().id, "web");
+        assert_eq!(
+            runc_in_any_namespace(states.path(), &candidate("/other/web")),
+            None
+        );
     }
 
     #[test]

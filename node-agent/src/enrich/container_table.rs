@@ -9,7 +9,7 @@ use tiercel_detection::event::Container;
 use tiercel_detection::event::cgroup::{self, Membership};
 
 use crate::capture::kernel_event::CgroupChange;
-use crate::containers::describe::{self, ContainerUpdate};
+use crate::containers::describe::{self, ContainerUpdate, RuntimeContainer};
 use crate::enrich::accounts::AccountScope;
 use crate::enrich::host::Host;
 use crate::host_files::{MOUNT_NAMESPACE, PID_NAMESPACE};
@@ -39,6 +39,8 @@ struct Cgroup {
     /// sufficient.
     valid_until_ns: Option<u64>,
     used_ns: u64,
+    /// Whether runc was seen to start a container in this cgroup, which has a plain name.
+    is_started_by_runc: bool,
 }
 
 /// Metadata of a container that is still to be received.
@@ -301,13 +303,67 @@ impl Containers {
                 if !self.has_own_namespaces(process.namespaces) {
                     return None;
                 }
-                let from_state = describe::from_state(&host.container(&candidate)?);
+                let Some(state) = host.container(&candidate) else {
+                    return self.started_by_runc(path);
+                };
+                let from_state = describe::from_state(&state);
                 let container = self.by_state(from_state, host);
                 let valid_until_ns = now_ns.saturating_add(CONFIRMED_NS);
                 self.insert_cgroup(path, Some(&container), Some(valid_until_ns), now_ns);
                 Some(container)
             }
         }
+    }
+
+    /// Records that runc starts a process in a cgroup, and returns the full ID of the container.
+    /// This confirms a plain name even if the state file is deleted before the agent can read it.
+    pub(super) fn record_runc_start(
+        &mut self,
+        path: &Text,
+        now_ns: u64,
+        host: &mut dyn Host,
+    ) -> Option<Text> {
+        let name = match cgroup::membership(path) {
+            Membership::Host => return None,
+            Membership::Container { id, .. } => return Some(id.into()),
+            Membership::Candidate(candidate) => candidate.name,
+        };
+        if self.cgroups.contains_key(path) {
+            return Some(name);
+        }
+
+        self.make_room();
+        let state = RuntimeContainer {
+            id: name.clone(),
+            engine: "runc".into(),
+            ..RuntimeContainer::default()
+        };
+        self.by_state(describe::from_state(&state), host);
+
+        // The entry has expired from the start, because the state file says more if it exists.
+        let cgroup = Cgroup {
+            container_id: Some(name.clone()),
+            valid_until_ns: Some(0),
+            used_ns: now_ns,
+            is_started_by_runc: true,
+        };
+        self.cgroups.insert(path.clone(), cgroup);
+        Some(name)
+    }
+
+    /// Returns the container that [`Self::record_runc_start`] has recorded for a cgroup.
+    fn started_by_runc(&self, path: &Text) -> Option<Arc<Container>> {
+        let cgroup = self
+            .cgroups
+            .get(path)
+            .filter(|cgroup| cgroup.is_started_by_runc)?;
+        let known = self.containers.get(cgroup.container_id.as_ref()?)?;
+        Some(known.container.clone())
+    }
+
+    /// Returns the PID, mount, network and user namespaces of the host.
+    pub(super) fn host_namespaces(&self) -> [u32; 4] {
+        self.host_namespaces
     }
 
     /// Returns the container that a state file describes. If it is new or has changed, further
@@ -515,6 +571,7 @@ impl Containers {
                 container_id,
                 valid_until_ns,
                 used_ns: now_ns,
+                is_started_by_runc: false,
             },
         );
     }

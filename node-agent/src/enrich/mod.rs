@@ -37,6 +37,7 @@ pub const LOOKUPS: &[&dyn crate::helper::AnyLookup] = &[
     &crate::helper::NAMED_FILES,
     &linux_host::CONTAINER,
     &linux_host::accounts::OF_CONTAINER,
+    &linux_host::accounts::IN_DIRECTORY,
     &linux_host::accounts::OF_HOST,
     &linux_host::resolve::RESOLVE,
     &linux_host::scan::BRIEF,

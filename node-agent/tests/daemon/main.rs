@@ -6,6 +6,7 @@
     reason = "a test stops at the first failure, and reports that it is skipped"
 )]
 
+mod containers;
 mod correlations;
 mod falco;
 mod host;

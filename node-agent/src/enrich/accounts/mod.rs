@@ -57,6 +57,9 @@ struct ContainerAccounts {
     read_ns: u64,
     /// Whether a process has started or changed its credentials since the last reload.
     has_new_process: bool,
+    /// Whether the files have not been read through a process yet. Only a process shows the files
+    /// that are mounted into the container.
+    is_provisional: bool,
 }
 
 #[derive(Debug, Default)]
@@ -90,9 +93,29 @@ impl Accounts {
 
         if let Some(known) = self.containers.get_mut(id) {
             known.has_new_process = true;
-        } else if let Some(tables) = through_pid.and_then(|pid| host.accounts_of(pid)) {
-            self.insert(id, &tables);
+            if !known.is_provisional {
+                return;
+            }
         }
+
+        if let Some(tables) = through_pid.and_then(|pid| host.accounts_of(pid)) {
+            self.insert(id, ContainerAccounts::new(&tables));
+        }
+    }
+
+    /// Sets the users and groups that apply to a new container until one of its processes provides
+    /// the files. They replace those of an earlier container with the same name.
+    pub(super) fn start_container(&mut self, id: &Text, tables: &AccountTables) {
+        let accounts = ContainerAccounts {
+            is_provisional: true,
+            ..ContainerAccounts::new(tables)
+        };
+        self.insert(id, accounts);
+    }
+
+    /// Returns whether the users and groups of a container are cached.
+    pub(super) fn has_container(&self, id: &str) -> bool {
+        self.containers.contains_key(id)
     }
 
     /// Returns whether the account files of a container should be read again now, and if so records
@@ -117,6 +140,7 @@ impl Accounts {
     pub(super) fn replace_container(&mut self, id: &str, tables: &AccountTables) {
         if let Some(known) = self.containers.get_mut(id) {
             known.database = Database::from(tables);
+            known.is_provisional = false;
         }
     }
 
@@ -157,20 +181,31 @@ impl Accounts {
         }
     }
 
-    fn insert(&mut self, id: &Text, tables: &AccountTables) {
+    fn insert(&mut self, id: &Text, accounts: ContainerAccounts) {
+        if let Some(known) = self.containers.get_mut(id) {
+            *known = accounts;
+            return;
+        }
+
         if self.containers.len() >= CONTAINERS_MAX
             && let Some(oldest) = self.insertion_order.pop_front()
         {
             self.containers.remove(&oldest);
         }
 
-        let accounts = ContainerAccounts {
+        self.containers.insert(id.clone(), accounts);
+        self.insertion_order.push_back(id.clone());
+    }
+}
+
+impl ContainerAccounts {
+    fn new(tables: &AccountTables) -> Self {
+        Self {
             database: Database::from(tables),
             read_ns: 0,
             has_new_process: false,
-        };
-        self.containers.insert(id.clone(), accounts);
-        self.insertion_order.push_back(id.clone());
+            is_provisional: false,
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Converts kernel events into events for the rules, and tracks the state of the host that this
 //! requires.
 
+mod container_start;
 mod counters;
 mod names;
 mod process_lookup;

@@ -179,6 +179,8 @@ impl Enricher {
             return;
         };
 
+        self.prepare_container(&original, parent, task, now_ns);
+
         // `scope` says whose user and group names apply: the host's or the container's.
         let container = self.container_after_fork(&original, task, now_ns);
         let mount_namespace = task.namespaces[MOUNT_NAMESPACE];

@@ -79,7 +79,7 @@ pub struct ScannedProcess {
     pub namespaces: [u32; 4],
     /// Start time of the init process of its PID namespace, nanoseconds since boot; 0 if unknown.
     pub pid_namespace_started_boot_ns: u64,
-    /// Path of the process's cgroup in cgroup v2, or in a v1 controller if v2 has only the root.
+    /// Path of the process's cgroup, in the hierarchy that is most likely to show its container.
     pub cgroup: Text,
 }
 
@@ -158,6 +158,12 @@ pub trait Host: Send + std::fmt::Debug {
     /// Reads the users and groups in the root directory of a process; `None` if the process has
     /// exited or has no such files.
     fn accounts_of(&mut self, pid: u32) -> Option<AccountTables>;
+
+    /// Reads the users and groups in the root directory of a container, given its path on the host;
+    /// `None` if it has no such files or is the root directory of the host.
+    fn accounts_in(&mut self, _root: &Text) -> Option<AccountTables> {
+        None
+    }
 
     /// Returns the container with this name and cgroup, if the state files of a runtime contain it.
     fn container(&mut self, candidate: &ContainerCandidate) -> Option<RuntimeContainer>;

@@ -30,6 +30,8 @@ pub enum Answer {
     ContainerUpdates(Vec<ContainerUpdate>),
     /// The answer of [`Host::resolve`].
     Resolved(Text, Option<NamedFile>),
+    /// The answer of [`Host::accounts_in`].
+    AccountsInRoot(Text, Option<AccountTables>),
 }
 
 /// Records the answers of another host.
@@ -83,6 +85,13 @@ impl Host for HostRecorder {
         found
     }
 
+    fn accounts_in(&mut self, root: &Text) -> Option<AccountTables> {
+        let found = self.host.accounts_in(root);
+        self.answers
+            .add(Answer::AccountsInRoot(root.clone(), found.clone()));
+        found
+    }
+
     fn container(&mut self, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
         let found = self.host.container(candidate);
         self.answers
@@ -128,6 +137,7 @@ impl Host for HostRecorder {
 pub struct HostRecording {
     processes: FxHashMap<u32, VecDeque<Option<Box<ScannedProcess>>>>,
     accounts: FxHashMap<u32, VecDeque<Option<AccountTables>>>,
+    accounts_in_roots: FxHashMap<Text, VecDeque<Option<AccountTables>>>,
     containers: FxHashMap<ContainerCandidate, VecDeque<Option<RuntimeContainer>>>,
     named_files: VecDeque<Vec<NamedFile>>,
     resolved: FxHashMap<Text, VecDeque<Option<NamedFile>>>,
@@ -142,6 +152,11 @@ impl HostRecording {
         match answer {
             Answer::Process(pid, found) => self.processes.entry(pid).or_default().push_back(found),
             Answer::Accounts(pid, found) => self.accounts.entry(pid).or_default().push_back(found),
+            Answer::AccountsInRoot(root, found) => self
+                .accounts_in_roots
+                .entry(root)
+                .or_default()
+                .push_back(found),
             Answer::Container(candidate, found) => self
                 .containers
                 .entry(candidate)
@@ -172,6 +187,10 @@ impl Host for HostRecording {
 
     fn accounts_of(&mut self, pid: u32) -> Option<AccountTables> {
         self.accounts.get_mut(&pid)?.pop_front()?
+    }
+
+    fn accounts_in(&mut self, root: &Text) -> Option<AccountTables> {
+        self.accounts_in_roots.get_mut(root)?.pop_front()?
     }
 
     fn container(&mut self, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {

@@ -43,6 +43,12 @@ pub(in crate::enrich) const OF_CONTAINER: Lookup<u32, Option<AccountFiles>> = Lo
     run: of_container,
 };
 
+/// Given the path on the host of a container's root directory, returns the account files in it.
+pub(in crate::enrich) const IN_DIRECTORY: Lookup<String, Option<AccountFiles>> = Lookup {
+    name: "container_root_accounts",
+    run: |root| in_directory(Path::new(&root)),
+};
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::enrich) struct AccountFiles {
     passwd: String,
@@ -76,10 +82,13 @@ impl AccountFiles {
     }
 
     fn read(root: &Path, bytes_max: u64) -> Option<Self> {
-        let root = fs::File::open(root).ok()?;
+        Self::read_below(&fs::File::open(root).ok()?, bytes_max)
+    }
+
+    fn read_below(root: &fs::File, bytes_max: u64) -> Option<Self> {
         Some(Self {
-            passwd: read_text(&root, "etc/passwd", bytes_max)?,
-            group: read_text(&root, "etc/group", bytes_max).unwrap_or_default(),
+            passwd: read_text(root, "etc/passwd", bytes_max)?,
+            group: read_text(root, "etc/group", bytes_max).unwrap_or_default(),
             maps: None,
         })
     }
@@ -149,6 +158,24 @@ fn of_container(pid: u32) -> Option<AccountFiles> {
     directory.exists().then_some(AccountFiles { maps, ..files })
 }
 
+fn in_directory(path: &Path) -> Option<AccountFiles> {
+    let etc = path.join("etc");
+
+    // The kernel has reported the path without links, so a link in it was put there afterwards.
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_SYMLINKS);
+    let host_root = fs::File::open(host_root_of(&etc)).ok()?;
+    let root = fs::File::from(openat2(host_root, path, how).ok()?);
+
+    // The root directory of a container can be that of the host, or a bind mount of it.
+    if device_and_inode(&host_path(&etc)) == device_and_inode(&host_path(Path::new("/etc"))) {
+        return None;
+    }
+
+    AccountFiles::read_below(&root, CONTAINER_ACCOUNT_BYTES_MAX)
+}
+
 fn device_and_inode(path: &Path) -> Option<(u64, u64)> {
     let metadata = fs::metadata(path).ok()?;
     Some((metadata.dev(), metadata.ino()))
@@ -205,6 +232,20 @@ mod tests {
             ["app"]
         );
         assert_eq!(accounts.groups, []);
+    }
+
+    #[test]
+    fn root_directory_is_neither_a_link_nor_that_of_the_host() {
+        let bundle = tempfile::tempdir().unwrap();
+        let root = bundle.path().join("rootfs");
+        let link = bundle.path().join("link");
+        fs::create_dir_all(root.join("etc")).unwrap();
+        fs::write(root.join("etc/passwd"), "app:x:7:7::/app:/bin/sh\n").unwrap();
+        std::os::unix::fs::symlink(&root, &link).unwrap();
+
+        assert_eq!(&*in_directory(&root).unwrap().parse().users[0].name, "app");
+        assert!(in_directory(&link).is_none());
+        assert!(in_directory(Path::new("/")).is_none());
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! Each read that can block is a [`Lookup`].
 
 pub(super) mod accounts;
+mod cgroups;
 pub(super) mod resolve;
 pub(super) mod scan;
 
@@ -194,6 +195,11 @@ impl Host for LinuxHost {
 
     fn accounts_of(&mut self, pid: u32) -> Option<AccountTables> {
         let files = self.look_up(&accounts::OF_CONTAINER, mount_namespace(pid), pid)??;
+        files.parse_within(&mut self.account_lookups, boot_ns())
+    }
+
+    fn accounts_in(&mut self, root: &Text) -> Option<AccountTables> {
+        let files = self.look_up(&accounts::IN_DIRECTORY, 0, root.to_string())??;
         files.parse_within(&mut self.account_lookups, boot_ns())
     }
 

@@ -6,12 +6,13 @@ use std::io::Read as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use procfs::FromRead;
 use procfs::process::{Stat, Status};
-use procfs::{FromRead, ProcessCGroups};
 use rustc_hash::FxHashMap;
 use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, StatxTimestamp, statx};
 use tiercel_alert::Text;
 
+use super::cgroups;
 use crate::enrich::host::{RunningProcess, ScannedProcess};
 use crate::enrich::process::ticks_to_boot_ns;
 use crate::helper::Lookup;
@@ -29,25 +30,6 @@ const ARGUMENT_BYTES_MAX: usize = 4096;
 
 /// `PF_KTHREAD` in the flags of a task.
 const KERNEL_THREAD: u32 = 0x0020_0000;
-
-/// Controllers of cgroup v1 in the kernel's order. If a task is in the root of v2, the first
-/// controller in which it is not in the root determines its cgroup.
-const CONTROLLERS: [&str; 14] = [
-    "cpuset",
-    "cpu",
-    "cpuacct",
-    "blkio",
-    "memory",
-    "devices",
-    "freezer",
-    "net_cls",
-    "perf_event",
-    "net_prio",
-    "hugetlb",
-    "pids",
-    "rdma",
-    "misc",
-];
 
 /// Given a process ID and whether to read the environment, returns the attributes of the process.
 /// The environment needs more memory than all other attributes, so it is read only if required.
@@ -142,7 +124,7 @@ fn read_process(pid: u32, with_environment: bool) -> Option<ScannedProcess> {
         namespaces,
         cgroup: proc
             .text("cgroup")
-            .map_or_else(|| "".into(), |text| cgroup(&text)),
+            .map_or_else(|| "".into(), |text| cgroups::select(&text)),
         ..ScannedProcess::default()
     };
     fill_executable(&mut process, &proc);
@@ -231,33 +213,6 @@ fn may_write(status: &Statx, uid: u32, gid: u32) -> bool {
         OTHER_WRITE
     };
     uid == 0 || status.stx_mode & bit != 0
-}
-
-/// Selects one path from the content of `/proc/PID/cgroup`, in the same way as the BPF programs.
-fn cgroup(text: &str) -> Text {
-    let Ok(ProcessCGroups(groups)) = ProcessCGroups::from_read(text.as_bytes()) else {
-        return "".into();
-    };
-
-    // Hierarchy 0 is cgroup v2.
-    let unified = groups.iter().find(|group| group.hierarchy == 0);
-    if let Some(group) = unified
-        && group.pathname != "/"
-    {
-        return group.pathname.as_str().into();
-    }
-
-    for controller in CONTROLLERS {
-        let group = groups
-            .iter()
-            .find(|group| group.controllers.iter().any(|name| name == controller));
-        if let Some(group) = group
-            && group.pathname != "/"
-        {
-            return group.pathname.as_str().into();
-        }
-    }
-    "/".into()
 }
 
 /// Splits zero-terminated texts, after truncating them to `bytes_max`.
@@ -364,26 +319,6 @@ mod tests {
     #[test]
     fn kernel_threads_are_omitted() {
         assert!(!fs::exists("/proc/2/exe").unwrap_or(false) && read_process(2, true).is_none());
-    }
-
-    #[test]
-    fn cgroup_is_that_of_v2_or_of_a_v1_controller() {
-        for (text, expected) in [
-            (
-                "0::/user.slice/user-0.slice/session-1.scope\n",
-                "/user.slice/user-0.slice/session-1.scope",
-            ),
-            (
-                "4:memory:/process_api/ca26\n3:cpuset:/\n1:name=systemd:/x\n0::/\n",
-                "/process_api/ca26",
-            ),
-            ("9:pids:/p\n4:memory:/m\n1:cpu,cpuacct:/c\n0::/\n", "/c"),
-            ("9:pids:/\n0::/\n", "/"),
-            ("9:pids:/docker/1\n", "/docker/1"),
-            ("", "/"),
-        ] {
-            assert_eq!(&*cgroup(text), expected, "{text:?}");
-        }
     }
 
     #[test]

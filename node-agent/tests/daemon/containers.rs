@@ -1,0 +1,193 @@
+//! Containers are recognised in each layout of cgroups, and have names however short they are.
+
+use nix::sys::signal::Signal;
+
+use super::rules::rule;
+use super::*;
+
+/// No container runtime answers the agent in these tests, so events must not wait for metadata.
+const NO_WAITING: &str = "containers: {metadata_timeout: 0s}";
+
+/// Defines the shell function `run_container ID USER`. It runs `true mark` as user and group 1,
+/// which are `USER` and `USER-group` in the container, and `daemon` on the host.
+const RUN_CONTAINER: &str = r#"
+    run_container() (
+        mkdir -p $2/rootfs/bin $2/rootfs/etc
+        cd $2
+        cp "$(command -v busybox)" rootfs/bin/true
+        echo $2:x:1:1::/home/$2:/bin/sh >rootfs/etc/passwd
+        echo $2-group:x:1: >rootfs/etc/group
+        runc spec
+        jq ".process += {terminal: false, args: [\"/bin/true\", \"mark\"], user: {uid: 1, gid: 1}}
+            | .linux.cgroupsPath = \"/$1\"" config.json >changed
+        mv changed config.json
+        runc --root "$PWD/runc" run $1 </dev/null >&2
+    )"#;
+
+/// Starts an agent that reports each program with the argument `mark`, and each shell that opens
+/// `/dev/full`.
+fn launch(place: Place, shell: &Shell, output: &str, commands: &str) -> Agent {
+    let folder = tempfile::tempdir().unwrap();
+    let condition = "(evt.type = execve and proc.args = mark) \
+        or (evt.type = openat and fd.name = /dev/full and proc.name = sh)";
+    let mark = rule("Mark", condition, output);
+    fs::create_dir(folder.path().join("rules.d")).unwrap();
+    fs::write(folder.path().join("rules.d/mark.yaml"), mark).unwrap();
+    Agent::launch(place, folder, shell.process.id(), NO_WAITING, commands)
+}
+
+/// Waits for the alert with this number (the first is 1), and asserts that it contains `expected`.
+#[track_caller]
+fn check_mark(agent: &Agent, number: usize, expected: &str) {
+    let alert = agent.nth_alert("Mark", number);
+    let output = alert["output"].as_str().unwrap();
+    assert!(
+        output.contains(expected),
+        "{:?}: no {expected} in {output}",
+        agent.place
+    );
+}
+
+/// Returns a container ID that no other test uses.
+fn container_id(number: u32) -> String {
+    format!("{number:04x}{:08x}{}", std::process::id(), "0".repeat(52))
+}
+
+#[test]
+fn containers_that_have_already_exited_have_their_own_names() {
+    if ["runc", "busybox", "jq"]
+        .iter()
+        .any(|program| Command::new(program).arg("--help").output().is_err())
+    {
+        return tiercel_skip::skip("needs runc, busybox and jq");
+    }
+    if !can_capture() {
+        return;
+    }
+
+    // The last two containers have the same plain name, and different users.
+    let plain_name = format!("t-{}", std::process::id());
+    let containers = [
+        (container_id(1), "ann"),
+        (container_id(2), "bob"),
+        (plain_name.clone(), "carol"),
+        (plain_name, "dave"),
+    ];
+
+    for place in places() {
+        let mut shell = Shell::start();
+        let output = "<%container.full_id %user.name %group.name %user.homedir>";
+        // An agent in a pod must find the root directories of the containers below `HOST_ROOT`.
+        let agent = launch(place, &shell, output, "MORE_MOUNTS=$PWD");
+        shell.run(&format!("cd {}{RUN_CONTAINER}", agent.path("").display()));
+
+        // The agent is stopped, so it handles the events only after all containers are gone.
+        agent.signal(Signal::SIGSTOP);
+        for (id, user) in &containers {
+            shell.run(&format!("run_container {id} {user}"));
+        }
+        agent.signal(Signal::SIGCONT);
+
+        for (number, (id, user)) in (1..).zip(&containers) {
+            check_mark(
+                &agent,
+                number,
+                &format!("<{id} {user} {user}-group /home/{user}>"),
+            );
+        }
+    }
+}
+
+/// A cgroup directly below the root of a hierarchy, which is removed when this is dropped.
+struct Cgroup(PathBuf);
+
+impl Cgroup {
+    /// Returns `None` if the hierarchy is not mounted below `/sys/fs/cgroup`.
+    fn create(hierarchy: &str, name: &str) -> Option<Self> {
+        let root = Path::new("/sys/fs/cgroup").join(hierarchy);
+        if !root.join("cgroup.procs").exists() {
+            return None;
+        }
+
+        fs::create_dir(root.join(name)).unwrap();
+        Some(Self(root.join(name)))
+    }
+
+    /// Returns a shell command that moves the shell into this cgroup.
+    fn enter(&self) -> String {
+        format!("echo 0 >{}/cgroup.procs", self.0.display())
+    }
+}
+
+impl Drop for Cgroup {
+    fn drop(&mut self) {
+        // The workers of an agent exit a moment after the agent.
+        let deadline = Instant::now() + timeout();
+        while fs::remove_dir(&self.0).is_err() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+}
+
+#[test]
+fn container_is_found_in_any_hierarchy() {
+    if !can_capture() {
+        return;
+    }
+    let id = container_id(3);
+    let service_name = format!("tiercel-{}.service", std::process::id());
+    let cgroups = (
+        Cgroup::create("unified", &service_name),
+        Cgroup::create("pids", &id),
+        Cgroup::create("systemd", &id),
+        Cgroup::create("freezer", &service_name.replace("service", "frozen")),
+    );
+    let (Some(service), Some(pids), Some(systemd), Some(freezer)) = cgroups else {
+        return tiercel_skip::skip("needs both cgroup v1 and v2");
+    };
+
+    let mut shell = Shell::start();
+    let agent = launch(
+        Place::Host,
+        &shell,
+        "<%container.id %thread.cgroups>",
+        NO_COMMANDS,
+    );
+
+    // Each process is in the cgroup of a service in cgroup v2, and in one more cgroup in v1.
+    let container = format!("<{} ", &id[..12]);
+    let cases = [
+        (&pids, &*container),
+        (&systemd, &container),
+        (&freezer, ".frozen"),
+    ];
+    for (number, (cgroup, expected)) in (1..).zip(cases) {
+        shell.run(&format!(
+            "({}; {}; unshare --mount /bin/true mark)",
+            service.enter(),
+            cgroup.enter()
+        ));
+        check_mark(&agent, number, expected);
+    }
+}
+
+#[test]
+fn agent_in_a_cgroup_namespace_knows_the_path_of_its_own_cgroup() {
+    if !can_capture() {
+        return;
+    }
+    let id = container_id(4);
+    let Some(cgroup) = Cgroup::create("unified", &id).or_else(|| Cgroup::create("", &id)) else {
+        return tiercel_skip::skip("needs cgroup v2");
+    };
+
+    // The shell is older than the agent, so the agent reads its cgroup from `/proc`. There
+    // the path is `/`, because the cgroup is the root of the agent's namespace.
+    let mut shell = Shell::start();
+    shell.run(&cgroup.enter());
+    let commands = format!("{}; set -- unshare --cgroup \"$@\"", cgroup.enter());
+    let agent = launch(Place::Host, &shell, "<%thread.cgroups>", &commands);
+
+    shell.run("true </dev/full");
+    check_mark(&agent, 1, &format!("/{id}>"));
+}
