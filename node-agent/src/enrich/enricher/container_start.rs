@@ -48,8 +48,8 @@ impl Enricher {
     /// Returns whether runc, running as root on the host, has created this process for a container.
     ///
     /// Any process can take the name of runc. But only root can create a mount namespace without a
-    /// user namespace, and a process that already belongs to a container is not believed. The parent
-    /// is the main process of runc, whose paths must be those of the host.
+    /// user namespace, and a process that already belongs to a container is not believed. The
+    /// parent is the main process of runc, whose paths must be those of the host.
     fn is_started_by_runc(
         &self,
         creator: &Process,
