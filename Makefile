@@ -78,10 +78,12 @@ test: ## test every feature (as root)
 	$(BUILD_TESTS)
 	$(CARGO) nextest run --workspace --locked --no-fail-fast
 
-test-all: ## run the same tests, and more seeds, an upgrade and those with large servers of others (as root)
+test-all: ## run the same tests, and more seeds, an upgrade, two kernels and those with large servers of others (as root)
 	@dev/setup.sh test-all
 	$(BUILD_TESTS)
 	TIERCEL_SIMULATION_SEEDS=16 $(CARGO) nextest run --workspace --locked --no-fail-fast --profile all
+	$(MAKE) test-kernels SCENARIOS=smoke KERNELS="5.10 newest"
+	$(MAKE) test-kernels SCENARIOS=preemption KERNELS=newest CPUS=1 PREEMPT=lazy
 
 .PHONY: compat-data
 compat-data: ## download Falco's rules and captures for the tests of compatibility
@@ -103,11 +105,9 @@ test-release: ## publish the results of `make release` to a registry on this mac
 	@dev/setup.sh release
 	@dev/packages/test-release.sh
 
-test-kernels: ARCH ?= amd64
-test-kernels: ## run the tests of the agent and the attacks on Debian's kernel for ARCH (amd64, or arm64) in qemu (as root)
-	@[ $(ARCH) = amd64 ] || dev/setup.sh cross
-	@ARCH=$(ARCH) dev/setup.sh kernels
-	@ARCH=$(ARCH) dev/kernels/test.sh
+test-kernels: ## test the agent on Debian's kernels in qemu; dev/kernels/test.sh explains KERNELS, SCENARIOS and more (as root)
+	@dev/setup.sh kernels
+	@dev/kernels/test.sh
 
 test-pod: ## run the attacks against an agent in a container with the mounts of Falco's DaemonSet (as root)
 	@dev/setup.sh test

@@ -40,6 +40,10 @@ need_postgresql() {
   [ -n "$(find /usr/lib/postgresql -name initdb -print -quit 2>/dev/null)" ] || missing+=(postgresql)
 }
 
+# KERNELS and SCENARIOS are the variables of dev/kernels/test.sh.
+boots_arm64() { [[ ${KERNELS:-arm64} == *arm64* ]]; }
+runs_rust_tests_on_arm64() { [[ ${KERNELS:-} == *arm64* && ${SCENARIOS:-} == *rust-tests* ]]; }
+
 need_packages() {
   [ -e /etc/ssl/certs/ca-certificates.crt ] || missing+=(ca-certificates)
   need cc build-essential
@@ -94,8 +98,14 @@ need_packages() {
     need depmod kmod
     need mke2fs e2fsprogs
     need cpio cpio
+    need unxz xz-utils
+    need unzstd zstd
+    [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] || missing+=(debian-archive-keyring)
   fi
-  if [ "$purpose" = kernels ] && [ "${ARCH:-}" = arm64 ]; then
+  if [ "$purpose" = kernels ] && boots_arm64; then
+    need aarch64-linux-gnu-strip binutils-aarch64-linux-gnu
+  fi
+  if [ "$purpose" = kernels ] && runs_rust_tests_on_arm64; then
     # They run the installation scripts of the guest's packages.
     need qemu-aarch64-static qemu-user-static
     need update-binfmts binfmt-support
@@ -315,7 +325,8 @@ need_qemu() { # need_qemu PACKAGE PROGRAM
   say "installing: qemu"
   rm -rf "${qemu:?}/$2.root"
   mkdir -p "$qemu"
-  mmdebstrap --quiet --variant=extract --include="$1" "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$qemu/$2.root"
+  mmdebstrap --quiet --variant=extract --include="$1" bookworm "$qemu/$2.root" \
+    "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main"
   install -m 755 /dev/stdin "$qemu/$2" <<'END'
 #!/bin/sh
 root=$0.root libraries=lib/x86_64-linux-gnu
@@ -389,13 +400,11 @@ case $purpose in
   cross) need_rust_for_arm64 ;;
   benign) need_debian_image ;;
   kernels)
-    if [ "${ARCH:-}" = arm64 ]; then
-      need_qemu qemu-system-arm qemu-system-aarch64
-      need_arm64_lists
+    need_qemu qemu-system-x86 qemu-system-x86_64
+    if boots_arm64; then need_qemu qemu-system-arm qemu-system-aarch64; fi
+    if runs_rust_tests_on_arm64; then
       # Without systemd, nothing has registered the emulator.
       arch-test arm64 >/dev/null || as_root update-binfmts --enable qemu-aarch64
-    else
-      need_qemu qemu-system-x86 qemu-system-x86_64
     fi
     ;;
   docs) need_mdbook || cargo install --locked --quiet mdbook ;;

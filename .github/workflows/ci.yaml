@@ -1,4 +1,5 @@
 # Tests each change with `make test`. Each night and for a tag, it runs `make test-all` and the mutants.
+# Each night it also runs `make test-kernels`.
 # For a tag vVERSION, it then creates, tests and publishes a release: see docs/releases.md.
 name: CI
 
@@ -49,6 +50,26 @@ jobs:
           path: target/nextest/*/junit.xml
       - name: Let the cache read the files of root
         run: sudo chown --recursive "$USER" . ~/.cargo
+
+  kernels:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal --target aarch64-unknown-linux-gnu && rustup default 1.95
+      - run: sudo --preserve-env env "PATH=$PATH" make test-kernels
+      - name: Let the next step read the files of root
+        if: failure()
+        run: sudo chown --recursive "$USER" target/kernels/runs
+      - name: Keep the console logs
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: kernel-consoles
+          path: target/kernels/runs/*/*.log
 
   release:
     if: github.ref_type == 'tag'

@@ -1,26 +1,33 @@
 #!/usr/bin/env bash
-# Runs the tests of the agent and the attacks on other kernels (as root).
+# Tests the agent on Debian's kernels, in qemu without hardware virtualisation and without network
+# (as root). Each scenario in guest/scenarios gets a boot of its own. These variables choose the boots:
 #
-#   [ARCH=arm64] dev/kernels/test.sh [DEBIAN-PACKAGE...]
-#       default: the dependency of linux-image-$ARCH
+#   SCENARIOS       smoke preemption hostile lockdown memlock nested cgroups rust-tests
+#                   default: all but rust-tests, which takes hours
+#   KERNELS         series such as 6.12, newest, rt, arm64, or releases such as 6.1.0-59-amd64
+#                   default: those of the scenario, see default_kernels
+#   CPUS            numbers of CPUs; default: "1 2" for preemption, 2 for rust-tests, otherwise 1
+#   PREEMPT         modes for preemption and hostile; default: "lazy full"
+#   LAYOUTS         layouts for cgroups; default: "v1 hybrid v2"
+#   RUNS            runs of preemption and hostile within one boot; default: 1
+#   QUIET_SECONDS   how long the nested nodes are idle; default: 20
+#   JOBS            virtual machines that run at once; default: 2
 #
-# TIERCEL_KERNEL_TESTS="files:: other_paths" runs only tests whose names contain one of these words.
-# TIERCEL_BIN_DIR contains the agent; a release build saves time. Each kernel is downloaded with
-# apt-get and booted in qemu without hardware virtualisation and without network, from a disk with
-# Debian and our programs. All tests must pass, and the agent must report a test event and the
-# signal that stops it. Files are written only to target/kernels.
+#   TIERCEL_BIN_DIR, TIERCEL_ARM64_BIN_DIR   contain a ready agent, so that none is compiled
+#   TIERCEL_KERNEL_TESTS="files:: paths"     rust-tests runs only tests with one of these words
+#   TIERCEL_KERNEL_TIMEOUT_FACTOR            multiplies the time limit of a boot
+#
+# Files are written only to target/kernels, which also keeps the downloads and the console logs.
 set -euo pipefail
 
 cd "$(dirname "$0")/../.."
-readonly arch=${ARCH:-amd64}
-readonly work=$PWD/target/kernels/$arch
-readonly memory_mib=3072
-# Programs that the tests execute.
-readonly guest_packages=busybox-static,curl,python3,gcc,libc6-dev,runc,jq,iproute2,procps,netbase,netcat-openbsd,ncat,socat,libnss-extrausers
-readonly tools=$PWD/.tools
-PATH=$PATH:$tools/qemu
-# Time limit of a virtual machine.
-readonly timeout_seconds=$((3 * 3600 * ${TIERCEL_KERNEL_TIMEOUT_FACTOR:-1}))
+cache=$(realpath -m target/kernels)
+readonly cache
+readonly scenarios=${SCENARIOS:-smoke preemption hostile lockdown memlock nested cgroups}
+readonly runs=${RUNS:-1}
+readonly quiet_seconds=${QUIET_SECONDS:-20}
+readonly chart_values=${TIERCEL_CHART_VALUES:-deploy/helm/tiercel/values.yaml}
+PATH=$PATH:$PWD/.tools/qemu
 
 say() { printf 'kernels: %s\n' "$*"; }
 fail() {
@@ -28,154 +35,138 @@ fail() {
   exit 1
 }
 
-case $arch in
-  amd64) programs=target/debug console=ttyS0 qemu=(qemu-system-x86_64) strip=strip ;;
-  arm64)
+source dev/kernels/debian.sh
+source dev/kernels/disk.sh
+
+default_kernels() { # default_kernels SCENARIO
+  case $1 in
+    smoke) echo 5.10 6.1 6.12 6.18 newest rt arm64 ;;
+    preemption | hostile) echo newest rt ;;
+    lockdown) echo newest ;;
+    memlock | cgroups) echo 5.10 ;;
+    nested) echo 5.10 newest ;;
+    rust-tests) echo 6.1 ;;
+  esac
+}
+
+default_cpus() { # default_cpus SCENARIO
+  case $1 in
+    preemption) echo 1 2 ;;
+    rust-tests) echo 2 ;;
+    *) echo 1 ;;
+  esac
+}
+
+variants() { # variants SCENARIO
+  case $1 in
+    preemption | hostile) echo "${PREEMPT:-lazy full}" ;;
+    cgroups) echo "${LAYOUTS:-v1 hybrid v2}" ;;
+    *) echo default ;;
+  esac
+}
+
+# Prints one line for each boot: scenario, release, number of CPUs, and variant.
+plan_boots() {
+  local scenario kernel release cpus variant
+  for scenario in $scenarios; do
+    [ -e "dev/kernels/guest/scenarios/$scenario.sh" ] || fail "unknown scenario '$scenario'"
+
+    for kernel in ${KERNELS:-$(default_kernels "$scenario")}; do
+      release=$(find_release "$kernel")
+      for cpus in ${CPUS:-$(default_cpus "$scenario")}; do
+        for variant in $(variants "$scenario"); do echo "$scenario $release $cpus $variant"; done
+      done
+    done
+  done
+}
+
+root_size() { if [ "$1" = rust-tests ]; then echo full; else echo small; fi; }
+
+# Prints the path of the files of a boot, without an extension.
+files_of() { echo "$work/$1-$2-$3cpu-$4"; }
+
+prepare() { # prepare SCENARIO RELEASE
+  local arch=${2##*-} size
+  size=$(root_size "$1")
+
+  fetch_root small "$arch"
+  fetch_root "$size" "$arch"
+  fetch_kernel "$2"
+  [ -e "$work/$size-$arch.disk" ] || make_disk "$size" "$arch" "$work/$size-$arch.disk"
+}
+
+boot() { # boot SCENARIO RELEASE CPUS VARIANT
+  local scenario=$1 release=$2 cpus=$3 variant=$4 arch=${2##*-} files
+  files=$(files_of "$@")
+
+  local qemu=(qemu-system-x86_64) console=ttyS0
+  if [ "$arch" = arm64 ]; then
     # The processor of Graviton2 and Ampere Altra. It also runs 32-bit programs.
-    programs=target/aarch64-unknown-linux-gnu/debug console=ttyAMA0 \
-      qemu=(qemu-system-aarch64 -machine virt -cpu neoverse-n1)
-    strip=aarch64-linux-gnu-strip
-    ;;
-  *) fail "unknown architecture '$arch': expected amd64 or arm64" ;;
-esac
-
-# Runs a command of apt with package lists that include the architecture of the guest.
-with_lists() { if [ "$arch" = arm64 ]; then APT_CONFIG=$tools/apt/config "$@"; else "$@"; fi; }
-
-# Builds the programs and the tests, and prints the paths of the tests.
-test_programs() {
-  dev/cross.sh "$arch" cargo build --locked -q --message-format=json-render-diagnostics \
-    -p tiercel-agent -p tiercel-certs -p tiercel-tests --bins --test kernel --test daemon \
-    --test attacks |
-    jq -r 'select(.executable != null and .target.kind == ["test"]) | .executable'
-}
-
-# Downloads and unpacks a kernel package; prints the directory.
-fetch() { # fetch PACKAGE
-  local directory=$work/$1
-  if [ ! -e "$directory/boot" ]; then
-    mkdir -p "$directory"
-    (cd "$directory" && with_lists apt-get download -qq -o APT::Sandbox::User=root "$1:$arch" &&
-      dpkg-deb -x ./*.deb . && rm ./*.deb)
+    qemu=(qemu-system-aarch64 -machine virt -cpu neoverse-n1)
+    console=ttyAMA0
   fi
-  echo "$directory"
+
+  # The kernel passes the parameters that it does not know to init, as environment variables.
+  local parameters="console=$console panic=-1 quiet cryptomgr.notests"
+  parameters+=" SCENARIO=$scenario VARIANT=$variant RUNS=$runs QUIET_SECONDS=$quiet_seconds"
+  case $scenario in preemption | hostile) parameters+=" preempt=$variant" ;; esac
+
+  local seconds=$((1200 + 300 * runs + quiet_seconds))
+  [ "$scenario" != rust-tests ] || seconds=$((3 * 3600))
+  seconds=$((seconds * ${TIERCEL_KERNEL_TIMEOUT_FACTOR:-1}))
+
+  # With one thread, because qemu 7.2 can miss that another CPU has changed the code of a
+  # tracepoint. The guest then hangs.
+  local TIMEFORMAT='%0R %0U %0S'
+  {
+    time timeout --foreground "$seconds" "${qemu[@]}" -accel tcg,thread=single -smp "$cpus" -m 3072 \
+      -display none -serial stdio -no-reboot -nic none \
+      -drive "file=$work/$(root_size "$scenario")-$arch.disk,format=raw,if=virtio,snapshot=on" \
+      -kernel "$cache/$release/vmlinuz" -initrd "$cache/$release/initrd" -append "$parameters" \
+      </dev/null >"$files.log" 2>&1 || true
+  } 2>"$files.time"
+
+  printf '\nkernels: %s\n%s\n' "${files##*/}" \
+    "$(tr -d '\r' <"$files.log" | grep -a -E '^(guest:|SKIPPED|test .*FAILED)' | cut -c 1-240)"
 }
 
-# Copies programs and rules to the paths that they have on this machine, where the tests look for
-# them.
-install_tests() { # install_tests ROOT
-  local file official
-  test_programs >"$1/test-programs"
-  echo "${TIERCEL_KERNEL_TESTS:-}" >"$1/tests"
-  while read -r file; do
-    install -Ds --strip-program="$strip" "$file" "$1$file"
-  done <"$1/test-programs"
-  install -Ds --strip-program="$strip" -t "$1$PWD/$programs" \
-    "${TIERCEL_BIN_DIR:-$programs}"/tiercel-{agent,certs}
-  ln -s "$PWD/$programs/tiercel-agent" "$1/usr/bin/"
-  mkdir -p "$1$PWD/node-agent" "$1"/{compat,var/lib/tiercel,etc/tiercel}
-  cp -r --parents detection/rules dev/demo/demo.tcap "$1$PWD"
-  cp -r detection/rules "$1/etc/tiercel/rules.d"
-  cp dev/kernels/agent.yaml "$1/etc/tiercel/"
-  official=${TIERCEL_COMPAT_DIR:-../shared/data}/rules
-  [ ! -d "$official" ] || cp -r "$official" "$1/compat/"
+# Prints one line of the summary, and fails unless the boot has passed.
+summarize() { # summarize SCENARIO RELEASE CPUS VARIANT
+  local files result=passed elapsed user system
+  files=$(files_of "$@")
+  read -r elapsed user system <"$files.time"
+
+  grep -a -q '^guest: finished' "$files.log" || result=UNFINISHED
+  ! grep -a -q '^guest: FAILED' "$files.log" || result=FAILED
+  print_row "$@" "$elapsed" $((user + system)) "$result"
+  [ "$result" = passed ]
 }
 
-make_disk() {
-  local base=$work/debian root=$work/root
-  if [ ! -e "$base" ]; then
-    rm -rf "$base.new"
-    mmdebstrap --quiet --variant=minbase --architectures="$arch" --include="$guest_packages" \
-      "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$base.new"
-    mv "$base.new" "$base"
-  fi
-  rm -rf "$root" "$work/disk"
-  cp -a "$base" "$root"
-  install_tests "$root"
-  install -m 755 dev/kernels/guest-init "$root/init"
-  mke2fs -q -t ext4 -d "$root" "$work/disk" 4G
-  rm -r "$root"
-}
+print_row() { printf '%-11s %-27s %4s  %-8s %7s %11s  %s\n' "$@"; }
 
-# Creates an initial RAM disk that loads the modules for the disk and for the tests.
-make_initrd() { # make_initrd KERNEL-DIRECTORY
-  local root=$1/root release module
-  release=$(ls "$1/lib/modules")
-  rm -rf "$root"
-  mkdir -p "$root"/{dev,disk}
-  cp "$work/debian/bin/busybox" "$root/"
-  [ -e "$1/lib/modules/$release/modules.dep" ] || depmod --basedir "$1" "$release"
-  modprobe --dirname "$1" --set-version "$release" --show-depends --all virtio_pci virtio_blk \
-    crc32c_generic ext4 overlay |
-    awk '$1 == "insmod" && !seen[$2]++ {print $2}' |
-    while read -r module; do cp "$module" "$root/" && echo "${module##*/}"; done >"$root/modules"
-  install -m 755 /dev/stdin "$root/init" <<'END'
-#!/busybox sh
-while read -r module; do /busybox insmod "$module"; done </modules
-/busybox mount -t devtmpfs devtmpfs /dev
-/busybox mount -t ext4 /dev/vda /disk
-exec /busybox switch_root /disk /init
-END
-  (cd "$root" && find . | cpio --quiet -o -H newc >"$1/initrd")
-}
+mkdir -p "$cache/runs"
+work=$(mktemp -d "$cache/runs/$(date +%Y%m%d-%H%M%S)-XXX")
+readonly work
+trap 'rm -rf "$work"/*.disk*' EXIT
 
-# With one thread, because qemu 7.2 can miss that another CPU has changed the code of a tracepoint.
-# The guest then hangs.
-boot() { # boot KERNEL-DIRECTORY INITRD LOG
-  timeout "$timeout_seconds" "${qemu[@]}" -accel tcg,thread=single -smp 2 -m "$memory_mib" \
-    -nographic -no-reboot -nic none \
-    -drive "file=$work/disk,format=raw,if=virtio,snapshot=on" \
-    -kernel "$(echo "$1"/boot/vmlinuz-*)" -initrd "$2" -append "console=$console panic=-1 quiet" \
-    </dev/null >"$3" 2>&1 ||
-    say "virtual machine did not power off within $timeout_seconds s"
-}
+# Other runs of this script may use the cache at the same time.
+{
+  flock 9
+  update_lists
+  plan_boots >"$work/plan"
+  mapfile -t boots <"$work/plan"
+  for line in "${boots[@]}"; do prepare $line; done
+} 9>"$cache/lock"
 
-# Prints the relevant lines of a console log, with details of failed tests.
-show() { # show LOG
-  tr -d '\r' <"$1" | grep -a -E '^(guest:|ok |missing |SKIPPED|alert:|log:|test .*FAILED)' |
-    cut -c1-200 || true
-  tr -d '\r' <"$1" | sed -n '/^failures:/,/^test result:/p' | cut -c1-400
-}
-
-# Prints one line of the summary; fails if a check failed.
-summarize() { # summarize PACKAGE LOG
-  local release tests agent=failed alert=missing signal=missing
-  release=$(tr -d '\r' <"$2" | sed -n 's/^.*guest: kernel //p')
-  tests=$(awk '/^test result:/ { passed += $4; failed += $6 }
-    /^guest: tests exited/ { printf "%s: %d passed; %d failed", $5 + 0 || !passed ? "FAILED" : "ok", passed, failed }' "$2")
-  grep -a -q 'guest: agent exited with 0' "$2" && agent=ok
-  grep -a -q '^alert: .*/etc/shadow' "$2" && alert=seen
-  # The agent is stopped with a signal, which it must report.
-  grep -a -q '^alert: .*signal sent to agent' "$2" && signal=seen
-  printf '%-34s %-28s %-8s %-8s %s\n' "${release:-$1 (did not boot)}" "${tests:-not finished}" \
-    "$agent" "$alert" "$signal"
-  [[ $tests == ok:* && $agent == ok && $alert == seen && $signal == seen ]]
-}
-
-run() { # run PACKAGE
-  local directory
-  say "$1: fetch"
-  directory=$(fetch "$1")
-  make_initrd "$directory"
-  say "$1: boot"
-  boot "$directory" "$directory/initrd" "$directory/console.log"
-  show "$directory/console.log"
-}
-
-packages=("$@")
-if [ ${#packages[@]} -eq 0 ]; then
-  mapfile -t packages < <(with_lists apt-cache depends "linux-image-$arch:$arch" |
-    awk -F '[: ]+' '/Depends: linux-image/ {print $3}')
-fi
-[ ${#packages[@]} -gt 0 ] ||
-  fail "no kernel package found: pass package names, or run on Debian with linux-image-$arch"
-mkdir -p "$work"
-make_disk
-for package in "${packages[@]}"; do run "$package"; done
-
-failed=0
-printf '\n%-34s %-28s %-8s %-8s %s\n' kernel tests agent alert signal
-for package in "${packages[@]}"; do
-  summarize "$package" "$work/$package/console.log" || failed=1
+say "${#boots[@]} boots; console logs: $work"
+for line in "${boots[@]}"; do
+  while [ "$(jobs -pr | wc -l)" -ge "${JOBS:-2}" ]; do wait -n || true; done
+  boot $line &
 done
-[ "$failed" -eq 0 ] || fail "checks failed; console logs: $work/*/console.log"
+wait
+
+echo
+print_row scenario kernel CPUs variant seconds 'CPU seconds' result
+failed=0
+for line in "${boots[@]}"; do summarize $line || failed=1; done
+[ "$failed" -eq 0 ] || fail "checks failed; console logs: $work"

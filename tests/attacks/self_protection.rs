@@ -578,7 +578,7 @@ fn enforcement_denies_accesses_except_by_the_parent() {
         setup.wait_for_alert(ACCESSED, "mem for reading.");
         return skip(
             test,
-            "this kernel runs no BPF LSM programs; `make test-kernels` runs the test",
+            "this kernel runs no BPF LSM programs; `make test-kernels SCENARIOS=rust-tests` runs the test",
         );
     }
 

@@ -6,7 +6,8 @@ use std::io::{Write as _, stderr};
 
 /// Reasons that CI accepts.
 const EXPECTED_IN_CI: [&str; 2] = [
-    // CI cannot choose its kernel. `make test-kernels` runs the test on Debian's.
+    // CI cannot choose its kernel. `make test-kernels SCENARIOS=rust-tests` runs the test on
+    // Debian's.
     "this kernel runs no BPF LSM programs",
     // Google publishes it only in its own package repository, which `make setup` does not add to
     // the machine.

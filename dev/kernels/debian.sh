@@ -1,0 +1,133 @@
+# Downloads Debian's kernels and root file systems to $cache. It is sourced by test.sh.
+
+readonly mirror=http://deb.debian.org
+readonly keyring=/usr/share/keyrings/debian-archive-keyring.gpg
+
+# The scenarios need only these packages, which work without their installation scripts.
+readonly small_packages=base-files,bash,busybox-static,coreutils,dash,diffutils,grep,jq,libgcc-s1,mount,runc,sed,util-linux
+# The Rust tests execute these programs.
+readonly full_packages=busybox-static,curl,python3,gcc,libc6-dev,runc,jq,iproute2,procps,netbase,netcat-openbsd,ncat,socat,libnss-extrausers
+
+# Runs a command of apt with our own package lists, so that those of this machine stay as they are.
+with_lists() { APT_CONFIG=$cache/apt/config "$@"; }
+
+# Updates the package lists, unless that was done in the last twelve hours.
+update_lists() {
+  local apt=$cache/apt
+  [ -z "$(find "$apt/updated" -mmin -720 2>/dev/null)" ] || return 0
+
+  mkdir -p "$apt"/{lists/partial,archives/partial,empty}
+  cat >"$apt/sources.list" <<END
+deb [signed-by=$keyring] $mirror/debian-security bullseye-security main
+deb [signed-by=$keyring] $mirror/debian-security bookworm-security main
+deb [signed-by=$keyring] $mirror/debian trixie-backports main
+END
+  cat >"$apt/config" <<END
+Dir::State::Lists "$apt/lists";
+Dir::State::Status "/dev/null";
+Dir::Cache "$apt";
+Dir::Etc::SourceList "$apt/sources.list";
+Dir::Etc::SourceParts "$apt/empty";
+APT::Sandbox::User "root";
+APT::Architectures { "amd64"; "arm64"; };
+END
+
+  with_lists apt-get update -qq --error-on=any
+  with_lists apt-cache search --names-only '^linux-image-[0-9]' | cut -d ' ' -f 1 |
+    sed 's/^linux-image-//' | sort --version-sort >"$apt/releases"
+  touch "$apt/updated"
+}
+
+# Prints the latest release of a kernel, such as 6.12.122+deb12-cloud-amd64. The kernels for clouds
+# are the smallest, and boot fastest.
+find_release() { # find_release KERNEL
+  local version='[0-9]+\.[0-9]+\.[0-9]+(-[0-9]+|\+deb[0-9]+)' pattern
+  case $1 in
+    newest) pattern=$version-cloud-amd64 ;;
+    rt) pattern=$version-rt-amd64 ;;
+    arm64) pattern=$version-cloud-arm64 ;;
+    *-amd64 | *-arm64) pattern=${1//+/\\+} ;;
+    *) pattern="${1//./\\.}\.[0-9]+(-[0-9]+|\+deb[0-9]+)-cloud-amd64" ;;
+  esac
+
+  grep -Ex "$pattern" "$cache/apt/releases" | tail -n 1 || fail "Debian has no kernel '$1'"
+}
+
+# Creates $cache/RELEASE, with the kernel and an initial RAM disk.
+fetch_kernel() { # fetch_kernel RELEASE
+  local release=$1 arch=${1##*-} unpacked=$cache/$1/unpacked package
+  [ ! -e "$cache/$release/initrd" ] || return 0
+  say "downloading Linux $release"
+
+  # Newer kernels are split into two packages.
+  local packages=("linux-image-$release:$arch")
+  if with_lists apt-cache show "linux-modules-$release:$arch" &>/dev/null; then
+    packages=("linux-binary-$release:$arch" "linux-modules-$release:$arch")
+  fi
+
+  rm -rf "$unpacked"
+  mkdir -p "$unpacked/usr/lib"
+  ln -s usr/lib "$unpacked/lib"
+  (cd "$unpacked" && with_lists apt-get download -qq "${packages[@]}")
+  for package in "$unpacked"/*.deb; do
+    dpkg-deb --fsys-tarfile "$package" | tar -x --keep-directory-symlink -C "$unpacked"
+  done
+
+  cp "$(find "$unpacked" -type f -name 'vmlinuz*' -print -quit)" "$cache/$release/vmlinuz"
+  make_initrd "$release" "$unpacked"
+  rm -r "$unpacked"
+}
+
+# Creates an initial RAM disk that loads the modules for the disk and for the tests.
+make_initrd() { # make_initrd RELEASE UNPACKED-PACKAGES
+  local release=$1 unpacked=$2 root=$2/initrd module
+  local modules=$unpacked/lib/modules/$release
+  mkdir -p "$root"/{dev,disk}
+  cp "$cache/root-small-${release##*-}/usr/bin/busybox" "$root/"
+
+  # depmod would take long to read thousands of modules, and busybox needs them uncompressed.
+  find "$modules" -name '*.ko*' -regextype egrep \
+    ! -regex '.*/(virtio[^/]*|ext4|jbd2|mbcache|overlay|[^/]*crc[^/]*)\.ko[^/]*' -delete
+  find "$modules" -name '*.ko.xz' -exec unxz {} +
+  find "$modules" -name '*.ko.zst' -exec unzstd --quiet --rm {} +
+  depmod --basedir "$unpacked" "$release" 2>/dev/null
+
+  # Which of these modules exist depends on the kernel.
+  for module in virtio_pci virtio_blk crc32c_generic ext4 overlay; do
+    modprobe --dirname "$unpacked" --set-version "$release" --show-depends --quiet "$module" || true
+  done | awk '$1 == "insmod" && !seen[$2]++ {print $2}' |
+    while read -r module; do cp "$module" "$root/" && echo "${module##*/}"; done >"$root/modules"
+
+  install -m 755 /dev/stdin "$root/init" <<'END'
+#!/busybox sh
+while read -r module; do /busybox insmod "$module"; done </modules
+/busybox mount -t devtmpfs devtmpfs /dev
+/busybox mount -t ext4 /dev/vda /disk
+exec /busybox switch_root /disk /guest/init.sh
+END
+  (cd "$root" && find . | cpio --quiet -o -H newc) >"$unpacked/initrd.cpio"
+  mv "$unpacked/initrd.cpio" "$cache/$release/initrd"
+}
+
+# Creates $cache/root-SIZE-ARCH. A small root is only unpacked, so arm64 needs no emulator for it.
+fetch_root() { # fetch_root small|full ARCH
+  local root=$cache/root-$1-$2
+  [ ! -e "$root" ] || return 0
+  say "downloading the $1 root file system for $2"
+
+  local options=(--variant=minbase --include="$full_packages")
+  if [ "$1" = small ]; then
+    options=(--variant=extract --include="$small_packages"
+      --setup-hook='for name in bin sbin lib lib64; do mkdir -p "$1/usr/$name"; ln -s "usr/$name" "$1/$name"; done')
+  fi
+
+  rm -rf "$root.new"
+  mmdebstrap --quiet --architectures="$2" "${options[@]}" bookworm "$root.new" \
+    "deb [signed-by=$keyring] $mirror/debian bookworm main"
+  if [ "$1" = small ]; then
+    printf '%s\n' root:x:0:0::/root:/bin/bash nobody:x:65534:65534::/:/bin/false >"$root.new/etc/passwd"
+    printf '%s\n' root:x:0: nogroup:x:65534: >"$root.new/etc/group"
+    echo 'root:*:::::::' >"$root.new/etc/shadow"
+  fi
+  mv "$root.new" "$root"
+}

@@ -1,0 +1,75 @@
+# Creates the disks of the virtual machines. It is sourced by test.sh.
+
+# Prints the directory to which Cargo writes the programs.
+programs_of() { # programs_of ARCH
+  if [ "$1" = arm64 ]; then echo target/aarch64-unknown-linux-gnu/debug; else echo target/debug; fi
+}
+
+# Prints what the names of gcc and strip begin with.
+tool_prefix() { if [ "$1" = arm64 ]; then echo aarch64-linux-gnu-; fi; }
+
+# Prints the path of the agent. It is built unless the caller has supplied one.
+find_agent() { # find_agent ARCH
+  local directory=${TIERCEL_BIN_DIR:-}
+  if [ "$1" = arm64 ]; then
+    [ -z "$directory" ] || [ -n "${TIERCEL_ARM64_BIN_DIR:-}" ] ||
+      fail "TIERCEL_BIN_DIR is only for amd64: set TIERCEL_ARM64_BIN_DIR too, or choose KERNELS"
+    directory=${TIERCEL_ARM64_BIN_DIR:-}
+  fi
+
+  if [ -z "$directory" ]; then
+    [ "$1" = amd64 ] || dev/setup.sh cross >&2 || return
+    dev/cross.sh "$1" cargo build --locked -p tiercel-agent >&2 || return
+    directory=$(programs_of "$1")
+  fi
+  echo "$directory/tiercel-agent"
+}
+
+# Prints the capabilities that the chart gives to the agent, one in each line, in lower case.
+chart_capabilities() {
+  sed -n '/^agent:/,/^[a-z]/p' "$chart_values" | sed -n '/^    capabilities:/,/^ \{0,4\}[a-z]/p' |
+    sed -n 's/^ *add: \[\(.*\)\].*/\1/p' | grep -Eo '[A-Z_]+' | tr '[:upper:]' '[:lower:]' ||
+    fail "$chart_values has no list agent.securityContext.capabilities.add in one line"
+}
+
+# Builds the Rust tests, and copies them and their files to the paths that they have on this
+# machine, where the tests look for them.
+install_rust_tests() { # install_rust_tests ARCH ROOT
+  local arch=$1 root=$2 programs file
+  programs=$(programs_of "$arch")
+  local install=(install -Ds --strip-program="$(tool_prefix "$arch")strip")
+
+  dev/cross.sh "$arch" cargo build --locked -q --message-format=json-render-diagnostics \
+    -p tiercel-agent -p tiercel-certs -p tiercel-tests --bins --test kernel --test daemon \
+    --test attacks |
+    jq -r 'select(.executable != null and .target.kind == ["test"]) | .executable' \
+      >"$root/guest/test-programs"
+  echo "${TIERCEL_KERNEL_TESTS:-}" >"$root/guest/test-names"
+
+  while read -r file; do "${install[@]}" "$file" "$root$file"; done <"$root/guest/test-programs"
+  "${install[@]}" -t "$root$PWD/$programs" "$programs/tiercel-certs" "$root/usr/bin/tiercel-agent"
+
+  mkdir -p "$root$PWD/node-agent" "$root/compat"
+  cp -r --parents detection/rules dev/demo/demo.tcap "$root$PWD"
+  local official=${TIERCEL_COMPAT_DIR:-../shared/data}/rules
+  [ ! -d "$official" ] || cp -r "$official" "$root/compat/"
+}
+
+make_disk() { # make_disk small|full ARCH DISK
+  local size=$1 arch=$2 disk=$3 root=$3.root agent
+  agent=$(find_agent "$arch")
+
+  cp -a --link "$cache/root-$size-$arch" "$root"
+  mkdir -p "$root"/{dev,proc,sys,run,tmp,host/etc,host/run,var/lib/tiercel}
+  cp -r dev/kernels/guest "$root/"
+  chart_capabilities >"$root/guest/capabilities"
+  install -s --strip-program="$(tool_prefix "$arch")strip" "$agent" "$root/usr/bin/"
+
+  if [[ $scenarios =~ preemption|hostile ]]; then
+    "$(tool_prefix "$arch")gcc" -O2 -Wall -static -o "$root/usr/bin/marked-opens" dev/kernels/marked-opens.c
+  fi
+  [ "$size" = small ] || install_rust_tests "$arch" "$root"
+
+  mke2fs -q -t ext4 -O ^has_journal -d "$root" "$disk" 4G >/dev/null
+  rm -r "$root"
+}

@@ -1,0 +1,4 @@
+# Configuration of the agents in the virtual machine.
+rules: {builtin: true, files: [/guest/rules.yaml]}
+outputs: {stdout: {enabled: true, format: json}}
+uplink: {aggregators: []}

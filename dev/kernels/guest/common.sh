@@ -1,0 +1,209 @@
+# What the scenarios share: checks, the agent, containers, and the comparison of alerts.
+#
+# A scenario says which alerts it expects, each as "RULE|CONTAINER ID|COMMAND LINE". When the agent
+# has stopped, its alerts must be exactly those.
+
+# The files of an agent begin with this path. Each nested node has its own.
+results=/results/${NODE:-host}
+
+readonly shadow_rule='Sensitive file read by unexpected program'
+readonly signal_rule='Tiercel internal: signal sent to agent'
+readonly drop_rule='Tiercel internal: syscall event drop'
+
+say() { echo "guest: ${NODE:+node $NODE: }$*"; }
+failed() { echo "guest: FAILED: ${NODE:+node $NODE: }$*"; }
+
+# Ends the scenario, because its other checks would make no sense.
+abort() {
+  failed "$*"
+  exit 1
+}
+
+check() { # check DESCRIPTION COMMAND...
+  if "${@:2}"; then say "ok: $1"; else failed "$1"; fi
+}
+
+# Prints the first lines of its input, as details of a check.
+show() { head -n 8 | sed "s/^/guest:     ${1:-}/"; }
+
+wait_until() { # wait_until SECONDS COMMAND...
+  local deadline=$((SECONDS + $1))
+  until "${@:2}"; do
+    [ "$SECONDS" -lt "$deadline" ] || return 1
+    sleep 1
+  done
+}
+
+## The agent
+
+mapfile -t capabilities </guest/capabilities
+
+# The chart mounts these directories of the node into the pod.
+mount_host_directories() {
+  mount --bind -o ro /etc /host/etc
+  mount --bind -o ro /run /host/run
+}
+
+# Replaces this shell with the agent, which has the privileges and the limits of the chart's pod.
+exec_agent() { # exec_agent ARGUMENT...
+  [ -z "${pod_cgroup:-}" ] || echo 0 >"$pod_cgroup/cgroup.procs"
+  HOST_ROOT=/host exec unshare --mount --propagation unchanged prlimit --memlock=65536 \
+    setpriv --no-new-privs --bounding-set="-all$(printf ',+%s' "${capabilities[@]}")" \
+    tiercel-agent "$@"
+}
+
+# Runs `doctor`, and writes its output to $results.doctor.log.
+doctor() { (exec_agent doctor) &>"$results.doctor.log"; }
+
+get() { busybox wget -q -O - "http://127.0.0.1:8765$1" 2>/dev/null; }
+is_ready() { get /readyz >/dev/null; }
+has_ended() { [ ! -e "/proc/$agent" ]; }
+
+start_agent() {
+  : >"$results.expected"
+  exec_agent run --config /guest/agent.yaml >"$results.alerts" 2>"$results.log" &
+  agent=$!
+
+  # The agent answers /healthz when it has loaded its programs. It must be ready soon afterwards.
+  local started=$SECONDS
+  wait_until 600 eval 'has_ended || get /healthz >/dev/null'
+  if ! has_ended && wait_until 90 is_ready; then
+    say "ok: /readyz is 200 after $((SECONDS - started)) s"
+    return
+  fi
+
+  failed "/readyz is 200"
+  grep -v INFO "$results.log" | show
+  ! has_ended || abort "the agent keeps running"
+}
+
+# Prints the number of dropped events of all classes.
+count_drops() {
+  get /metrics | busybox awk '/^tiercel_agent_events_dropped_total/ { sum += $2; found = 1 }
+    END { print found ? sum : "unknown" }'
+}
+
+check_no_drops() {
+  local drops
+  drops=$(count_drops)
+  check "no event is dropped (counted: $drops)" test "$drops" = 0
+}
+
+stop_agent() {
+  kill -TERM "$agent"
+  check "the agent exits with 0" wait "$agent"
+  check "the agent reports the signal that stops it" test "$(count_alerts "\"rule\":\"$signal_rule")" = 1
+}
+
+## Alerts
+
+expect() { echo "$1|$2|$3" >>"$results.expected"; } # expect RULE CONTAINER-ID COMMAND-LINE
+
+count_alerts() { grep -c -F "$1" "$results.alerts"; } # count_alerts TEXT
+
+# Waits for a number of alerts that contain a text, but only as long as more of them arrive.
+wait_for_alerts() { # wait_for_alerts COUNT TEXT
+  local seen=0 count deadline=$((SECONDS + 15))
+  while
+    count=$(count_alerts "$2") || true
+    [ "$count" -lt "$1" ] && [ "$SECONDS" -lt "$deadline" ]
+  do
+    [ "$count" -eq "$seen" ] || deadline=$((SECONDS + 15))
+    seen=$count
+    sleep 1
+  done
+}
+
+wait_for_expected_alerts() { wait_for_alerts "$(wc -l <"$results.expected")" '"rule":'; }
+
+# Writes the differences from the expected alerts to $results.missing and $results.unexpected.
+# Marked opens have the same command line, so their path is appended to it.
+compare_alerts() {
+  jq -r --arg signal "$signal_rule" 'select(.rule != $signal) | .output_fields as $fields
+    | "\(.rule)|\($fields["container.id"])|\($fields["proc.cmdline"])"
+      + if .rule == "Marked open" then " opens \($fields["fd.name"])" else "" end' \
+    "$results.alerts" >"$results.seen" || failed "the alerts are valid JSON"
+
+  sort -o "$results.seen" "$results.seen"
+  sort -o "$results.expected" "$results.expected"
+  comm -23 "$results.expected" "$results.seen" >"$results.missing"
+  comm -13 "$results.expected" "$results.seen" >"$results.unexpected"
+}
+
+check_no_unexpected_alerts() {
+  check "no other alert appears (seen: $(wc -l <"$results.unexpected"))" test ! -s "$results.unexpected"
+  uniq -c "$results.unexpected" | sort -rn | show 'unexpected:'
+}
+
+# Stops the agent, and checks that it has raised exactly the expected alerts.
+stop_and_check_alerts() {
+  wait_for_expected_alerts
+  check_no_drops
+  stop_agent
+  compare_alerts
+
+  local expected missing
+  expected=$(wc -l <"$results.expected")
+  missing=$(wc -l <"$results.missing")
+  check "$((expected - missing)) of $expected expected alerts appear" test "$missing" -eq 0
+  show 'missing: ' <"$results.missing"
+  check_no_unexpected_alerts
+}
+
+## Containers
+
+# Prints a container ID that repeats a word of four hexadecimal digits.
+container_id() { printf "$1%.0s" {1..16}; }
+
+# Creates the bundle of a container with busybox. Do that before the agent starts.
+create_container() { # create_container ID CGROUP COMMAND...
+  local bundle=/containers/$1 arguments
+  arguments=$(printf '"%s",' "${@:3}")
+
+  mkdir -p "$bundle"/rootfs/{bin,etc}
+  cp /usr/bin/busybox "$bundle/rootfs/bin/"
+  ln -s busybox "$bundle/rootfs/bin/$3"
+  cp /etc/{passwd,group,shadow} "$bundle/rootfs/etc/"
+  cat >"$bundle/config.json" <<END
+{
+  "ociVersion": "1.0.2",
+  "root": {"path": "rootfs"},
+  "process": {"args": [${arguments%,}], "cwd": "/", "env": ["PATH=/bin"], "user": {"uid": 0, "gid": 0}},
+  "mounts": [
+    {"destination": "/proc", "type": "proc", "source": "proc"},
+    {"destination": "/dev", "type": "tmpfs", "source": "tmpfs"}
+  ],
+  "linux": {
+    "cgroupsPath": "$2",
+    "namespaces": [{"type": "pid"}, {"type": "mount"}, {"type": "network"}, {"type": "uts"}, {"type": "ipc"}]
+  }
+}
+END
+}
+
+# Runs a container to its end, and writes its output to /containers/ID/output.
+run_container() { # run_container ID
+  runc run --bundle "/containers/$1" "$1" </dev/null &>"/containers/$1/output" && return
+  failed "the container ${1:0:12} runs"
+  show <"/containers/$1/output"
+}
+
+## Preemption
+
+# A kernel ignores a mode that it does not have, and the scenario would then prove nothing.
+require_preemption_mode() {
+  local modes
+  mount -t debugfs debugfs /sys/kernel/debug
+  modes=$(</sys/kernel/debug/sched/preempt)
+  [[ $modes == *"($VARIANT)"* ]] || abort "the kernel preempts in mode $VARIANT (modes: $modes)"
+}
+
+# Runs marked-opens without privileges, and waits for its alerts.
+open_marked_paths() { # open_marked_paths RUN COUNT LOOPS
+  local prefix=/marked/$1/
+  local command="marked-opens $prefix $2 $3"
+  seq -f "Marked open|host|$command opens $prefix%.0f" "$2" >>"$results.expected"
+
+  setpriv --reuid=nobody --regid=nogroup --clear-groups $command || failed "marked-opens runs"
+  wait_for_alerts "$2" "file=$prefix"
+}

@@ -1,0 +1,15 @@
+# Before Linux 5.11, BPF maps count as locked memory. Without SYS_RESOURCE the agent cannot raise
+# the limit of its container, and must name that limit.
+
+mapfile -t capabilities < <(grep -v -x sys_resource /guest/capabilities)
+mount_host_directories
+
+check "doctor fails" eval '! doctor'
+check "doctor names RLIMIT_MEMLOCK" grep -q RLIMIT_MEMLOCK "$results.doctor.log"
+
+exec_agent run --config /guest/agent.yaml >"$results.alerts" 2>"$results.log" &
+agent=$!
+wait_until 600 eval 'has_ended || is_ready'
+has_ended || abort "the agent exits"
+check "the agent fails" eval '! wait "$agent"'
+check "the agent names RLIMIT_MEMLOCK" grep -q RLIMIT_MEMLOCK "$results.log"

@@ -1,0 +1,56 @@
+# Two nodes that are containers, like those of kind, share the kernel with their host. Each of the
+# three has an agent. A node reports only its own attacks, and no agent accuses another.
+
+source /guest/node-steps.sh
+readonly nodes=(a b)
+
+start_node() { # start_node NAME
+  local cgroup
+  cgroup=/sys/fs/cgroup/system.slice/docker-$(node_id "$1").scope
+  mkdir -p "$cgroup"
+  mkfifo "/results/$1".{steps,done}
+
+  (
+    echo 0 >"$cgroup/cgroup.procs"
+    NODE=$1 exec unshare --fork --pid --mount-proc --net --uts --ipc --cgroup bash -u /guest/node.sh
+  ) &
+}
+
+# Lets each node run a function of node-steps.sh, one node after the other.
+on_nodes() { # on_nodes STEP
+  local node
+  for node in "${nodes[@]}"; do
+    echo "$1" >"/results/$node.steps"
+    read -r <"/results/$node.done"
+  done
+}
+
+# The nodes mount their file systems before the agent of the host would report that.
+for node in "${nodes[@]}"; do start_node "$node"; done
+on_nodes set_up_node
+mount_host_directories
+
+start_agent
+on_nodes start_agent
+
+sleep "$QUIET_SECONDS"
+for name in host "${nodes[@]}"; do
+  count=$(wc -l <"/results/$name.alerts")
+  check "the agent of $name is quiet for $QUIET_SECONDS s (alerts: $count)" test "$count" -eq 0
+done
+
+expect "$shadow_rule" host 'cat /etc/shadow'
+cat /etc/shadow >/dev/null
+on_nodes attack_node
+
+# For the host, the nodes are containers, so it reports their attacks too.
+for node in "${nodes[@]}"; do
+  outer=$(node_id "$node")
+  inner=$(inner_id "$node")
+  expect "$shadow_rule" "${outer:0:12}" "bash /guest/older-process.sh $node"
+  expect "$shadow_rule" "${inner:0:12}" 'cat /etc/shadow'
+done
+
+# The host stops first. Otherwise it would report the signals to the other agents.
+stop_and_check_alerts
+on_nodes check_node

@@ -1,0 +1,31 @@
+# The agent starts as in the chart's pod, and reports harmless attacks and nothing else.
+
+attack() { # attack RULE COMMAND...
+  expect "$1" host "${2##*/} ${*:3}"
+  "${@:2}" >/dev/null || failed "the attack runs: ${*:2}"
+}
+
+reader=$(container_id a001)
+linker=$(container_id a002)
+create_container "$reader" "/system.slice/docker-$reader.scope" cat /etc/shadow
+create_container "$linker" "/system.slice/docker-$linker.scope" ln -s /etc/shadow /link
+cp /usr/bin/true /dev/shm/dropped
+cp /usr/bin/true /root/backdoor
+touch /root/.bash_history
+mount_host_directories
+
+check "doctor passes" doctor
+start_agent
+
+attack "$shadow_rule" cat /etc/shadow
+attack 'Link to a sensitive file created' ln -s /etc/shadow /root/link
+attack 'Program run from shared memory' /dev/shm/dropped argument
+attack 'Setuid bit set on a file' chmod u+s /root/backdoor
+attack 'Shell history removed' rm /root/.bash_history
+
+expect "$shadow_rule" "${reader:0:12}" 'cat /etc/shadow'
+run_container "$reader"
+expect 'Link to a sensitive file created' "${linker:0:12}" 'ln -s /etc/shadow /link'
+run_container "$linker"
+
+stop_and_check_alerts
