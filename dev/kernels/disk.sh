@@ -1,8 +1,9 @@
 # Creates the disks of the virtual machines. It is sourced by test.sh.
 
 # Prints the directory to which Cargo writes the programs.
-programs_of() { # programs_of ARCH
-  if [ "$1" = arm64 ]; then echo target/aarch64-unknown-linux-gnu/debug; else echo target/debug; fi
+programs_of() { # programs_of ARCH PROFILE
+  local name=${2/#dev/debug}
+  if [ "$1" = arm64 ]; then echo "target/aarch64-unknown-linux-gnu/$name"; else echo "target/$name"; fi
 }
 
 # Prints what the names of gcc and strip begin with.
@@ -10,7 +11,7 @@ tool_prefix() { if [ "$1" = arm64 ]; then echo aarch64-linux-gnu-; fi; }
 
 # Prints the path of the agent. It is built unless the caller has supplied one.
 find_agent() { # find_agent ARCH
-  local directory=${TIERCEL_BIN_DIR:-}
+  local directory=${TIERCEL_BIN_DIR:-} profile=${PROFILE:-measure}
   if [ "$1" = arm64 ]; then
     [ -z "$directory" ] || [ -n "${TIERCEL_ARM64_BIN_DIR:-}" ] ||
       fail "TIERCEL_BIN_DIR is only for amd64: set TIERCEL_ARM64_BIN_DIR too, or choose KERNELS"
@@ -19,8 +20,8 @@ find_agent() { # find_agent ARCH
 
   if [ -z "$directory" ]; then
     [ "$1" = amd64 ] || dev/setup.sh cross >&2 || return
-    dev/cross.sh "$1" cargo build --locked -p tiercel-agent >&2 || return
-    directory=$(programs_of "$1")
+    dev/cross.sh "$1" cargo build --locked --profile "$profile" -p tiercel-agent >&2 || return
+    directory=$(programs_of "$1" "$profile")
   fi
   echo "$directory/tiercel-agent"
 }
@@ -36,7 +37,7 @@ chart_capabilities() {
 # machine, where the tests look for them.
 install_rust_tests() { # install_rust_tests ARCH ROOT
   local arch=$1 root=$2 programs file
-  programs=$(programs_of "$arch")
+  programs=$(programs_of "$arch" dev)
   local install=(install -Ds --strip-program="$(tool_prefix "$arch")strip")
 
   dev/cross.sh "$arch" cargo build --locked -q --message-format=json-render-diagnostics \

@@ -12,6 +12,7 @@
 #   RUNS            runs of preemption and hostile within one boot; default: 1
 #   QUIET_SECONDS   how long the nested nodes are idle; default: 20
 #   JOBS            virtual machines that run at once; default: 2
+#   PROFILE         profile of Cargo for the agent; default: measure. A debug build is very slow here
 #
 #   TIERCEL_BIN_DIR, TIERCEL_ARM64_BIN_DIR   contain a ready agent, so that none is compiled
 #   TIERCEL_KERNEL_TESTS="files:: paths"     rust-tests runs only tests with one of these words
@@ -119,7 +120,7 @@ boot() { # boot SCENARIO RELEASE CPUS VARIANT
   # tracepoint. The guest then hangs.
   local TIMEFORMAT='%0R %0U %0S'
   {
-    time timeout --foreground "$seconds" "${qemu[@]}" -accel tcg,thread=single -smp "$cpus" -m 3072 \
+    time TMPDIR=$work timeout --foreground "$seconds" "${qemu[@]}" -accel tcg,thread=single -smp "$cpus" -m 3072 \
       -display none -serial stdio -no-reboot -nic none \
       -drive "file=$work/$(root_size "$scenario")-$arch.disk,format=raw,if=virtio,snapshot=on" \
       -kernel "$cache/$release/vmlinuz" -initrd "$cache/$release/initrd" -append "$parameters" \

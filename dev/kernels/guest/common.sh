@@ -26,11 +26,15 @@ check() { # check DESCRIPTION COMMAND...
 # Prints the first lines of its input, as details of a check.
 show() { head -n 8 | sed "s/^/guest:     ${1:-}/"; }
 
+# Waits a second without starting a program. In an emulator, each start keeps the agents busy.
+pause() { read -r -t 1 -u "$silent" || true; }
+exec {silent}<> <(:)
+
 wait_until() { # wait_until SECONDS COMMAND...
   local deadline=$((SECONDS + $1))
   until "${@:2}"; do
     [ "$SECONDS" -lt "$deadline" ] || return 1
-    sleep 1
+    pause
   done
 }
 
@@ -57,6 +61,8 @@ doctor() { (exec_agent doctor) &>"$results.doctor.log"; }
 
 get() { busybox wget -q -O - "http://127.0.0.1:8765$1" 2>/dev/null; }
 is_ready() { get /readyz >/dev/null; }
+# 223D is the port 8765, and 0A is the state of a socket that listens.
+is_listening() { [[ $(</proc/net/tcp) == *':223D 00000000:0000 0A'* ]]; }
 has_ended() { [ ! -e "/proc/$agent" ]; }
 
 start_agent() {
@@ -64,9 +70,9 @@ start_agent() {
   exec_agent run --config /guest/agent.yaml >"$results.alerts" 2>"$results.log" &
   agent=$!
 
-  # The agent answers /healthz when it has loaded its programs. It must be ready soon afterwards.
+  # The agent listens when it has loaded its programs. It must be ready soon afterwards.
   local started=$SECONDS
-  wait_until 600 eval 'has_ended || get /healthz >/dev/null'
+  wait_until 600 eval 'has_ended || is_listening'
   if ! has_ended && wait_until 90 is_ready; then
     say "ok: /readyz is 200 after $((SECONDS - started)) s"
     return
@@ -101,20 +107,18 @@ expect() { echo "$1|$2|$3" >>"$results.expected"; } # expect RULE CONTAINER-ID C
 
 count_alerts() { grep -c -F "$1" "$results.alerts"; } # count_alerts TEXT
 
-# Waits for a number of alerts that contain a text, but only as long as more of them arrive.
-wait_for_alerts() { # wait_for_alerts COUNT TEXT
-  local seen=0 count deadline=$((SECONDS + 15))
-  while
-    count=$(count_alerts "$2") || true
-    [ "$count" -lt "$1" ] && [ "$SECONDS" -lt "$deadline" ]
-  do
-    [ "$count" -eq "$seen" ] || deadline=$((SECONDS + 15))
-    seen=$count
-    sleep 1
-  done
+has_alerts() { [ "$(count_alerts "$2")" -ge "$1" ]; } # has_alerts COUNT TEXT
+
+# Waits until the agent has evaluated all events so far, which can take long in an emulator. The
+# last event is a marked open, and the agent evaluates events in their order.
+wait_for_backlog() { # wait_for_backlog NAME
+  local prefix=/marked/after-$1/
+  expect 'Marked open' host "marked-opens $prefix 1 0 opens ${prefix}1"
+  marked-opens "$prefix" 1 0
+  wait_until 240 has_alerts 1 "file=$prefix" || failed "the agent catches up with the events"
 }
 
-wait_for_expected_alerts() { wait_for_alerts "$(wc -l <"$results.expected")" '"rule":'; }
+wait_for_expected_alerts() { wait_until 30 has_alerts "$(wc -l <"$results.expected")" '"rule":'; }
 
 # Writes the differences from the expected alerts to $results.missing and $results.unexpected.
 # Marked opens have the same command line, so their path is appended to it.
@@ -205,5 +209,6 @@ open_marked_paths() { # open_marked_paths RUN COUNT LOOPS
   seq -f "Marked open|host|$command opens $prefix%.0f" "$2" >>"$results.expected"
 
   setpriv --reuid=nobody --regid=nogroup --clear-groups $command || failed "marked-opens runs"
-  wait_for_alerts "$2" "file=$prefix"
+  wait_for_backlog "$1"
+  wait_until 5 has_alerts "$2" "file=$prefix"
 }

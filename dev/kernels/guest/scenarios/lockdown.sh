@@ -11,7 +11,7 @@ done
 # The agent may exit or keep running, but it must not claim to be ready.
 exec_agent run --config /guest/agent.yaml >"$results.alerts" 2>"$results.log" &
 agent=$!
-check "the agent exits or answers" wait_until 600 eval 'has_ended || get /versions >/dev/null'
+check "the agent exits or answers" wait_until 600 eval 'has_ended || is_listening'
 wait_until 10 eval 'has_ended || is_ready'
 check "the agent is not ready" eval '! is_ready'
 check "the log of the agent mentions the lockdown" grep -q lockdown "$results.log"

@@ -9,7 +9,7 @@ check "doctor names RLIMIT_MEMLOCK" grep -q RLIMIT_MEMLOCK "$results.doctor.log"
 
 exec_agent run --config /guest/agent.yaml >"$results.alerts" 2>"$results.log" &
 agent=$!
-wait_until 600 eval 'has_ended || is_ready'
+wait_until 600 eval 'has_ended || is_listening'
 has_ended || abort "the agent exits"
 check "the agent fails" eval '! wait "$agent"'
 check "the agent names RLIMIT_MEMLOCK" grep -q RLIMIT_MEMLOCK "$results.log"

@@ -21,7 +21,7 @@ on_nodes() { # on_nodes STEP
   local node
   for node in "${nodes[@]}"; do
     echo "$1" >"/results/$node.steps"
-    read -r <"/results/$node.done"
+    read -r -t 900 <>"/results/$node.done" || abort "node $node completes $1"
   done
 }
 
