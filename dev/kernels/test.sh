@@ -15,6 +15,7 @@
 #   PROFILE         profile of Cargo for the agent; default: measure. A debug build is very slow here
 #
 #   TIERCEL_BIN_DIR, TIERCEL_ARM64_BIN_DIR   contain a ready agent, so that none is compiled
+#   TIERCEL_CHART_VALUES                     values of the chart, from which the capabilities are read
 #   TIERCEL_KERNEL_TESTS="files:: paths"     rust-tests runs only tests with one of these words
 #   TIERCEL_KERNEL_TIMEOUT_FACTOR            multiplies the time limit of a boot
 #

@@ -67,6 +67,7 @@ has_ended() { [ ! -e "/proc/$agent" ]; }
 
 start_agent() {
   : >"$results.expected"
+  : >"$results.allowed"
   exec_agent run --config /guest/agent.yaml >"$results.alerts" 2>"$results.log" &
   agent=$!
 
@@ -105,6 +106,9 @@ stop_agent() {
 
 expect() { echo "$1|$2|$3" >>"$results.expected"; } # expect RULE CONTAINER-ID COMMAND-LINE
 
+# Allows any number of an alert.
+allow() { echo "$1|$2|$3" >>"$results.allowed"; } # allow RULE CONTAINER-ID COMMAND-LINE
+
 count_alerts() { grep -c -F "$1" "$results.alerts"; } # count_alerts TEXT
 
 has_alerts() { [ "$(count_alerts "$2")" -ge "$1" ]; } # has_alerts COUNT TEXT
@@ -131,7 +135,7 @@ compare_alerts() {
   sort -o "$results.seen" "$results.seen"
   sort -o "$results.expected" "$results.expected"
   comm -23 "$results.expected" "$results.seen" >"$results.missing"
-  comm -13 "$results.expected" "$results.seen" >"$results.unexpected"
+  comm -13 "$results.expected" "$results.seen" | grep -v -x -F -f "$results.allowed" >"$results.unexpected"
 }
 
 check_no_unexpected_alerts() {

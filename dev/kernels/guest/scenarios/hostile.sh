@@ -9,6 +9,8 @@ has_drop_alert() { count_alerts "\"rule\":\"$drop_rule" >/dev/null; }
 require_preemption_mode
 mount_host_directories
 start_agent
+allow "$drop_rule" null null
+allow 'Tiercel internal: event rate limit exceeded' null null
 
 for run in $(seq "$RUNS"); do
   earlier_drops=$(count_drops)
@@ -22,5 +24,4 @@ done
 
 stop_agent
 compare_alerts
-sed -i -e "/^$drop_rule|/d" -e '/^Tiercel internal: event rate limit exceeded|/d' "$results.unexpected"
 check_no_unexpected_alerts

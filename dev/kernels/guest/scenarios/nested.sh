@@ -49,6 +49,8 @@ for node in "${nodes[@]}"; do
   inner=$(inner_id "$node")
   expect "$shadow_rule" "${outer:0:12}" "bash /guest/older-process.sh $node"
   expect "$shadow_rule" "${inner:0:12}" 'cat /etc/shadow'
+  # runc mounts the file systems of the inner container, and does so from within the node.
+  allow 'File system mounted in a container' "${outer:0:12}" 'exe init'
 done
 
 # The host stops first. Otherwise it would report the signals to the other agents.
