@@ -9,7 +9,7 @@ mod namespaces;
 mod nested;
 
 use std::fs::{self, File};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, OnceLock};
@@ -26,6 +26,9 @@ pub(crate) use nested::{is_agent_alone, nested_pid_namespace, parents};
 /// If these paths lead to the same files for the agent as for init, the agent sees the files of the
 /// host. Comparing mount namespaces would not work: a service on the host can have its own too.
 const LANDMARKS: [&str; 3] = ["/", "/etc/passwd", "/etc/shadow"];
+
+/// The most links that are followed at the end of a path. The kernel has the same limit.
+const LINKS_MAX: usize = 40;
 
 /// Inode number of the kernel's initial PID namespace (`PROC_PID_INIT_INO`).
 pub(crate) const INITIAL_PID_NAMESPACE: u32 = 0xEFFF_FFFC;
@@ -97,7 +100,7 @@ pub(crate) fn check_access() {
 
     let has_host_root = ROOTS
         .iter()
-        .any(|root| open_in(root, Path::new("/etc")).is_some())
+        .any(|root| resolve_in(root, Path::new("/etc")).is_some())
         || namespaces(1)[PID_NAMESPACE] == INITIAL_PID_NAMESPACE;
     if has_host_root {
         return;
@@ -138,7 +141,7 @@ pub(crate) fn has_host_pids() -> bool {
 pub(crate) fn host_root_of(path: &Path) -> &'static Path {
     let root = ROOTS
         .iter()
-        .find(|root| open_in(root, path).is_some())
+        .find(|root| resolve_in(root, path).is_some())
         .or(ROOTS.last());
     root.map_or(Path::new("/"), PathBuf::as_path)
 }
@@ -153,21 +156,82 @@ pub(crate) fn resolve_on_host(path: &Path) -> Option<PathBuf> {
     if !is_in_pod() {
         return fs::canonicalize(path).ok();
     }
-    ROOTS.iter().find_map(|root| {
-        let file = open_in(root, path)?;
-        let resolved = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
-        Some(Path::new("/").join(resolved.strip_prefix(root).unwrap_or(&resolved)))
-    })
+    ROOTS.iter().find_map(|root| resolve_in(root, path))
 }
 
-/// Opens a path as if `root` were the root directory, so that links cannot lead out of it.
-fn open_in(root: &Path, path: &Path) -> Option<OwnedFd> {
+/// Resolves all links in a path as if `root` were the root directory. Links in /proc are not
+/// followed, because they differ between processes.
+///
+/// The file itself is never opened. Other monitors on the same kernel, such as Falco or the agent
+/// of the machine that contains this node, would report even an open with `O_PATH` as a read.
+fn resolve_in(root: &Path, path: &Path) -> Option<PathBuf> {
+    let mut path = Path::new("/").join(path);
+
+    for _ in 0..LINKS_MAX {
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+            return resolve_directory_in(root, &path);
+        };
+        let directory = resolve_directory_in(root, parent)?;
+        let entry = directory.join(name);
+
+        let location = below(root, &entry);
+        if !fs::symlink_metadata(&location).ok()?.is_symlink() || entry.starts_with("/proc") {
+            return Some(entry);
+        }
+        path = directory.join(fs::read_link(location).ok()?);
+    }
+    None
+}
+
+/// Lets the kernel resolve the path of a directory, so that links cannot lead out of `root`.
+fn resolve_directory_in(root: &Path, path: &Path) -> Option<PathBuf> {
     let how = OpenHow::new()
-        .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
+        .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
         .resolve(ResolveFlag::RESOLVE_IN_ROOT);
-    openat2(File::open(root).ok()?, path, how).ok()
+    let directory = openat2(File::open(root).ok()?, path, how).ok()?;
+
+    let resolved = fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())).ok()?;
+    Some(Path::new("/").join(resolved.strip_prefix(root).unwrap_or(&resolved)))
 }
 
 fn below(root: &Path, path: &Path) -> PathBuf {
     root.join(path.strip_prefix("/").unwrap_or(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn links_are_resolved_within_the_root() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().canonicalize().unwrap();
+        fs::create_dir_all(root.join("etc/static")).unwrap();
+        fs::write(root.join("etc/static/secret"), "").unwrap();
+        for (link, target) in [
+            ("etc/relative", "static/secret"),
+            ("etc/absolute", "/etc/relative"),
+            ("etc/upwards", "../../../etc/static"),
+            ("etc/outside", "/etc/passwd"),
+            ("etc/circle", "circle"),
+        ] {
+            symlink(target, root.join(link)).unwrap();
+        }
+
+        for (path, expected) in [
+            ("/", Some("/")),
+            ("/etc/static/..", Some("/etc")),
+            ("/etc/static/secret", Some("/etc/static/secret")),
+            ("/etc/absolute", Some("/etc/static/secret")),
+            ("/etc/upwards/secret", Some("/etc/static/secret")),
+            ("/etc/outside", None),
+            ("/etc/circle", None),
+            ("/etc/static/secret/below", None),
+        ] {
+            let resolved = resolve_in(&root, Path::new(path));
+            assert_eq!(resolved.as_deref(), expected.map(Path::new), "{path}");
+        }
+    }
 }
