@@ -7,6 +7,7 @@
 
 use std::cmp::Reverse;
 use std::fs;
+use std::iter::zip;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -15,7 +16,7 @@ use rustc_hash::FxHashMap;
 use tiercel_alert::Text;
 use tiercel_detection::event::cgroup::ID_LENGTH;
 
-use crate::host_files::{host_path, host_proc};
+use crate::host_files::{host_path, host_proc, nested_pid_namespace};
 
 /// The number of the hierarchy of cgroup v2.
 const UNIFIED: u32 = 0;
@@ -25,6 +26,10 @@ type NamespaceRoots = FxHashMap<u32, Vec<String>>;
 
 /// The roots of the agent's cgroup namespace. Empty if the agent has the namespace of the host.
 static NAMESPACE_ROOTS: LazyLock<NamespaceRoots> = LazyLock::new(find_namespace_roots);
+
+/// The cgroups of init if the node is a container itself, and otherwise none.
+static NESTED_INIT: LazyLock<Vec<ProcessCGroup>> =
+    LazyLock::new(|| nested_pid_namespace().map_or_else(Vec::new, |_| groups_of("1")));
 
 /// How likely a cgroup is that of a container. Earlier fields take precedence. `cgroup_rank` in
 /// `ebpf/src/bpf/text.h` must have the same order.
@@ -41,10 +46,10 @@ struct Rank {
 
 /// Returns the path with the highest [`Rank`], given the content of `/proc/PID/cgroup`.
 pub(super) fn select(text: &str) -> Text {
-    select_within(text, &NAMESPACE_ROOTS)
+    select_within(text, &NAMESPACE_ROOTS, &NESTED_INIT)
 }
 
-fn select_within(text: &str, roots: &NamespaceRoots) -> Text {
+fn select_within(text: &str, roots: &NamespaceRoots, nested_init: &[ProcessCGroup]) -> Text {
     let groups = parse(text);
     let best = groups
         .iter()
@@ -52,8 +57,19 @@ fn select_within(text: &str, roots: &NamespaceRoots) -> Text {
         .filter(|(_, names)| names.iter().any(|name| *name != ".."))
         .max_by_key(|(group, names)| rank(group, names));
 
-    let names = best.map(|(_, names)| names).unwrap_or_default();
-    format!("/{}", names.join("/")).into()
+    let Some((group, names)) = best else {
+        return "/".into();
+    };
+
+    // The directories that also contain the init of a nested node would make the node a container.
+    let names_of_init = nested_init
+        .iter()
+        .find(|init| init.hierarchy == group.hierarchy)
+        .map_or_else(Vec::new, |init| absolute_names(init, roots));
+    let shared = zip(&names, &names_of_init)
+        .take_while(|(name, name_of_init)| name == name_of_init)
+        .count();
+    format!("/{}", names[shared..].join("/")).into()
 }
 
 fn parse(text: &str) -> Vec<ProcessCGroup> {
@@ -168,7 +184,7 @@ mod tests {
     fn check(lines: &str, roots: &NamespaceRoots, expected: &str) {
         let id = "5e".repeat(32);
         let text = lines.replace('%', &id).replace(' ', "\n");
-        assert_eq!(select_within(&text, roots).replace(&id, "%"), expected);
+        assert_eq!(select_within(&text, roots, &[]).replace(&id, "%"), expected);
     }
 
     #[test]
@@ -209,5 +225,14 @@ mod tests {
 
         // Without the root of the namespace, the ID is still in the path.
         check("4:pids:/../.. 3:cpu:/../%", &roots, "/../%");
+    }
+
+    #[test]
+    fn paths_of_a_nested_node_begin_below_its_container() {
+        let init = parse("0::/docker/node/init.scope");
+        let select = |text| select_within(text, &NamespaceRoots::default(), &init);
+
+        assert_eq!(&*select("0::/docker/node/kubelet/pod"), "/kubelet/pod");
+        assert_eq!(&*select("0::/docker/node/init.scope"), "/");
     }
 }
