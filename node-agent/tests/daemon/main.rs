@@ -158,7 +158,7 @@ impl Agent {
             place,
         };
         agent.wait("the agent has started", || {
-            agent.read("agent.log").contains("agent is ready")
+            agent.read("agent.log").contains("agent has started")
         });
         agent
     }

@@ -552,10 +552,10 @@ fn attach(object: &mut Ebpf, program: &Program, attachment: Attachment, btf: &Bt
             );
             Link::Raw(link)
         }
-        Err(error) => Link::failed(format!(
-            "tp_btf: {typed_error}; raw_tp: {}",
-            kernel_support::reason(&error)
-        )),
+        Err(error) => match kernel_support::reason(&error) {
+            raw_error if raw_error == typed_error => Link::failed(raw_error),
+            raw_error => Link::failed(format!("tp_btf: {typed_error}; raw_tp: {raw_error}")),
+        },
     }
 }
 

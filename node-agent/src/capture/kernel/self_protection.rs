@@ -66,11 +66,10 @@ pub enum SelfProtectionError {
     #[error("failed to load the BPF programs of self-protection")]
     Load(#[from] EbpfError),
     /// The kernel rejected a program.
-    #[error("failed to attach self-protection to the tracepoint {tracepoint}")]
+    #[error("failed to attach self-protection to the tracepoint {tracepoint}: {reason}")]
     Attach {
         tracepoint: &'static str,
-        #[source]
-        source: ProgramError,
+        reason: String,
     },
     /// A BPF map is missing or cannot be accessed.
     #[error("failed to access the BPF maps of self-protection")]
@@ -295,5 +294,8 @@ fn attach(object: &mut Ebpf, program: Program) -> Result<(), SelfProtectionError
 }
 
 fn attach_error((_, tracepoint): Program) -> impl FnOnce(ProgramError) -> SelfProtectionError {
-    move |source| SelfProtectionError::Attach { tracepoint, source }
+    move |error| SelfProtectionError::Attach {
+        tracepoint,
+        reason: super::kernel_support::reason(&error),
+    }
 }
