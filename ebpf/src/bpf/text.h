@@ -270,13 +270,18 @@ __noinline u32 append_path(u64 dentry_address, u64 vfsmount_address)
 	return span_value(start, (scratch->tail_bytes - start) & 0x7fff, cut);
 }
 
-static __always_inline struct kernfs_node *kernfs_parent(struct kernfs_node *node)
+/*
+ * This function must not be inlined into a loop. The compiler would load the offsets of both fields
+ * before the loop, and the kernel rejects a program that loads the offset of a missing field.
+ */
+__noinline u64 kernfs_parent(u64 node_address)
 {
-	struct kernfs_node___rcu *rcu = (void *)node;
+	struct kernfs_node *node = (void *)node_address;
+	struct kernfs_node___rcu *rcu = (void *)node_address;
 
 	if (bpf_core_field_exists(node->parent))
-		return BPF_CORE_READ(node, parent);
-	return BPF_CORE_READ(rcu, __parent);
+		return (u64)BPF_CORE_READ(node, parent);
+	return (u64)BPF_CORE_READ(rcu, __parent);
 }
 
 /* Returns the task's cgroup in the freezer controller, or NULL if the kernel has none. */
@@ -354,12 +359,10 @@ __noinline u64 cgroup_directory(u64 task_address)
 /* Returns whether the cgroup directory `inner` is the directory `outer`, or is below it. */
 __noinline int is_within_cgroup(u64 inner, u64 outer)
 {
-	struct kernfs_node *node = (void *)inner;
-
-	for (int step = 0; step < CGROUP_STEPS_MAX && node; step++) {
-		if ((u64)node == outer)
+	for (int step = 0; step < CGROUP_STEPS_MAX && inner; step++) {
+		if (inner == outer)
 			return 1;
-		node = kernfs_parent(node);
+		inner = kernfs_parent(inner);
 	}
 	return 0;
 }
@@ -384,7 +387,7 @@ __noinline u32 append_cgroup(u64 directory)
 		return span_value(0, 0, true);
 
 	for (int step = 0; step < CGROUP_STEPS_MAX; step++) {
-		struct kernfs_node *parent = kernfs_parent(node);
+		struct kernfs_node *parent = (void *)kernfs_parent((u64)node);
 
 		if (!parent || (NODE_IS_NESTED && is_within_cgroup(of_init, (u64)node))) {
 			cut = false;
