@@ -5,10 +5,12 @@ use std::fmt::Display;
 use std::io::{Write as _, stderr};
 
 /// Reasons that CI accepts.
-const EXPECTED_IN_CI: [&str; 2] = [
+const EXPECTED_IN_CI: [&str; 3] = [
     // CI cannot choose its kernel. `make test-kernels SCENARIOS=rust-tests` runs the test on
     // Debian's.
     "this kernel runs no BPF LSM programs",
+    // Nor can CI choose its layout of cgroups. `make test-kernels` boots all three layouts.
+    "needs both cgroup v1 and v2",
     // Google publishes it only in its own package repository, which `make setup` does not add to
     // the machine.
     "google-cloud-cli-pubsub-emulator",
