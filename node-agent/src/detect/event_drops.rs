@@ -436,9 +436,9 @@ mod tests {
                 (20, 1, 11, 0),
             ],
             expect![[r#"
-                00:00:02.000000000: Warning Tiercel internal: syscall event drop. 5 events dropped in the last 1 s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=5 n_drops_bulk=5 n_drops_cgroup=5 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=5 n_processes_untracked=0)
-                00:00:13.000000000: Critical Tiercel internal: syscall event drop. 5 events dropped in the last 11 s. (cgroup.id=9 interval_end_ns=13000000000 interval_start_ns=2000000000 n_drops=5 n_drops_bulk=4 n_drops_cgroup=4 n_drops_critical=1 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=10 n_processes_untracked=0)
-                end 00:00:20.000000000: Warning Tiercel internal: syscall event drop. 2 events dropped in the last 7 s. (cgroup.id=9 interval_end_ns=20000000000 interval_start_ns=13000000000 n_drops=2 n_drops_bulk=2 n_drops_cgroup=2 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=12 n_processes_untracked=0)
+                00:00:02.000000000: Warning Tiercel internal: syscall event drop. 5 events dropped in the last 1 s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=5 n_drops_bulk=5 n_drops_cgroup=5 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=5 n_drops_skipped=0 n_processes_untracked=0)
+                00:00:13.000000000: Critical Tiercel internal: syscall event drop. 5 events dropped in the last 11 s. (cgroup.id=9 interval_end_ns=13000000000 interval_start_ns=2000000000 n_drops=5 n_drops_bulk=4 n_drops_cgroup=4 n_drops_critical=1 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=10 n_drops_skipped=0 n_processes_untracked=0)
+                end 00:00:20.000000000: Warning Tiercel internal: syscall event drop. 2 events dropped in the last 7 s. (cgroup.id=9 interval_end_ns=20000000000 interval_start_ns=13000000000 n_drops=2 n_drops_bulk=2 n_drops_cgroup=2 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=12 n_drops_skipped=0 n_processes_untracked=0)
             "#]],
         );
     }
@@ -449,9 +449,9 @@ mod tests {
             DropPolicy::default(),
             &[(1, 0, 0, 0), (2, 0, 600, 500)],
             expect![[r#"
-            00:00:02.000000000: Warning Tiercel internal: syscall event drop. 1100 events dropped in the last 1 s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=1100 n_drops_bulk=600 n_drops_cgroup=1100 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=500 n_drops_since_start=1100 n_processes_untracked=0)
-            00:00:02.000000000: Warning Tiercel internal: event rate limit exceeded. Cgroup with ID 9 causes more events than the agent can process: 600 dropped because a buffer was full, 500 above the rate limit. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_cgroups=1 n_drops=1100 n_drops_rate_limited=500)
-        "#]],
+                00:00:02.000000000: Warning Tiercel internal: syscall event drop. 1100 events dropped in the last 1 s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=1100 n_drops_bulk=600 n_drops_cgroup=1100 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=500 n_drops_since_start=1100 n_drops_skipped=0 n_processes_untracked=0)
+                00:00:02.000000000: Warning Tiercel internal: event rate limit exceeded. Cgroup with ID 9 causes more events than the agent can process: 600 dropped because a buffer was full, 500 above the rate limit. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_cgroups=1 n_drops=1100 n_drops_rate_limited=500)
+            "#]],
         );
     }
 

@@ -9,6 +9,7 @@ use crate::capture::kernel_event::{
 };
 use crate::containers::{ContainerDetails, ContainerUpdate, RuntimeContainer};
 use crate::enrich::{AccountTables, Enricher, Host, HostChange, Options, ScannedProcess};
+use crate::host_files::{INITIAL_PID_NAMESPACE, PID_NAMESPACE};
 
 /// Runs a script and prints the process and its ancestors for each line that ends with `?`.
 ///
@@ -795,9 +796,16 @@ fn replay_with_recorded_answers_returns_the_same_events() {
 fn new_kernel_threads_are_ignored() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
-    assert!(enricher.handle(&fork(2, 700, "kworker/0:1")).is_none());
+    let mut kernel_thread = fork(2, 700, "kworker/0:1");
+    task_of(&mut kernel_thread).namespaces[PID_NAMESPACE] = INITIAL_PID_NAMESPACE;
+
+    assert!(enricher.handle(&kernel_thread).is_none());
     assert_eq!(
         (enricher.counters().processes, enricher.counters().lookups),
         (2, 0)
     );
+
+    // In the PID namespace of a nested node, process 2 is an ordinary one.
+    enricher.handle(&fork(2, 701, "sh"));
+    assert!(enricher.counters().processes > 2);
 }
