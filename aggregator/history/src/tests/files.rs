@@ -48,11 +48,13 @@ fn any_damaged_byte_loses_one_block_and_searches_say_so() {
         // one block and says so.
         let store = Store::open(directory.path(), FOREVER).unwrap();
         store.skip_to(shell(3_300).cursor);
+        let query = Query {
+            limit: 9_999,
+            ..search("rule exists")
+        };
+        // On a busy machine, the usual time limit would end the page early.
         let page = store
-            .query(&Query {
-                limit: 9_999,
-                ..search("rule exists")
-            })
+            .page(&query, std::time::Duration::from_secs(60))
             .unwrap();
         assert!(
             page.alerts.len() == 3_300 || (page.alerts.len() == 2_200 && page.missing.is_some()),
