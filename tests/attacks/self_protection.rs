@@ -262,11 +262,18 @@ fn rules_and_self_protection_share_one_sys_exit_program() {
     let Some(setup) = Setup::new("rules_and_self_protection_share_one_sys_exit_program") else {
         return;
     };
+
+    // On a kernel that can preempt this program, the sensor adds three standbys. Such a kernel has
+    // the function below.
+    let symbols = std::fs::read_to_string("/proc/kallsyms").unwrap();
+    let is_preemptible = symbols.contains(" trace_call_bpf_faultable\n");
+    let standbys = if is_preemptible { 3 } else { 0 };
+
     for (rules, need_syscalls) in [(RULE, false), (READ_HOSTS, true), (RULE, false)] {
         setup.change_rules(rules, need_syscalls);
         assert_eq!(
             setup.sys_exit_programs(),
-            1,
+            1 + standbys,
             "each program adds overhead to every system call"
         );
         let attacker = setup.python("open(f'/proc/{agent}/mem', 'rb')");
