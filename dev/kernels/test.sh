@@ -15,7 +15,6 @@
 #   PROFILE         profile of Cargo for the agent; default: measure. A debug build is very slow here
 #
 #   TIERCEL_BIN_DIR, TIERCEL_ARM64_BIN_DIR   contain a ready agent, so that none is compiled
-#   TIERCEL_CHART_VALUES                     values of the chart, from which the capabilities are read
 #   TIERCEL_KERNEL_TESTS="files:: paths"     rust-tests runs only tests with one of these words
 #   TIERCEL_KERNEL_TIMEOUT_FACTOR            multiplies the time limit of a boot
 #
@@ -28,7 +27,7 @@ readonly cache
 readonly scenarios=${SCENARIOS:-smoke preemption hostile lockdown memlock nested cgroups}
 readonly runs=${RUNS:-1}
 readonly quiet_seconds=${QUIET_SECONDS:-20}
-readonly chart_values=${TIERCEL_CHART_VALUES:-deploy/helm/tiercel/values.yaml}
+readonly chart_values=deploy/helm/tiercel/values.yaml
 PATH=$PATH:$PWD/.tools/qemu
 
 say() { printf 'kernels: %s\n' "$*"; }

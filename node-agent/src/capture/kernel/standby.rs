@@ -13,6 +13,7 @@ use aya::{Btf, Ebpf};
 use aya_obj::btf::BtfKind;
 
 use super::freeze::freeze_map;
+use super::kernel_support::has_type;
 use super::loader::find;
 
 /// `STANDBYS` of `preemption.h`.
@@ -29,14 +30,12 @@ impl Preemptible {
     /// Recognises the two changes of Linux by the names that they have added to the kernel. If this
     /// misses a preemptible kernel, its skipped runs still count as dropped events.
     pub(super) fn of(btf: &Btf) -> Self {
-        let has = |name, kind| btf.id_by_type_name_kind(name, kind).is_ok();
-
         // Since 7.0, tracepoints are protected by SRCU. Up to 6.12, the same variable had another
         // use; those kernels lack the second name.
-        let uses_srcu = has("tracepoint_srcu_srcu_data", BtfKind::Var)
-            && has("bpf_local_irq_save", BtfKind::Func);
+        let uses_srcu = has_type(btf, "tracepoint_srcu_srcu_data", BtfKind::Var)
+            && has_type(btf, "bpf_local_irq_save", BtfKind::Func);
         // Since 7.2, programs on the tracepoints of system calls may sleep.
-        let syscalls = has("trace_call_bpf_faultable", BtfKind::Func);
+        let syscalls = has_type(btf, "trace_call_bpf_faultable", BtfKind::Func);
 
         Self {
             ordinary: uses_srcu || syscalls,
