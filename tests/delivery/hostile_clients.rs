@@ -24,8 +24,8 @@ use rustls::ClientConfig;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scope, Scratch, default_rules,
-    free_address, get, metric_sum, missing_kernel_support, peak_resident_mib, post, resident_mib,
-    skip, wait_for,
+    free_address, get, metric_sum, missing_kernel_support, peak_resident_mib, resident_mib, skip,
+    wait_for,
 };
 use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -98,6 +98,27 @@ impl Target {
             .connect(name, stream)
             .await;
         Some(Box::new(stream.ok()?))
+    }
+
+    /// Sends a request as an honest client, and checks that it is answered with the status 200.
+    async fn check_request(&self, request: &[u8]) {
+        let exchange = async {
+            let mut stream = self.connect().await.expect("the client was shut out");
+            stream.write_all(request).await.unwrap();
+            let mut status = [0; 12];
+            stream.read_exact(&mut status).await.unwrap();
+            status
+        };
+
+        let status = timeout(SERVICE_LIMIT, exchange).await;
+        let status = status.expect("the client was not served in time");
+        assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
+    }
+
+    /// Posts a document as an honest client, and checks that it is accepted.
+    async fn check_post(&self, path: &str, document: &Value) {
+        let request = request_with_body(path, "", document.to_string().as_bytes());
+        self.check_request(&request).await;
     }
 
     /// Sends the same bytes on many connections, and keeps them open without reading.
@@ -435,28 +456,12 @@ impl Aggregator {
         attacks(&Victim::new(pid, &self.runtime, &check_service));
     }
 
-    /// Posts a document as an honest client, and checks that it is accepted.
-    fn check_post(&self, target: &Target, path: &str, document: &Value) {
-        let request = request_with_body(path, "", document.to_string().as_bytes());
-        let exchange = async {
-            let mut stream = target.connect().await.expect("the client was shut out");
-            stream.write_all(&request).await.unwrap();
-            let mut status = [0; 12];
-            stream.read_exact(&mut status).await.unwrap();
-            status
-        };
-
-        let status = self
-            .runtime
-            .block_on(async { timeout(SERVICE_LIMIT, exchange).await });
-        let status = status.expect("the client was not served in time");
-        assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
-    }
-
     /// Logs in on both listeners of the API, and sends an alert as an agent and as Falco.
     fn check_service(&self) {
         let login = json!({"name": "admin", "password": PASSWORD});
-        self.check_post(&Target::plain(self.api_http), "/api/v1/session", &login);
+        let proxied = Target::plain(self.api_http);
+        self.runtime
+            .block_on(proxied.check_post("/api/v1/session", &login));
 
         // The login above has the address of the attacker, as behind a proxy. With TLS it needs an
         // address of its own, because a new connection does not replace recent handshakes from the
@@ -465,14 +470,15 @@ impl Aggregator {
             source: Ipv4Addr::new(127, 0, 0, 2),
             ..Target::with_tls(self.cluster.api_addresses()[0], &self.anonymous, "http/1.1")
         };
-        self.check_post(&api, "/api/v1/session", &login);
+        self.runtime
+            .block_on(api.check_post("/api/v1/session", &login));
 
         let sending = send_alert(&self.agent, self.cluster.ingest_addresses()[0]);
         self.runtime.block_on(sending).unwrap();
 
         let alert = json!({"rule": "Test", "priority": "Warning", "output": "test"});
         let input = Target::plain(self.cluster.http_input_addresses()[0]);
-        self.check_post(&input, "/", &alert);
+        self.runtime.block_on(input.check_post("/", &alert));
     }
 
     /// Returns the path of the script of the web UI, which is the largest response without a login.
@@ -676,9 +682,12 @@ fn agent_withstands_hostile_clients() {
     let runtime = Runtime::new().unwrap();
     let exporter = client(&pki, Role::Client, "exporter");
     let check_service = || {
-        assert_eq!(get(agent.status(), "/healthz").unwrap().0, 200);
+        let health = b"GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n";
+        runtime.block_on(Target::plain(agent.status()).check_request(health));
+
         let batch = json!({"kind": "EventList", "items": []});
-        assert_eq!(post(webhook, "/audit", &batch).unwrap().0, 200);
+        runtime.block_on(Target::plain(webhook).check_post("/audit", &batch));
+
         let address = grpc.to_string();
         runtime
             .block_on(exporter.connect(&address, Some("localhost")))

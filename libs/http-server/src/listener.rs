@@ -7,6 +7,11 @@ use std::os::unix::net::UnixListener;
 /// The error `EAFNOSUPPORT` of Linux.
 const NO_IPV6: i32 = 97;
 
+/// The limit for connections that wait to be accepted, which is also the default limit of Linux.
+/// The standard library allows only 128. A further client would then have to wait a second or more
+/// for its next attempt, for example when all agents connect at once.
+const BACKLOG: i32 = 4096;
+
 /// A bound socket.
 #[derive(Debug)]
 pub enum Listener {
@@ -32,6 +37,13 @@ impl From<UnixListener> for Listener {
 /// # Errors
 /// If the address is invalid or in use.
 pub fn bind(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
+    let listener = bind_with_fallback(address)?;
+    rustix::net::listen(&listener, BACKLOG)?;
+    Ok(listener)
+}
+
+/// Binds `0.0.0.0` instead of `[::]` if the kernel has no IPv6.
+fn bind_with_fallback(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     let error = match TcpListener::bind(&address) {
         Ok(listener) => return Ok(listener),
         Err(error) => error,
@@ -83,5 +95,25 @@ impl Acceptor {
                 Ok(Socket::Unix(stream))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpStream;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn many_connections_can_wait_to_be_accepted() {
+        let listener = bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+
+        // Nobody accepts, so a connection for which the queue has no room would time out.
+        let connect = |_| TcpStream::connect_timeout(&address, Duration::from_secs(5));
+        let connections: io::Result<Vec<_>> = (0..500).map(connect).collect();
+
+        assert_eq!(connections.unwrap().len(), 500);
     }
 }
