@@ -83,7 +83,7 @@ test-all: ## run the same tests, and more seeds, an upgrade, two kernels and tho
 	$(BUILD_TESTS)
 	TIERCEL_SIMULATION_SEEDS=16 $(CARGO) nextest run --workspace --locked --no-fail-fast --profile all
 	$(MAKE) test-kernels SCENARIOS=smoke KERNELS="5.10 newest"
-	$(MAKE) test-kernels SCENARIOS=preemption KERNELS=newest CPUS=1 PREEMPT=lazy
+	$(MAKE) test-kernels SCENARIOS=preemption KERNELS=newest CPUS=1 PREEMPT="lazy full-perf"
 
 .PHONY: compat-data
 compat-data: ## download Falco's rules and captures for the tests of compatibility

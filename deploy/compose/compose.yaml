@@ -62,6 +62,8 @@ services:
       # For the names of users, and the names and images of containers.
       - /etc:/host/etc:ro
       - /var/run/docker.sock:/host/var/run/docker.sock:ro
+      # For the perf event that the agent uses on Linux 7.2 and newer.
+      - /sys/kernel/tracing:/sys/kernel/tracing:ro
 
 volumes:
   certificates:

@@ -67,7 +67,10 @@ make_disk() { # make_disk small|full ARCH DISK
   install -s --strip-program="$(tool_prefix "$arch")strip" "$agent" "$root/usr/bin/"
 
   if [[ $scenarios =~ preemption|hostile ]]; then
-    "$(tool_prefix "$arch")gcc" -O2 -Wall -static -o "$root/usr/bin/marked-opens" dev/kernels/marked-opens.c
+    local program
+    for program in marked-opens map-lookups; do
+      "$(tool_prefix "$arch")gcc" -O2 -Wall -static -o "$root/usr/bin/$program" "dev/kernels/$program.c"
+    done
   fi
   [ "$size" = small ] || install_rust_tests "$arch" "$root"
 

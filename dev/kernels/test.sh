@@ -7,7 +7,8 @@
 #   KERNELS         series such as 6.12, newest, rt, arm64, or releases such as 6.1.0-59-amd64
 #                   default: those of the scenario, see default_kernels
 #   CPUS            numbers of CPUs; default: "1 2" for preemption, 2 for rust-tests, otherwise 1
-#   PREEMPT         modes for preemption and hostile; default: "lazy full"
+#   PREEMPT         modes for preemption and hostile; default: "lazy full lazy-perf full-perf"
+#                   With -perf, the kernel permits perf events without SYS_ADMIN, unlike Debian's default.
 #   LAYOUTS         layouts for cgroups; default: "v1 hybrid v2"
 #   RUNS            runs of preemption and hostile within one boot; default: 1
 #   QUIET_SECONDS   how long the nested nodes are idle; default: 20
@@ -60,7 +61,7 @@ default_cpus() { # default_cpus SCENARIO
 
 variants() { # variants SCENARIO
   case $1 in
-    preemption | hostile) echo "${PREEMPT:-lazy full}" ;;
+    preemption | hostile) echo "${PREEMPT:-lazy full lazy-perf full-perf}" ;;
     cgroups) echo "${LAYOUTS:-v1 hybrid v2}" ;;
     *) echo default ;;
   esac
@@ -110,7 +111,8 @@ boot() { # boot SCENARIO RELEASE CPUS VARIANT
   # The kernel passes the parameters that it does not know to init, as environment variables.
   local parameters="console=$console panic=-1 quiet cryptomgr.notests"
   parameters+=" SCENARIO=$scenario VARIANT=$variant RUNS=$runs QUIET_SECONDS=$quiet_seconds"
-  case $scenario in preemption | hostile) parameters+=" preempt=$variant" ;; esac
+  case $scenario in preemption | hostile) parameters+=" preempt=${variant%-perf}" ;; esac
+  case $variant in *-perf) parameters+=" sysctl.kernel.perf_event_paranoid=2" ;; esac
 
   local seconds=$((1200 + 300 * runs + quiet_seconds))
   [ "$scenario" != rust-tests ] || seconds=$((3 * 3600))
@@ -143,7 +145,7 @@ summarize() { # summarize SCENARIO RELEASE CPUS VARIANT
   [ "$result" = passed ]
 }
 
-print_row() { printf '%-11s %-27s %4s  %-8s %7s %11s  %s\n' "$@"; }
+print_row() { printf '%-11s %-27s %4s  %-9s %7s %11s  %s\n' "$@"; }
 
 mkdir -p "$cache/runs"
 work=$(mktemp -d "$cache/runs/$(date +%Y%m%d-%H%M%S)-XXX")

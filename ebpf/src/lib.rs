@@ -65,10 +65,12 @@ const CALL_HELPER: u64 = 0x85;
 const CALL_KERNEL_FUNCTION: u64 = 0x2085;
 /// The kernel functions that the programs call, each with the made-up helper number that stands for
 /// it in `kernel.h` or `preemption.h`. The BTF ID of a function is known only at run time.
-const KERNEL_FUNCTIONS: [(&str, u64); 3] = [
+const KERNEL_FUNCTIONS: [(&str, u64); 5] = [
     (RDONLY_CAST, 0x7ca5_7ca5),
     ("bpf_preempt_disable", 0x7ca5_7ca6),
     ("bpf_preempt_enable", 0x7ca5_7ca7),
+    ("bpf_local_irq_save", 0x7ca5_7ca8),
+    ("bpf_local_irq_restore", 0x7ca5_7ca9),
 ];
 
 /// The kernel function that [`Object::direct`] needs (Linux 6.2).

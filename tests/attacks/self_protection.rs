@@ -10,7 +10,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use nix::mount::{MsFlags, mount};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
 use tiercel_tests::attacks::agent::{self as attacks, ACCESSED, BPF, SIGNAL};
@@ -259,15 +259,37 @@ fn without_syscalls_only_signals_are_reported() {
 
 #[test]
 fn rules_and_self_protection_share_one_sys_exit_program() {
-    let Some(setup) = Setup::new("rules_and_self_protection_share_one_sys_exit_program") else {
+    // An empty file system hides tracefs, so that the agent cannot use a perf event.
+    check_shared_program(
+        "rules_and_self_protection_share_one_sys_exit_program",
+        "tmpfs",
+        3,
+    );
+}
+
+#[test]
+fn rules_and_self_protection_share_one_perf_event() {
+    check_shared_program(
+        "rules_and_self_protection_share_one_perf_event",
+        "tracefs",
+        1,
+    );
+}
+
+/// Starts an agent that finds `file_system` in the place of tracefs. If the kernel can preempt the
+/// program for system calls, that program must have this number of standbys.
+fn check_shared_program(test: &str, file_system: &str, standbys: usize) {
+    if missing_kernel_support().is_none() {
+        mount_privately(file_system, "/sys/kernel/tracing");
+    }
+    let Some(setup) = Setup::new(test) else {
         return;
     };
 
-    // On a kernel that can preempt this program, the sensor adds three standbys. Such a kernel has
-    // the function below.
+    // Only a kernel that can preempt the program has this function.
     let symbols = std::fs::read_to_string("/proc/kallsyms").unwrap();
     let is_preemptible = symbols.contains(" trace_call_bpf_faultable\n");
-    let standbys = if is_preemptible { 3 } else { 0 };
+    let standbys = if is_preemptible { standbys } else { 0 };
 
     for (rules, need_syscalls) in [(RULE, false), (READ_HOSTS, true), (RULE, false)] {
         setup.change_rules(rules, need_syscalls);
@@ -352,7 +374,7 @@ fn sigkill_is_reported_after_restart() {
     // The agent records its last signal in a BPF map. Only in a BPF file system does the map
     // outlive the agent.
     if missing_kernel_support().is_none() {
-        mount_bpf_file_system();
+        mount_privately("bpf", "/sys/fs/bpf");
     }
     let Some(mut setup) = Setup::new(TEST) else {
         return;
@@ -386,15 +408,18 @@ fn sigkill_is_reported_after_restart() {
     assert_eq!(count, 1, "a clean shutdown must not be reported");
 }
 
-/// Mounts a private BPF file system for this thread and its child processes.
-fn mount_bpf_file_system() {
+/// Mounts a new file system for this thread and its child processes, in the place of the host's.
+fn mount_privately(file_system: &str, path: &str) {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     let none = None::<&str>;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
+
+    // This fails if the host has not mounted anything here.
+    _ = umount2(path, MntFlags::MNT_DETACH);
     mount(
-        Some("bpf"),
-        "/sys/fs/bpf",
-        Some("bpf"),
+        Some(file_system),
+        path,
+        Some(file_system),
         MsFlags::empty(),
         none,
     )

@@ -90,6 +90,8 @@ count_drops() {
     END { print found ? sum : "unknown" }'
 }
 
+count_skipped_runs() { get /metrics | busybox awk '/^tiercel_agent_bpf_runs_skipped_total/ { print $2 }'; }
+
 check_no_drops() {
   local drops
   drops=$(count_drops)
@@ -200,10 +202,21 @@ run_container() { # run_container ID
 
 # A kernel ignores a mode that it does not have, and the scenario would then prove nothing.
 require_preemption_mode() {
-  local modes
+  local modes mode=${VARIANT%-perf}
   mount -t debugfs debugfs /sys/kernel/debug
   modes=$(</sys/kernel/debug/sched/preempt)
-  [[ $modes == *"($VARIANT)"* ]] || abort "the kernel preempts in mode $VARIANT (modes: $modes)"
+  [[ $modes == *"($mode)"* ]] || abort "the kernel preempts in mode $mode (modes: $modes)"
+}
+
+permits_perf_events() { [[ $VARIANT == *-perf ]]; }
+
+# The agent must use a perf event for system calls if it may, and otherwise say how to permit that.
+check_hook_of_syscalls() {
+  local state=tp_btf
+  ! permits_perf_events || state=perf_event
+  check "the hook for system calls is $state" \
+    grep -q -x -F "tiercel_agent_hook_state{hook=\"sys_exit\",state=\"$state\"} 1" <(get /metrics)
+  permits_perf_events || check "the agent says how to permit perf events" grep -q perf_event_paranoid "$results.log"
 }
 
 # Runs marked-opens without privileges, and waits for its alerts.

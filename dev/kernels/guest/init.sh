@@ -11,6 +11,7 @@ mount -t devpts devpts /dev/pts
 mount -t tmpfs tmpfs /dev/shm
 mount -t tmpfs tmpfs /run
 mount -t securityfs securityfs /sys/kernel/security
+mount -t tracefs tracefs /sys/kernel/tracing
 mount -t bpf bpf /sys/fs/bpf
 # The scenario for cgroups mounts a layout of its own.
 [ "$SCENARIO" = cgroups ] || mount -t cgroup2 cgroup2 /sys/fs/cgroup

@@ -354,6 +354,11 @@ struct bpf_subprog_info {
 	bool might_sleep : 1;
 };
 
+/* The context of a program on the perf event `raw_syscalls:sys_exit`. */
+struct trace_event_raw_sys_exit {
+	long ret;
+};
+
 struct seq_file;
 
 struct bpf_iter_meta {

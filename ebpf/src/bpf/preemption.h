@@ -7,11 +7,13 @@
  * program disables preemption while it uses the buffers and counters of its CPU.
  *
  * The kernel also skips a program on a CPU as long as a preempted task is inside that program.
- * Disabling preemption does not prevent this: the task is then preempted as soon as the program
- * enables preemption again, before it has returned. So each hook has STANDBYS small programs after
- * its main one. A standby runs the main program by a tail call, unless that has already happened
- * for this event. An event is lost only while preempted tasks are inside all programs of its hook.
- * The agent counts these losses (standby.rs).
+ * Disabling preemption makes this rare, but the first and last instructions remain preemptible. So
+ * each hook has STANDBYS small programs after its main one. A standby runs the main program by a
+ * tail call, unless that has already happened for this event. An event is lost only while the
+ * kernel skips all programs of its hook. The agent counts these losses (standby.rs).
+ *
+ * Many busy tasks on one CPU can still occupy all programs on `sys_exit`. So that hook has a better
+ * main program if the agent may use perf events: `perf_sys_exit` in syscall.bpf.c.
  */
 #pragma once
 
@@ -21,6 +23,8 @@
 /* The loader replaces these made-up helpers by kernel functions, like `rdonly_cast` in kernel.h. */
 static void (*const disable_preemption)(void) = (void *)0x7ca57ca6;
 static void (*const enable_preemption)(void) = (void *)0x7ca57ca7;
+static void (*const disable_interrupts)(unsigned long *flags) = (void *)0x7ca57ca8;
+static void (*const restore_interrupts)(unsigned long *flags) = (void *)0x7ca57ca9;
 
 /*
  * Since 6.15, the verifier knows which functions can sleep, and lets a program call the others
@@ -28,13 +32,27 @@ static void (*const enable_preemption)(void) = (void *)0x7ca57ca7;
  */
 #define CAN_DISABLE_PREEMPTION bpf_core_field_exists(struct bpf_subprog_info, might_sleep)
 
-#define WITHOUT_PREEMPTION(statement)         \
-	do {                                  \
-		if (CAN_DISABLE_PREEMPTION)   \
-			disable_preemption(); \
-		statement;                    \
-		if (CAN_DISABLE_PREEMPTION)   \
-			enable_preemption();  \
+/*
+ * Enables preemption, but does not yet give the CPU to a task that has been waiting for it. The
+ * kernel would otherwise switch tasks right here, inside the program. It cannot switch while
+ * interrupts are disabled, and it looks for a waiting task again after the program has returned.
+ */
+static __always_inline void enable_preemption_without_switch(void)
+{
+	unsigned long flags;
+
+	disable_interrupts(&flags);
+	enable_preemption();
+	restore_interrupts(&flags);
+}
+
+#define WITHOUT_PREEMPTION(statement)                       \
+	do {                                                \
+		if (CAN_DISABLE_PREEMPTION)                 \
+			disable_preemption();               \
+		statement;                                  \
+		if (CAN_DISABLE_PREEMPTION)                 \
+			enable_preemption_without_switch(); \
 	} while (0)
 
 /* The two kinds of tracepoints, as bits of `config_preemptible`. */
@@ -75,8 +93,8 @@ static __always_inline u8 *turn_of_thread(void)
 	return turns_of_row ? &turns_of_row[tid / TURN_ROWS % TURNS_PER_ROW] : NULL;
 }
 
-/* Tells the following standbys that the main program has got the event. */
-static __always_inline void take_turn(u32 tracepoint_kind)
+/* Tells the `following` standbys that the main program has got the event. */
+static __always_inline void take_turn(u32 tracepoint_kind, u8 following)
 {
 	u8 *turn = config_preemptible & tracepoint_kind ? turn_of_thread() : NULL;
 	struct class_counters *counter;
@@ -85,7 +103,7 @@ static __always_inline void take_turn(u32 tracepoint_kind)
 	if (!turn)
 		return;
 	if (!(*turn & TURN_RERUN)) {
-		*turn = STANDBYS;
+		*turn = following;
 		return;
 	}
 
@@ -128,15 +146,15 @@ static __always_inline int stand_by(void *ctx, void *slot, u8 following)
 
 #else
 /* Only the variant with direct reads has standbys. Every kernel that needs them supports it. */
-#define take_turn(tracepoint_kind)
+#define take_turn(tracepoint_kind, following)
 #define STANDBYS_OF(program, tracepoint)
 #endif
 
 /* The body of a main program on an ordinary tracepoint. `statement` records the event. */
-#define RUN_WITH_STANDBYS(program, statement)           \
-	({                                              \
-		take_turn(TRACEPOINT_ORDINARY);         \
-		WITHOUT_PREEMPTION(statement);          \
-		USE_STACK_OF_TASK(ctx, program##_slot); \
-		0;                                      \
+#define RUN_WITH_STANDBYS(program, statement)             \
+	({                                                \
+		take_turn(TRACEPOINT_ORDINARY, STANDBYS); \
+		WITHOUT_PREEMPTION(statement);            \
+		USE_STACK_OF_TASK(ctx, program##_slot);   \
+		0;                                        \
 	})

@@ -10,6 +10,15 @@
 /* From this number on, x32 calls use the structures of the 32-bit table. */
 #define X32_OWN_NUMBERS 512
 
+/* Returns the registers that the current task had in user space. This needs Linux 5.15. */
+static __always_inline struct pt_regs *user_registers(void)
+{
+	return (struct pt_regs *)bpf_task_pt_regs(bpf_get_current_task_btf());
+}
+
+/* The result of a program on a perf event. With 0, tools such as `perf trace` would see nothing. */
+#define PASS_TO_PERF 1
+
 #if defined(__TARGET_ARCH_x86)
 
 static __always_inline u32 call_number(struct pt_regs *regs)

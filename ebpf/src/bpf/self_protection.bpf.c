@@ -638,4 +638,14 @@ int BPF_PROG(on_call, struct pt_regs *regs, long result)
 	return 0;
 }
 
+#ifdef DIRECT_READS
+/* The same check for `perf_sys_exit` of the sensor. This program is never attached. */
+SEC("tracepoint/raw_syscalls/sys_exit")
+int on_perf_call(struct trace_event_raw_sys_exit *ctx)
+{
+	check_call(user_registers(), ctx->ret);
+	return PASS_TO_PERF;
+}
+#endif
+
 char LICENSE[] SEC("license") = "Dual BSD/GPL";

@@ -153,12 +153,38 @@ int BPF_PROG(on_sys_exit, struct pt_regs *regs, long result)
 {
 	struct call_row *row = captured_row(call_number(regs));
 
-	take_turn(TRACEPOINT_SYSCALL);
+	take_turn(TRACEPOINT_SYSCALL, STANDBYS);
 	if (row)
 		WITHOUT_PREEMPTION(record_call(regs, result, row));
 	bpf_tail_call(ctx, &self_protection, 0);
 	return 0;
 }
+
+#ifdef DIRECT_READS
+
+/* Like `self_protection`. A tail call can only reach a program of the same type. */
+PROGRAM_SLOT(perf_self_protection);
+
+/*
+ * Takes the place of `on_sys_exit` on a kernel that can preempt that program, because the kernel
+ * never preempts a program on a perf event. It skips this program only while a preempted task is
+ * inside a system call on a BPF map, which needs privileges. For that case, the last standby of
+ * `on_sys_exit` follows this program.
+ */
+SEC("tracepoint/raw_syscalls/sys_exit")
+int perf_sys_exit(struct trace_event_raw_sys_exit *ctx)
+{
+	struct pt_regs *regs = user_registers();
+	struct call_row *row = captured_row(call_number(regs));
+
+	take_turn(TRACEPOINT_SYSCALL, 1);
+	if (row)
+		record_call(regs, ctx->ret, row);
+	bpf_tail_call(ctx, &perf_self_protection, 0);
+	return PASS_TO_PERF;
+}
+
+#endif
 
 static __always_inline int record_raw_call(u64 *ctx)
 {

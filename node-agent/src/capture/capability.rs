@@ -15,14 +15,17 @@ pub enum BackEnd {
     Typed,
     /// A raw tracepoint (`raw_tp`): the same records at a higher cost.
     Raw,
+    /// A tracepoint through a perf event, whose program the kernel cannot preempt.
+    PerfEvent,
 }
 
 impl BackEnd {
-    /// Returns libbpf's name of the program type.
+    /// Returns the name that `doctor` and the metrics show.
     pub fn name(self) -> &'static str {
         match self {
             Self::Typed => "tp_btf",
             Self::Raw => "raw_tp",
+            Self::PerfEvent => "perf_event",
         }
     }
 }
@@ -42,8 +45,14 @@ pub enum HookState {
 
 impl HookState {
     /// All state names, as used in metrics.
-    pub const NAMES: [&'static str; 5] =
-        ["tp_btf", "raw_tp", "not_needed", "unsupported", "failed"];
+    pub const NAMES: [&'static str; 6] = [
+        "tp_btf",
+        "raw_tp",
+        "perf_event",
+        "not_needed",
+        "unsupported",
+        "failed",
+    ];
 
     /// Returns the name of this state; it is in [`Self::NAMES`].
     pub fn name(&self) -> &'static str {

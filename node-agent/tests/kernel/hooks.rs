@@ -88,9 +88,13 @@ fn self_protection_always_needs_the_sys_exit_hook() {
         let sys_exit = states(&source)
             .into_iter()
             .find(|(hook, _)| *hook == "sys_exit");
-        assert_eq!(
-            sys_exit,
-            Some(("sys_exit", HookState::Attached(BackEnd::Typed)))
+        let Some((_, HookState::Attached(back_end))) = sys_exit else {
+            panic!("{sys_exit:?}");
+        };
+        assert_ne!(
+            back_end,
+            BackEnd::Raw,
+            "a raw program cannot call self-protection"
         );
     }
 }

@@ -5,14 +5,18 @@ use std::fs;
 use std::os::fd::RawFd;
 
 use aya::maps::{Array, Map, MapData};
-use tiercel_agent::capture::{KernelSource, Repair, Source};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, unshare};
+use tiercel_agent::capture::{BackEnd, HookState, KernelSource, Repair, Source};
 
-use crate::harness::{Workload, capture, capture_with};
+use crate::harness::{Workload, capture, capture_with, missing_requirement};
 
 /// Values of `enum bpf_map_type`.
 const HASH: &str = "1";
 const ARRAY: &str = "2";
 const RING: &str = "27";
+
+const TRACEFS: &str = "/sys/kernel/tracing";
 
 /// Returns the descriptors of this process whose fdinfo has this key, with the fdinfo.
 fn objects(key: &str) -> Vec<(RawFd, BTreeMap<String, String>)> {
@@ -76,9 +80,106 @@ fn paths_after_repair(select: impl Fn(&[RawFd]) -> &[RawFd]) -> Option<usize> {
     Some(capture_with(workload, source).paths().count())
 }
 
-/// The main program must run before its standbys, or each event would be recorded twice.
+/// Mounts a file system of this type where the agent looks for tracefs. Only this thread and what
+/// it starts see the mount.
+fn mount_for_tracing(file_system: &str) {
+    if missing_requirement().is_some() {
+        return;
+    }
+
+    let none = None::<&str>;
+    unshare(CloneFlags::CLONE_NEWNS).unwrap();
+    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
+
+    // The kernel does not mount tracefs on top of itself, and the host may have mounted it.
+    _ = umount2(TRACEFS, MntFlags::MNT_DETACH);
+    mount(
+        Some(file_system),
+        TRACEFS,
+        Some(file_system),
+        MsFlags::empty(),
+        none,
+    )
+    .unwrap();
+}
+
+/// Returns whether this kernel can preempt programs for system calls, as Linux 7.2 and newer do.
+fn preempts_syscall_programs() -> bool {
+    let symbols = fs::read_to_string("/proc/kallsyms").unwrap();
+    symbols.contains(" trace_call_bpf_faultable\n")
+}
+
+/// Checks how `sys_exit` is attached, with how many programs, and whether the agent gives advice.
+#[track_caller]
+fn check_sys_exit(source: &KernelSource, back_end: BackEnd, programs: usize, advice: Option<&str>) {
+    let capabilities = source.capabilities();
+    let hook = capabilities
+        .hooks
+        .iter()
+        .find(|hook| hook.name == "sys_exit")
+        .unwrap();
+    assert_eq!(hook.state, HookState::Attached(back_end));
+    assert_eq!(links_of_sys_exit().len(), programs);
+
+    let note = capabilities
+        .notes
+        .iter()
+        .find_map(|note| note.split_once("to prevent that, "));
+    assert_eq!(note.map(|(_, advice)| advice), advice);
+}
+
 #[test]
-fn each_event_is_recorded_once_after_any_program_of_a_hook_was_restored() {
+fn perf_event_is_used_where_programs_can_be_preempted() {
+    mount_for_tracing("tracefs");
+    let Some(workload) = Workload::start("paths") else {
+        return;
+    };
+
+    let source = KernelSource::open(&workload.options()).unwrap();
+
+    if preempts_syscall_programs() {
+        check_sys_exit(&source, BackEnd::PerfEvent, 2, None);
+    } else {
+        check_sys_exit(&source, BackEnd::Typed, 1, None);
+    }
+}
+
+#[test]
+fn standbys_replace_a_perf_event_that_cannot_be_restored() {
+    mount_for_tracing("tracefs");
+    let Some(expected) = capture("paths").map(|captured| captured.paths().count()) else {
+        return;
+    };
+    let workload = Workload::start("paths").unwrap();
+    let mut source = KernelSource::open(&workload.options()).unwrap();
+
+    mount_for_tracing("tmpfs");
+    nix::unistd::close(links_of_sys_exit()[0]).unwrap();
+    assert_eq!(source.verify_hooks().unwrap(), [Repair::Hook("sys_exit")]);
+
+    if preempts_syscall_programs() {
+        let advice = "mount tracefs at /sys/kernel/tracing";
+        check_sys_exit(&source, BackEnd::Typed, 4, Some(advice));
+    } else {
+        check_sys_exit(&source, BackEnd::Typed, 1, None);
+    }
+    assert_eq!(capture_with(workload, source).paths().count(), expected);
+}
+
+#[test]
+fn each_event_is_recorded_once_after_a_repair_with_tracefs() {
+    mount_for_tracing("tracefs");
+    check_repairs_of_each_program();
+}
+
+#[test]
+fn each_event_is_recorded_once_after_a_repair_without_tracefs() {
+    mount_for_tracing("tmpfs");
+    check_repairs_of_each_program();
+}
+
+/// The main program must run before its standbys, or each event would be recorded twice.
+fn check_repairs_of_each_program() {
     let Some(expected) = capture("paths").map(|captured| captured.paths().count()) else {
         return;
     };

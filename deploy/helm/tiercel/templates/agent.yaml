@@ -129,6 +129,7 @@ spec:
             - {name: tiercel-run, mountPath: /host/run, readOnly: true}
             - {name: tiercel-cgroup, mountPath: /sys/fs/cgroup, readOnly: true}
             - {name: tiercel-bpf, mountPath: /sys/fs/bpf}
+            - {name: tiercel-tracing, mountPath: /sys/kernel/tracing, readOnly: true}
             {{- if $imported }}
             - {name: tiercel-imported, mountPath: /run/tiercel, readOnly: true}
             {{- end }}
@@ -142,7 +143,7 @@ spec:
             - {name: tiercel-socket, mountPath: /run/falco}
             {{- end }}
             {{- /* Falco's pod has several containers, other volumes, and lacks some of these mounts. */}}
-            {{- $paths := list "/host/etc" "/host/run" "/sys/fs/cgroup" "/sys/fs/bpf" }}{{ $volumes := list }}
+            {{- $paths := list "/host/etc" "/host/run" "/sys/fs/cgroup" "/sys/fs/bpf" "/sys/kernel/tracing" }}{{ $volumes := list }}
             {{- range .Values.agent.volumes }}{{ $volumes = append $volumes .name }}{{ end }}
             {{- range .Values.agent.volumeMounts }}
             {{- if or (not $imported) (and (has .name $volumes) (not (has .mountPath $paths))) }}{{ $paths = append $paths .mountPath }}
@@ -160,6 +161,8 @@ spec:
         - {name: tiercel-run, hostPath: {path: /run}}
         - {name: tiercel-cgroup, hostPath: {path: /sys/fs/cgroup}}
         - {name: tiercel-bpf, hostPath: {path: /sys/fs/bpf}}
+        # For the perf event that the agent uses on Linux 7.2 and newer.
+        - {name: tiercel-tracing, hostPath: {path: /sys/kernel/tracing}}
         {{- if $imported }}
         - {name: tiercel-falco, secret: {secretName: {{ $name }}-falco}}
         - {name: tiercel-variables, emptyDir: {}}

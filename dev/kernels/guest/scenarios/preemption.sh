@@ -19,6 +19,7 @@ read_beside_search() { # read_beside_search RUN
 require_preemption_mode
 mount_host_directories
 start_agent
+check_hook_of_syscalls
 
 for run in $(seq "$RUNS"); do
   started=$SECONDS
@@ -31,5 +32,5 @@ for run in $(seq "$RUNS"); do
     test "$reads $opens" = '100 1000'
 done
 
-say "$(get /metrics | grep ^tiercel_agent_bpf_runs_skipped_total)"
+say "the kernel has skipped $(count_skipped_runs) runs of programs"
 stop_and_check_alerts

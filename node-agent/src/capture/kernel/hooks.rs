@@ -7,7 +7,8 @@ use std::os::fd::AsFd as _;
 use aya::maps::Map;
 use aya::programs::raw_trace_point::RawTracePointLinkId;
 use aya::programs::tp_btf::BtfTracePointLinkId;
-use aya::programs::{BtfTracePoint, ProgramError, RawTracePoint};
+use aya::programs::trace_point::TracePointLinkId;
+use aya::programs::{BtfTracePoint, ProgramError, RawTracePoint, TracePoint};
 use aya::{Btf, Ebpf};
 use aya_obj::btf::BtfKind;
 use ring::digest::{SHA256, digest};
@@ -17,6 +18,7 @@ use tiercel_detection::event::kinds;
 use super::bpf_objects::skipped_runs;
 use super::kernel_support::{self, has_type};
 use super::loader::find;
+use super::perf_event::{self, PerfEventError};
 use super::standby::{self, Preemptible, Standbys};
 use crate::capture::syscall::{Call, call_of};
 use crate::capture::{
@@ -150,6 +152,11 @@ impl Program {
         };
         is_preemptible && self.records_events()
     }
+
+    /// Returns whether the program on a perf event should take the place of this one.
+    fn prefers_perf_event(&self, preemptible: Preemptible) -> bool {
+        self.need == Need::Syscalls && preemptible.syscalls
+    }
 }
 
 /// Returns the names of the maps that must stay writable until standbys are loaded.
@@ -267,6 +274,7 @@ pub enum Attachment {
 enum Link {
     Typed(BtfTracePointLinkId),
     Raw(RawTracePointLinkId),
+    PerfEvent(TracePointLinkId),
     /// The program is not attached. The state of its hook says why.
     Missing(HookState),
 }
@@ -284,6 +292,8 @@ struct Slot {
     /// `None` while the hook is not needed.
     link: Option<Link>,
     standbys: Standbys,
+    /// Why this hook does not use the perf event that it prefers.
+    perf_event_error: Option<PerfEventError>,
     /// The program of this hook also calls the self-protection program, so the hook is needed even
     /// if no rule needs it.
     has_self_protection: bool,
@@ -304,10 +314,19 @@ impl Slot {
         self.link.is_none() && self.reason(calls).is_some()
     }
 
-    /// Loads and attaches the standbys of a typed program. Without them the hook still works, and
+    /// Attaches the program on the perf event; `None` if the host does not permit that.
+    fn attach_perf_event(&mut self, object: &mut Ebpf) -> Option<Link> {
+        self.perf_event_error = None;
+        let attached = perf_event::attach(object).map(Link::PerfEvent);
+        attached
+            .map_err(|error| self.perf_event_error = Some(error))
+            .ok()
+    }
+
+    /// Loads and attaches the standbys of the main program. Without them the hook still works, and
     /// its skipped runs count as dropped events.
     fn add_standbys(&mut self, object: &mut Ebpf, btf: &Btf) {
-        if !matches!(self.link, Some(Link::Typed(_))) {
+        if !matches!(self.link, Some(Link::Typed(_) | Link::PerfEvent(_))) {
             return;
         }
 
@@ -315,7 +334,7 @@ impl Slot {
             typed, tracepoint, ..
         } = *self.program;
         let added = standby::load(object, typed, tracepoint, btf)
-            .and_then(|()| Ok(self.standbys.attach(object, typed)?));
+            .and_then(|()| Ok(self.attach_standbys(object)?));
         if let Err(error) = added {
             tracing::warn!(
                 error = format!("{error:#}"),
@@ -323,6 +342,15 @@ impl Slot {
                 "failed to attach standby programs"
             );
         }
+    }
+
+    fn attach_standbys(&mut self, object: &mut Ebpf) -> Result<(), ProgramError> {
+        // The program on a perf event expects one standby: see `perf_sys_exit`.
+        let count = match self.link {
+            Some(Link::PerfEvent(_)) => 1,
+            _ => standby::STANDBYS,
+        };
+        self.standbys.attach(object, self.program.typed, count)
     }
 
     /// Attaches the programs of this hook again if another process has detached any of them, and
@@ -339,16 +367,50 @@ impl Slot {
         let has_standbys = !self.standbys.is_empty();
         let mut result = self.standbys.detach(object, attached);
         if let Some(link) = detached {
-            self.link = Some(reattach(object, self.program, link));
+            let link = self.reattach(object, link).unwrap_or_else(|error| {
+                let reason = kernel_support::reason(&error);
+                Link::failed(format!("detached by another process: {reason}"))
+            });
+            self.link = Some(link);
         }
         if has_standbys && result.is_ok() {
-            result = self.standbys.attach(object, self.program.typed);
+            result = self.attach_standbys(object);
         }
 
         if let Err(error) = result {
             tracing::warn!(%error, hook = self.program.tracepoint, "failed to restore standby programs");
         }
         true
+    }
+
+    /// Attaches a program whose link was closed by another process. The file descriptor of the old
+    /// link may already refer to another file, so it must not be closed here.
+    fn reattach(&mut self, object: &mut Ebpf, link: Link) -> Result<Link, ProgramError> {
+        let program = self.program;
+        match link {
+            Link::Typed(link) => {
+                let typed = find::<BtfTracePoint>(object, program.typed)?;
+                std::mem::forget(typed.take_link(link)?);
+                typed.attach().map(Link::Typed)
+            }
+            Link::Raw(link) => {
+                let raw = find::<RawTracePoint>(object, program.raw)?;
+                std::mem::forget(raw.take_link(link)?);
+                raw.attach(program.tracepoint).map(Link::Raw)
+            }
+            Link::PerfEvent(link) => {
+                std::mem::forget(find::<TracePoint>(object, perf_event::PROGRAM)?.take_link(link)?);
+
+                // The agent gives up capabilities after its start, and may now lack one for this.
+                match self.attach_perf_event(object) {
+                    Some(link) => Ok(link),
+                    None => find::<BtfTracePoint>(object, program.typed)?
+                        .attach()
+                        .map(Link::Typed),
+                }
+            }
+            Link::Missing(state) => Ok(Link::Missing(state)),
+        }
     }
 }
 
@@ -371,6 +433,7 @@ impl Hooks {
             program,
             link: None,
             standbys: Standbys::default(),
+            perf_event_error: None,
             has_self_protection: self_protection && program.need == Need::Syscalls,
         });
         Self {
@@ -381,14 +444,18 @@ impl Hooks {
         }
     }
 
-    /// Returns the map through which the self-protection program is called. Only a typed program
-    /// can call it.
+    pub(super) fn preemptible(&self) -> Preemptible {
+        self.preemptible
+    }
+
+    /// Returns a map through which the self-protection program is called. A raw program cannot call
+    /// it.
     pub(super) fn take_self_protection_map(&mut self, name: &str) -> Option<Map> {
         let slot = self
             .slots
             .iter_mut()
             .find(|slot| slot.has_self_protection)?;
-        slot.has_self_protection = matches!(slot.link, Some(Link::Typed(_)));
+        slot.has_self_protection = matches!(slot.link, Some(Link::Typed(_) | Link::PerfEvent(_)));
         if !slot.has_self_protection {
             return None;
         }
@@ -409,24 +476,38 @@ impl Hooks {
         }
 
         for slot in self.slots.iter_mut().filter(|slot| slot.is_pending(calls)) {
-            slot.link = Some(attach(&mut self.object, slot.program, self.attachment, btf));
+            let object = &mut self.object;
+            let perf_event = slot
+                .program
+                .prefers_perf_event(self.preemptible)
+                .then(|| slot.attach_perf_event(object))
+                .flatten();
+            let link =
+                perf_event.unwrap_or_else(|| attach(object, slot.program, self.attachment, btf));
+            slot.link = Some(link);
+
             if slot.program.needs_standbys(self.preemptible) {
-                slot.add_standbys(&mut self.object, btf);
+                slot.add_standbys(object, btf);
             }
         }
     }
 
-    /// Loads the needed typed programs in parallel, because the kernel's verification takes time.
+    /// Loads the needed programs in parallel, because the kernel's verification takes time.
     /// Errors are ignored here: a program that failed is loaded again when it is attached.
     fn load_needed(&mut self, calls: &RequiredSyscalls, btf: &Btf) {
         let needed = self.slots.iter().filter(|slot| slot.is_pending(calls));
         let needed: Vec<&Program> = needed.map(|slot| slot.program).collect();
+        let prefers_perf_event = |program: &&Program| program.prefers_perf_event(self.preemptible);
+        let tries_perf_event = needed.iter().any(prefers_perf_event) && perf_event::has_tracefs();
 
         std::thread::scope(|scope| {
             for (name, code) in self.object.programs_mut() {
                 if let Some(program) = needed.iter().find(|program| program.typed == name) {
                     let load =
                         move || <&mut BtfTracePoint>::try_from(code)?.load(program.tracepoint, btf);
+                    drop(std::thread::Builder::new().spawn_scoped(scope, load));
+                } else if tries_perf_event && name == perf_event::PROGRAM {
+                    let load = move || <&mut TracePoint>::try_from(code)?.load();
                     drop(std::thread::Builder::new().spawn_scoped(scope, load));
                 }
             }
@@ -484,6 +565,7 @@ impl Hooks {
             .iter()
             .filter(|program| program.records_events())
             .flat_map(|program| [program.typed, program.raw])
+            .chain([perf_event::PROGRAM])
             .filter_map(|name| self.object.program(name)?.fd().ok())
             .map(|program| skipped_runs(program.as_fd()))
             .sum()
@@ -514,13 +596,27 @@ impl Hooks {
                 None => HookState::NotNeeded,
                 Some(Link::Typed(_)) => HookState::Attached(BackEnd::Typed),
                 Some(Link::Raw(_)) => HookState::Attached(BackEnd::Raw),
+                Some(Link::PerfEvent(_)) => HookState::Attached(BackEnd::PerfEvent),
                 Some(Link::Missing(state)) => state.clone(),
             },
         });
         let programs_sha256 = self.programs_sha256();
+
+        let mut notes = kernel_support::notes();
+        let perf_event_errors = self
+            .slots
+            .iter()
+            .filter_map(|slot| slot.perf_event_error.as_ref());
+        notes.extend(perf_event_errors.map(|advice| {
+            format!(
+                "on this kernel, many busy processes can make the agent drop system calls, which it reports; \
+                 to prevent that, {advice}"
+            )
+        }));
+
         CapabilityMatrix {
             hooks: hooks.collect(),
-            notes: kernel_support::notes(),
+            notes,
             sees_only_itself: crate::host_files::is_agent_alone(),
             captures_syscalls: Need::Syscalls.reason(calls).is_some(),
             programs_sha256,
@@ -564,33 +660,11 @@ fn is_attached(object: &Ebpf, program: &Program, link: &Link, attached: &BTreeSe
     let name = match link {
         Link::Typed(_) => program.typed,
         Link::Raw(_) => program.raw,
+        Link::PerfEvent(_) => perf_event::PROGRAM,
         // The program was never attached, so there is nothing to restore.
         Link::Missing(_) => return true,
     };
     standby::is_among(object, name, attached)
-}
-
-/// Attaches a program whose link was closed by another process. The file descriptor of the old link
-/// may already refer to another file, so it must not be closed here.
-fn reattach(object: &mut Ebpf, program: &Program, link: Link) -> Link {
-    let attached = match link {
-        Link::Typed(link) => find::<BtfTracePoint>(object, program.typed).and_then(|tracepoint| {
-            std::mem::forget(tracepoint.take_link(link)?);
-            tracepoint.attach().map(Link::Typed)
-        }),
-        Link::Raw(link) => find::<RawTracePoint>(object, program.raw).and_then(|tracepoint| {
-            std::mem::forget(tracepoint.take_link(link)?);
-            tracepoint.attach(program.tracepoint).map(Link::Raw)
-        }),
-        Link::Missing(state) => Ok(Link::Missing(state)),
-    };
-
-    attached.unwrap_or_else(|error| {
-        Link::failed(format!(
-            "detached by another process: {}",
-            kernel_support::reason(&error)
-        ))
-    })
 }
 
 fn attach_typed(
@@ -637,6 +711,7 @@ fn detach(object: &mut Ebpf, slot: &mut Slot, link: Link) -> Result<(), ProgramE
     match link {
         Link::Typed(link) => find::<BtfTracePoint>(object, program.typed)?.detach(link),
         Link::Raw(link) => find::<RawTracePoint>(object, program.raw)?.detach(link),
+        Link::PerfEvent(link) => find::<TracePoint>(object, perf_event::PROGRAM)?.detach(link),
         Link::Missing(_) => Ok(()),
     }
 }

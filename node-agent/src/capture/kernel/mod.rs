@@ -12,6 +12,7 @@ mod hooks;
 mod kernel_support;
 mod loader;
 mod map_value;
+mod perf_event;
 mod process_iter;
 pub(crate) mod self_protection;
 mod standby;
@@ -232,7 +233,9 @@ impl KernelSource {
             let process_iter = ProcessIter::load(&mut loader).inspect_err(|error| {
                 tracing::warn!(%error, "BPF process iterator is not available, using /proc");
             });
-            let load = |level| SelfProtectionPrograms::load(&mut loader, level, options.enforce);
+            let load = |level| {
+                SelfProtectionPrograms::load(&mut loader, level, options.enforce, preemptible)
+            };
             (process_iter, options.self_protection.map(load))
         });
 
@@ -293,10 +296,7 @@ impl KernelSource {
         &mut self,
     ) -> Option<Result<SelfProtectionPrograms, SelfProtectionError>> {
         if let Some(Ok(programs)) = &mut self.self_protection {
-            programs.slot = self
-                .hooks
-                .take_self_protection_map(SelfProtectionSlot::MAP)
-                .map(SelfProtectionSlot::new);
+            programs.slots = SelfProtectionSlot::take_all(&mut self.hooks);
         }
         self.self_protection.take()
     }
@@ -533,17 +533,17 @@ fn load_sensor(
     })?;
 
     let scope_map = matches!(options.scope, Scope::ProcessTree(_)).then_some(SCOPE_MAP);
-    // The self-protection module freezes its map after it has written its program into it.
-    let self_protection_map = options
-        .protects_syscalls()
-        .then_some(SelfProtectionSlot::MAP);
+    // The self-protection module freezes its maps after it has written its programs into them.
+    let self_protection_slots =
+        SelfProtectionSlot::names(preemptible).filter(|_| options.protects_syscalls());
     let standby_slots = hooks::standby_slots(preemptible);
-    let writable: Vec<&str> = WRITABLE_MAPS
+
+    let mut writable: Vec<&str> = WRITABLE_MAPS
         .into_iter()
         .chain(scope_map)
-        .chain(self_protection_map)
-        .chain(standby_slots.iter().map(String::as_str))
+        .chain(self_protection_slots)
         .collect();
+    writable.extend(standby_slots.iter().map(String::as_str));
     freeze_maps(&object, &writable).map_err(OpenError::Freeze)?;
     Ok(object)
 }

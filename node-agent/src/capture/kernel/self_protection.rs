@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use aya::maps::{Array, HashMap, Map, MapData, MapError, ProgramArray, RingBuf};
 use aya::pin::PinError;
-use aya::programs::{BtfTracePoint, ProgramError};
+use aya::programs::{BtfTracePoint, ProgramError, TracePoint};
 use aya::{Ebpf, EbpfError};
 use tiercel_ebpf::self_protection::{
     Actor, OWN_LINK, OWN_MAP, OWN_PARENT, OWN_PROGRAM, OWN_THREAD, OwnObject, TamperEvent,
@@ -16,8 +16,10 @@ use tracing::debug;
 
 use super::enforcement::{self, EnforcementError};
 use super::freeze::{freeze_map, freeze_maps};
+use super::hooks::Hooks;
 use super::loader::{Loader, find};
 use super::map_value::MapValue;
+use super::standby::Preemptible;
 use crate::capture::BpfObjects;
 
 /// The name of a BPF program, and the tracepoint that it is attached to.
@@ -32,24 +34,53 @@ const PROGRAMS: [Program; 2] = [
 /// The only program that adds cost to every system call.
 const SYSCALL_PROGRAM: Program = ("on_call", "sys_exit");
 
-/// Map entry through which the `sys_exit` program of the capture calls [`SYSCALL_PROGRAM`]. That
-/// call costs less than attaching a second program to the tracepoint.
+/// The counterpart of [`SYSCALL_PROGRAM`] for a capture that uses a perf event.
+const PERF_EVENT_PROGRAM: Program = ("on_perf_call", "raw_syscalls:sys_exit");
+
+/// Map entry through which a `sys_exit` program of the capture calls a program of self-protection.
+/// That call costs less than attaching a second program to the tracepoint.
 #[derive(Debug)]
-pub(super) struct SelfProtectionSlot(Map);
+pub(super) struct SelfProtectionSlot {
+    name: &'static str,
+    map: Map,
+    program: Program,
+}
 
 impl SelfProtectionSlot {
-    /// Name of the map in the object of the capture.
-    pub(super) const MAP: &str = "self_protection";
+    /// Returns the name of each map in the object of the capture, and the program that belongs into
+    /// it.
+    fn contents(preemptible: Preemptible) -> impl Iterator<Item = (&'static str, Program)> {
+        let perf_event = ("perf_self_protection", PERF_EVENT_PROGRAM);
+        std::iter::once(("self_protection", SYSCALL_PROGRAM))
+            .chain(preemptible.syscalls.then_some(perf_event))
+    }
 
-    pub(super) fn new(map: Map) -> Self {
-        Self(map)
+    /// Returns the names of the maps that must stay writable until self-protection has filled them.
+    pub(super) fn names(preemptible: Preemptible) -> impl Iterator<Item = &'static str> {
+        Self::contents(preemptible).map(|(name, _)| name)
+    }
+
+    /// Takes the slots from the capture. There are none if its programs cannot make the call.
+    pub(super) fn take_all(hooks: &mut Hooks) -> Vec<Self> {
+        let contents = Self::contents(hooks.preemptible());
+        let slots = contents.filter_map(|(name, program)| {
+            let map = hooks.take_self_protection_map(name)?;
+            Some(Self { name, map, program })
+        });
+        slots.collect()
     }
 
     /// Writes the program into the map and freezes it, so that no process can remove the program.
-    fn fill(&mut self, program: &BtfTracePoint) -> Result<(), SelfProtectionError> {
-        let program = program.fd().map_err(attach_error(SYSCALL_PROGRAM))?;
-        ProgramArray::try_from(&mut self.0)?.set(0, program, 0)?;
-        Ok(freeze_map(Self::MAP, &self.0)?)
+    fn fill(&mut self, object: &Ebpf) -> Result<(), SelfProtectionError> {
+        let program = object
+            .program(self.program.0)
+            .ok_or(ProgramError::NotLoaded);
+        let descriptor = program
+            .and_then(|program| program.fd())
+            .map_err(attach_error(self.program))?;
+
+        ProgramArray::try_from(&mut self.map)?.set(0, descriptor, 0)?;
+        Ok(freeze_map(self.name, &self.map)?)
     }
 }
 
@@ -89,8 +120,8 @@ pub(crate) struct SelfProtection {
     /// Keeps the programs attached.
     object: Ebpf,
     protected_files: Vec<File>,
-    /// Kept open, because the kernel removes the program from this map when the map is closed.
-    _slot: Option<SelfProtectionSlot>,
+    /// Kept open, because the kernel removes the program from such a map when the map is closed.
+    _slots: Vec<SelfProtectionSlot>,
 }
 
 impl std::fmt::Debug for SelfProtection {
@@ -112,8 +143,8 @@ pub enum SelfProtectionLevel {
 #[derive(Debug)]
 pub(crate) struct SelfProtectionPrograms {
     object: Ebpf,
-    /// `None` if the program for system calls must be attached by itself.
-    pub(super) slot: Option<SelfProtectionSlot>,
+    /// Empty if the program for system calls must be attached by itself.
+    pub(super) slots: Vec<SelfProtectionSlot>,
 }
 
 impl SelfProtectionPrograms {
@@ -121,6 +152,7 @@ impl SelfProtectionPrograms {
         loader: &mut Loader<'_>,
         level: SelfProtectionLevel,
         enforce: bool,
+        preemptible: Preemptible,
     ) -> Result<Self, SelfProtectionError> {
         let programs = if enforce {
             tiercel_ebpf::ENFORCEMENT
@@ -137,7 +169,16 @@ impl SelfProtectionPrograms {
                 .and_then(|found| found.load(tracepoint, loader.btf))
                 .map_err(attach_error(program))?;
         }
-        Ok(Self { object, slot: None })
+
+        if syscalls.is_some() && preemptible.syscalls {
+            find::<TracePoint>(&mut object, PERF_EVENT_PROGRAM.0)
+                .and_then(TracePoint::load)
+                .map_err(attach_error(PERF_EVENT_PROGRAM))?;
+        }
+        Ok(Self {
+            object,
+            slots: Vec::new(),
+        })
     }
 }
 
@@ -149,7 +190,7 @@ impl SelfProtection {
     pub(crate) fn attach(programs: SelfProtectionPrograms) -> Result<Self, SelfProtectionError> {
         let SelfProtectionPrograms {
             mut object,
-            mut slot,
+            mut slots,
         } = programs;
 
         for program in PROGRAMS {
@@ -157,13 +198,12 @@ impl SelfProtection {
         }
 
         // The program for system calls is loaded, and so has a file descriptor, only at the level
-        // `Syscalls`. With a `slot`, the program of the capture calls it, which costs less than
-        // attaching it separately.
+        // `Syscalls`.
         let (syscall_program_name, _) = SYSCALL_PROGRAM;
         let has_syscall_program = find::<BtfTracePoint>(&mut object, syscall_program_name)
             .is_ok_and(|program| program.fd().is_ok());
         if has_syscall_program {
-            watch_syscalls(&mut object, slot.as_mut())?;
+            watch_syscalls(&mut object, &mut slots)?;
         }
 
         let mut protection = Self {
@@ -174,7 +214,7 @@ impl SelfProtection {
             last_signal: take(&mut object, "last_signal")?,
             object,
             protected_files: Vec::new(),
-            _slot: slot,
+            _slots: slots,
         };
         protection.update_own_objects(&BpfObjects::read()?)?;
         Ok(protection)
@@ -267,17 +307,17 @@ fn take(object: &mut Ebpf, name: &'static str) -> Result<Map, MapError> {
     })
 }
 
-/// Starts the program for system calls: through the slot in the capture's `sys_exit` program if
-/// there is one, otherwise attached by itself.
+/// Starts the programs for system calls: through the slots in the capture's `sys_exit` programs if
+/// there are any, otherwise attached by itself.
 fn watch_syscalls(
     object: &mut Ebpf,
-    slot: Option<&mut SelfProtectionSlot>,
+    slots: &mut [SelfProtectionSlot],
 ) -> Result<(), SelfProtectionError> {
-    match slot {
-        Some(slot) => {
-            slot.fill(find(object, SYSCALL_PROGRAM.0).map_err(attach_error(SYSCALL_PROGRAM))?)?
-        }
-        None => attach(object, SYSCALL_PROGRAM)?,
+    if slots.is_empty() {
+        attach(object, SYSCALL_PROGRAM)?;
+    }
+    for slot in slots {
+        slot.fill(object)?;
     }
 
     if let Err(error) = File::open(OWN_MEMORY) {
