@@ -183,7 +183,8 @@
   desc: >
     A path argument was changed by another thread while a system call was running. The only purpose is to show
     monitoring tools another path than the kernel uses.
-    False positives: none are known. The rule is disabled by default, because all path arguments must be read twice.
+    False positives: only while the agent reports dropped events on Linux 7.2 or newer, when it can mix up two calls.
+    The rule is disabled by default, because all path arguments must be read twice.
     Enable it on hosts with untrusted local users.
     What to do: do not rely on either path. Check what the process has done with both.
   condition: evt.type = asyncevent and evt.asynctype = path_changed

@@ -218,11 +218,12 @@ pub fn is_id(text: &str) -> bool {
     text.len() == ID_LENGTH && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns the name under which runc or containerd may list a cgroup: `NAME`, or `runc-NAME.scope`
-/// with systemd.
+/// Returns the name under which runc or containerd may list a cgroup: `NAME`, `runc-NAME.scope` with
+/// systemd, or `SLICE:PREFIX:NAME`, as for the steps of `docker build`.
 fn candidate_name(element: &str) -> Option<&str> {
     let name = match element.strip_suffix(".scope") {
         Some(unit) => unit.strip_prefix("runc-")?,
+        None if element.contains(".slice:") => element.splitn(3, ':').nth(2)?,
         None => element,
     };
     let is_unit = [".service", ".slice", ".mount", ".socket"]
@@ -495,6 +496,10 @@ mod tests {
         );
         check("/default/redis-1", "candidate redis-1 in default");
         check("/web", "candidate web in -");
+        check(
+            "/system.slice/system.slice:docker:k3v9q0",
+            "candidate k3v9q0 in system.slice",
+        );
         check(
             "/system.slice/runc-web.scope",
             "candidate web in system.slice",

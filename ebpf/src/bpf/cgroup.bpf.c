@@ -27,7 +27,7 @@ static __always_inline int record_cgroup(u64 *ctx, u32 made)
 	fill_header(&record->header, RECORD_CGROUP, CLASS_NORMAL, 0, 0);
 	record->id = BPF_CORE_READ(directory, id);
 	record->made = made;
-	record->path = span_of(append_cgroup((u64)directory));
+	record->path = span_of(append_cgroup((u64)cgroup));
 	emit(sizeof(*record), CLASS_NORMAL);
 	return 0;
 }

@@ -26,6 +26,8 @@ static __always_inline void keep_paths(struct scratch *scratch, const struct cal
 	s8 first = plan->first_path, second = plan->second_path;
 
 	scratch->tail_bytes = 0;
+	entered->addresses[0] = address_of_path(scratch, first);
+	entered->addresses[1] = address_of_path(scratch, second);
 	entered->paths[0] = append_entered(scratch, first);
 	entered->paths[1] = append_entered(scratch, second);
 	bpf_map_update_elem(&entered_calls, &id, entered, BPF_ANY);
@@ -53,10 +55,14 @@ static __always_inline int record_entry(struct pt_regs *regs)
 	return 0;
 }
 
+STANDBYS_OF(on_sys_enter, sys_enter)
+
 SEC("tp_btf/sys_enter")
 int BPF_PROG(on_sys_enter, struct pt_regs *regs)
 {
+	take_turn(TRACEPOINT_SYSCALL, STANDBYS);
 	WITHOUT_PREEMPTION(record_entry(regs));
+	USE_STACK_OF_TASK(ctx, on_sys_enter_slot);
 	return 0;
 }
 

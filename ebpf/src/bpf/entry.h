@@ -5,6 +5,8 @@
 #include "user_memory.h"
 
 struct entered {
+	/* Where the paths are in user memory. */
+	u64 addresses[2];
 	/* Offsets in `texts`. */
 	struct span paths[2];
 	u8 texts[2 * TEXT_BYTES_MAX];
@@ -23,6 +25,21 @@ struct {
 	__type(key, u64);
 	__type(value, struct entered);
 } entered_calls SEC(".maps");
+
+static __always_inline u64 address_of_path(struct scratch *scratch, s8 position)
+{
+	return position < 0 ? 0 : argument_of(scratch, position);
+}
+
+/*
+ * Returns false if the stored paths are those of an earlier call. That happens if the kernel has
+ * skipped the programs both at the end of that call and at the start of the current one.
+ */
+static __always_inline bool is_of_current_call(struct entered *entered, struct scratch *scratch)
+{
+	return entered->addresses[0] == address_of_path(scratch, scratch->call.plan.first_path) &&
+	       entered->addresses[1] == address_of_path(scratch, scratch->call.plan.second_path);
+}
 
 /*
  * Compares `length` bytes at the offset `now` in the tail with those at the offset `then` in the
@@ -108,7 +125,8 @@ __noinline int compare_paths(u32 first, u32 second)
 	if (!scratch || !entered)
 		return 0;
 
-	if (path_differs(now[0], entered->paths[0]) || path_differs(now[1], entered->paths[1]))
+	if (is_of_current_call(entered, scratch) &&
+	    (path_differs(now[0], entered->paths[0]) || path_differs(now[1], entered->paths[1])))
 		record_changed(scratch, entered, now);
 	bpf_map_delete_elem(&entered_calls, &id);
 	return 0;

@@ -7,12 +7,22 @@
 #include "rate.h"
 #include "text.h"
 
-static __always_inline bool is_in_scope_cgroup(void)
+/* This function is not inlined, so that the verifier checks its loop only once. */
+__noinline int is_in_scope_cgroup(void)
 {
 	if (TASK_IS_TYPED &&
 	    bpf_get_current_task_btf()->cgroups->dfl_cgrp->kn->id == config_scope_cgroup)
 		return true;
-	return bpf_get_current_ancestor_cgroup_id(config_scope_level) == config_scope_cgroup;
+
+	/* The scope is deeper than the agent knows if the top of the hierarchy is hidden from it.
+	 */
+	for (u32 hidden = 0; hidden < CGROUP_STEPS_MAX; hidden++) {
+		u64 ancestor = bpf_get_current_ancestor_cgroup_id(config_scope_level + hidden);
+
+		if (!ancestor || ancestor == config_scope_cgroup)
+			return ancestor != 0;
+	}
+	return false;
 }
 
 /* The name of the thread with which the agent tests its capture: see probe.rs. */

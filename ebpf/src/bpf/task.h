@@ -56,7 +56,7 @@ static __always_inline void fill_task(struct task_identity *out, struct task_str
 	out->login_uid = login_uid_of(task);
 	out->mount_namespace = BPF_CORE_READ(task, nsproxy, mnt_ns, ns.inum);
 	out->net_namespace = BPF_CORE_READ(task, nsproxy, net_ns, ns.inum);
-	out->cgroup = span_of(append_cgroup(cgroup_directory((u64)task)));
+	out->cgroup = span_of(append_cgroup(selected_cgroup((u64)task)));
 	BPF_CORE_READ_INTO(&out->name, task, comm);
 	out->present = 1;
 }

@@ -299,10 +299,58 @@ static __always_inline struct cgroup *freezer_cgroup(struct css_set *set)
 	return BPF_CORE_READ(state, cgroup);
 }
 
+/* Returns whether the cgroup directory `inner` is the directory `outer`, or is below it. */
+__noinline int is_within_cgroup(u64 inner, u64 outer)
+{
+	for (int step = 0; step < CGROUP_STEPS_MAX && inner; step++) {
+		if (inner == outer)
+			return 1;
+		inner = kernfs_parent(inner);
+	}
+	return 0;
+}
+
+/*
+ * A task has one cgroup in each hierarchy. They form a list whose head is in the task's `css_set`.
+ * These two functions return the address of that head, and the cgroup of an entry.
+ */
+static __always_inline u64 cgroup_list_of(struct css_set *set)
+{
+	return (u64)set + bpf_core_field_offset(struct css_set, cgrp_links);
+}
+
+static __always_inline struct cgroup *cgroup_of_entry(struct list_head *entry)
+{
+	u64 link = (u64)entry - bpf_core_field_offset(struct cgrp_cset_link, cgrp_link);
+
+	return BPF_CORE_READ((struct cgrp_cset_link *)link, cgrp);
+}
+
+/* Returns the directory that a nested node's init has in the hierarchy of this cgroup. */
+__noinline u64 directory_of_init(u64 cgroup_address)
+{
+	struct cgroup_root *hierarchy = BPF_CORE_READ((struct cgroup *)cgroup_address, root);
+	struct task_struct *init = init_of_node(current_task());
+	u64 head = cgroup_list_of(BPF_CORE_READ(init, cgroups));
+	struct list_head *entry = (void *)head;
+
+	for (u32 i = 0; i < HIERARCHIES_MAX; i++) {
+		entry = BPF_CORE_READ(entry, next);
+		if (!entry || (u64)entry == head)
+			break;
+
+		struct cgroup *cgroup = cgroup_of_entry(entry);
+
+		if (BPF_CORE_READ(cgroup, root) == hierarchy)
+			return (u64)BPF_CORE_READ(cgroup, kn);
+	}
+	return 0;
+}
+
 /*
  * Returns a number that is higher the more likely a cgroup is that of a container, and 0 for the
- * root of a hierarchy. `Rank` in node-agent/src/enrich/linux_host/cgroups.rs explains the criteria,
- * and must have the same order.
+ * root of a hierarchy or of a nested node. `Rank` in node-agent/src/enrich/linux_host/cgroups.rs
+ * explains the criteria, and must have the same order.
  */
 __noinline u32 cgroup_rank(u64 cgroup_address, u64 freezer_address)
 {
@@ -311,6 +359,9 @@ __noinline u32 cgroup_rank(u64 cgroup_address, u64 freezer_address)
 	char name[CONTAINER_ID_LENGTH + 1];
 
 	if (!depth)
+		return 0;
+	if (NODE_IS_NESTED &&
+	    is_within_cgroup(directory_of_init(cgroup_address), (u64)BPF_CORE_READ(cgroup, kn)))
 		return 0;
 
 	long name_bytes = bpf_probe_read_kernel_str(name, sizeof(name),
@@ -325,17 +376,16 @@ __noinline u32 cgroup_rank(u64 cgroup_address, u64 freezer_address)
 }
 
 /*
- * A task has one cgroup in each hierarchy. Returns the directory of the one with the highest rank,
- * or the root of the unified hierarchy if the task is in the root of all.
+ * Returns the task's cgroup with the highest rank, or its cgroup in the unified hierarchy if all
+ * have the rank 0.
  */
-__noinline u64 cgroup_directory(u64 task_address)
+__noinline u64 selected_cgroup(u64 task_address)
 {
 	struct task_struct *task = (void *)task_address;
 	struct css_set *set = BPF_CORE_READ(task, cgroups);
 	struct cgroup *freezer = freezer_cgroup(set);
 	struct cgroup *best = BPF_CORE_READ(set, dfl_cgrp);
-	u64 head = (u64)set + bpf_core_field_offset(struct css_set, cgrp_links);
-	u64 link_offset = bpf_core_field_offset(struct cgrp_cset_link, cgrp_link);
+	u64 head = cgroup_list_of(set);
 	struct list_head *entry = (void *)head;
 	u32 best_rank = 0;
 
@@ -344,8 +394,7 @@ __noinline u64 cgroup_directory(u64 task_address)
 		if (!entry || (u64)entry == head)
 			break;
 
-		struct cgrp_cset_link *link = (void *)((u64)entry - link_offset);
-		struct cgroup *cgroup = BPF_CORE_READ(link, cgrp);
+		struct cgroup *cgroup = cgroup_of_entry(entry);
 		u32 rank = cgroup_rank((u64)cgroup, (u64)freezer);
 
 		if (rank > best_rank) {
@@ -353,30 +402,19 @@ __noinline u64 cgroup_directory(u64 task_address)
 			best = cgroup;
 		}
 	}
-	return (u64)BPF_CORE_READ(best, kn);
-}
-
-/* Returns whether the cgroup directory `inner` is the directory `outer`, or is below it. */
-__noinline int is_within_cgroup(u64 inner, u64 outer)
-{
-	for (int step = 0; step < CGROUP_STEPS_MAX && inner; step++) {
-		if (inner == outer)
-			return 1;
-		inner = kernfs_parent(inner);
-	}
-	return 0;
+	return (u64)best;
 }
 
 /*
- * Appends the path of a cgroup directory as names from the leaf to the root. The cgroups of a
- * nested node lie within the cgroup of the container that the node is. Their paths leave out the
+ * Appends the path of a cgroup as names from the leaf to the root. The cgroups of a nested
+ * node lie within the cgroup of the container that the node is. Their paths leave out the
  * directories that also contain the node's init, so that the node does not count as a container.
  */
-__noinline u32 append_cgroup(u64 directory)
+__noinline u32 append_cgroup(u64 cgroup_address)
 {
 	struct scratch *scratch = scratch_of_cpu();
-	struct kernfs_node *node = (void *)directory;
-	u64 of_init = NODE_IS_NESTED ? cgroup_directory((u64)init_of_node(current_task())) : 0;
+	struct kernfs_node *node = BPF_CORE_READ((struct cgroup *)cgroup_address, kn);
+	u64 of_init = NODE_IS_NESTED ? directory_of_init(cgroup_address) : 0;
 	bool cut = true;
 	u32 start;
 

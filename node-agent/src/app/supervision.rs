@@ -13,7 +13,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_health::{Component, State};
 use tracing::{info, warn};
 
-use crate::capture::{SharedCapabilities, Verdict};
+use crate::capture::{CapabilityMatrix, SharedCapabilities, Verdict};
 use crate::health::{PROGRESS_TIMEOUT, Stage, components};
 use crate::host_files::is_agent_alone;
 use crate::metrics::gauge_with;
@@ -66,12 +66,12 @@ impl Supervision {
         }
 
         self.add_probe(move || {
-            // A nested node can get its other processes after the agent has started.
-            if capabilities.get().sees_only_itself && !is_agent_alone() {
-                capabilities.note_other_processes();
-            }
-
-            let Verdict { state, reason } = capabilities.get().verdict(Instant::now());
+            // The other processes of a nested node can start and end at any time.
+            let current = CapabilityMatrix {
+                sees_only_itself: is_agent_alone(),
+                ..capabilities.get()
+            };
+            let Verdict { state, reason } = current.verdict(Instant::now());
             components().set("capture", state, &reason);
         });
     }

@@ -168,11 +168,6 @@ impl SharedCapabilities {
         self.lock().probe.note(event, Instant::now());
     }
 
-    /// Notes that the node has processes other than those of the agent.
-    pub fn note_other_processes(&self) {
-        self.lock().sees_only_itself = false;
-    }
-
     pub fn get(&self) -> CapabilityMatrix {
         self.lock().clone()
     }

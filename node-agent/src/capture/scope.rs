@@ -34,7 +34,7 @@ pub enum ScopeError {
     NotUnified(PathBuf),
 }
 
-/// A cgroup as the BPF programs compare it: by its ID and its depth below the root.
+/// A cgroup as the BPF programs compare it: by its ID and its depth below the mount point.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct CgroupScope {
     pub(super) id: u64,

@@ -21,7 +21,9 @@ pub(crate) use named_files::{NAMED_PATHS_MAX, NamedFilesQuery, named_files};
 pub(crate) use namespaces::{
     MOUNT_NAMESPACE, PID_NAMESPACE, USER_NAMESPACE, host_namespaces, mount_namespace, namespaces,
 };
-pub(crate) use nested::{is_agent_alone, nested_pid_namespace, parents};
+pub(crate) use nested::{
+    is_agent_alone, is_nested_namespace_hidden, nested_pid_namespace, parents,
+};
 
 /// If these paths lead to the same files for the agent as for init, the agent sees the files of the
 /// host. Comparing mount namespaces would not work: a service on the host can have its own too.

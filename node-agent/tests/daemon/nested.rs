@@ -131,3 +131,17 @@ fn agent_that_is_alone_in_its_pid_namespace_says_so() {
     assert!(check.contains("alone in its PID namespace"), "{check}");
     assert_eq!(agent.alerts(), [] as [Value; 0]);
 }
+
+#[test]
+fn agent_is_alone_again_when_the_other_processes_have_ended() {
+    if !can_capture() {
+        return;
+    }
+    let node = start_node(NODE);
+    let is_alone = || capture_check(&node).contains("alone in its PID namespace");
+    assert!(!is_alone());
+
+    run_in(&node, "exit");
+
+    node.wait("the agent says that it is alone", is_alone);
+}

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use nix::mount::{MsFlags, mount, umount};
+use nix::sched::{CloneFlags, unshare};
 use tiercel_agent::capture::kernel_event::KernelEventData;
 use tiercel_agent::capture::{KernelOptions, KernelSource, RequiredSyscalls, Scope};
 use tiercel_detection::event::kinds;
@@ -43,9 +45,38 @@ impl Drop for Cgroup {
     }
 }
 
-/// Each workload `threads` is a child process that starts one thread and one process of its own.
 #[test]
 fn only_processes_of_the_cgroup_are_captured() {
+    check_scope_of_cgroup(Path::to_owned);
+}
+
+/// On a node that is a container, the mounted hierarchy begins below its real root.
+#[test]
+fn cgroup_is_captured_when_the_top_of_its_hierarchy_is_hidden() {
+    let mount_point = tempfile::tempdir().unwrap();
+
+    check_scope_of_cgroup(|cgroup| {
+        let none = None::<&str>;
+        unshare(CloneFlags::CLONE_NEWNS).unwrap();
+        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
+        mount(
+            Some(cgroup),
+            mount_point.path(),
+            none,
+            MsFlags::MS_BIND,
+            none,
+        )
+        .unwrap();
+        mount_point.path().to_owned()
+    });
+
+    // Nothing is mounted if the test was skipped.
+    _ = umount(mount_point.path());
+}
+
+/// Captures a cgroup under the path that `path_for_sensor` returns for it. Each workload `threads`
+/// is a child process that starts one thread and one process of its own.
+fn check_scope_of_cgroup(path_for_sensor: impl FnOnce(&Path) -> PathBuf) {
     let (Some(mut inside), Some(mut outside)) =
         (Workload::start("threads"), Workload::start("threads"))
     else {
@@ -60,7 +91,7 @@ fn only_processes_of_the_cgroup_are_captured() {
 
     // Two equal workloads run, but only `inside` is in the cgroup that the sensor captures.
     cgroup.add(inside.pid());
-    let scope = Scope::Cgroup(cgroup.0.clone());
+    let scope = Scope::Cgroup(path_for_sensor(&cgroup.0));
     let mut source = KernelSource::open(&KernelOptions {
         scope,
         ..inside.options()

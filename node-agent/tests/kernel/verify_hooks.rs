@@ -144,6 +144,20 @@ fn perf_event_is_used_where_programs_can_be_preempted() {
     }
 }
 
+/// Without standbys, busy processes could hide that a path was changed during a system call.
+#[test]
+fn sys_enter_has_standbys_where_programs_can_be_preempted() {
+    let Some(workload) = Workload::start("paths") else {
+        return;
+    };
+
+    let _source = KernelSource::open(&workload.options()).unwrap();
+
+    let mut links = objects("link_id");
+    links.retain(|(_, link)| link["tp_name"] == "sys_enter");
+    assert_eq!(links.len(), if preempts_syscall_programs() { 4 } else { 1 });
+}
+
 #[test]
 fn standbys_replace_a_perf_event_that_cannot_be_restored() {
     mount_for_tracing("tracefs");

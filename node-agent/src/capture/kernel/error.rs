@@ -29,6 +29,12 @@ pub enum OpenError {
          CAP_PERFMON, and allow the system call bpf in seccomp, AppArmor and SELinux"
     )]
     NotAllowed,
+    /// The node is a container, and the agent cannot tell its processes from those of others.
+    #[error(
+        "failed to start capture: this node has its own PID namespace, which the agent may not read; share that \
+         namespace (hostPID: true), or grant the capability SYS_PTRACE"
+    )]
+    HiddenPidNamespace,
     /// The BPF maps exceed the limit of locked memory. The text says what to change.
     #[error("failed to start capture: {0}")]
     LockedMemory(String),

@@ -140,12 +140,14 @@ impl Program {
     /// Returns whether an event can be lost if the kernel skips a run of this program. The other
     /// programs only add details to events, or run under a lock that keeps other tasks out.
     fn records_events(&self) -> bool {
-        matches!(self.need, Need::Processes | Need::Syscalls | Need::IoUring)
-            && self.typed != "on_ring_overflow"
+        matches!(
+            self.need,
+            Need::Processes | Need::Syscalls | Need::Paths | Need::IoUring
+        ) && self.typed != "on_ring_overflow"
     }
 
     fn needs_standbys(&self, preemptible: Preemptible) -> bool {
-        let is_preemptible = if self.need == Need::Syscalls {
+        let is_preemptible = if matches!(self.need, Need::Syscalls | Need::Paths) {
             preemptible.syscalls
         } else {
             preemptible.ordinary

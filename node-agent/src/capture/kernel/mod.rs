@@ -154,6 +154,9 @@ impl KernelSource {
     /// # Errors
     /// If this host is not supported, or the maps cannot be created.
     pub fn open(options: &KernelOptions) -> Result<Self, OpenError> {
+        if crate::host_files::is_nested_namespace_hidden() {
+            return Err(OpenError::HiddenPidNamespace);
+        }
         crate::memory::raise_locked_memory_limit();
 
         let cgroup = match &options.scope {

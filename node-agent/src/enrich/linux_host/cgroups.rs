@@ -50,26 +50,31 @@ pub(super) fn select(text: &str) -> Text {
 }
 
 fn select_within(text: &str, roots: &NamespaceRoots, nested_init: &[ProcessCGroup]) -> Text {
+    // The directories that also contain the init of a nested node would make the node a container.
+    let shared_with_init = |group: &ProcessCGroup, names: &[&str]| {
+        let names_of_init = nested_init
+            .iter()
+            .find(|init| init.hierarchy == group.hierarchy)
+            .map_or_else(Vec::new, |init| absolute_names(init, roots));
+        zip(names, names_of_init)
+            .take_while(|(name, name_of_init)| *name == name_of_init)
+            .count()
+    };
+
     let groups = parse(text);
     let best = groups
         .iter()
-        .map(|group| (group, absolute_names(group, roots)))
-        .filter(|(_, names)| names.iter().any(|name| *name != ".."))
-        .max_by_key(|(group, names)| rank(group, names));
+        .filter_map(|group| {
+            let mut names = absolute_names(group, roots);
+            let rank = rank(group, &names);
+            names.drain(..shared_with_init(group, &names));
+            let is_root = names.iter().all(|name| *name == "..");
+            (!is_root).then_some((rank, names))
+        })
+        .max();
 
-    let Some((group, names)) = best else {
-        return "/".into();
-    };
-
-    // The directories that also contain the init of a nested node would make the node a container.
-    let names_of_init = nested_init
-        .iter()
-        .find(|init| init.hierarchy == group.hierarchy)
-        .map_or_else(Vec::new, |init| absolute_names(init, roots));
-    let shared = zip(&names, &names_of_init)
-        .take_while(|(name, name_of_init)| name == name_of_init)
-        .count();
-    format!("/{}", names[shared..].join("/")).into()
+    let (_, names) = best.unzip();
+    format!("/{}", names.unwrap_or_default().join("/")).into()
 }
 
 fn parse(text: &str) -> Vec<ProcessCGroup> {
@@ -234,5 +239,16 @@ mod tests {
 
         assert_eq!(&*select("0::/docker/node/kubelet/pod"), "/kubelet/pod");
         assert_eq!(&*select("0::/docker/node/init.scope"), "/");
+    }
+
+    #[test]
+    fn cgroup_of_the_nested_node_itself_is_not_selected() {
+        let node = format!("/docker/{}", "5e".repeat(32));
+        let init = parse(&format!("6:freezer:{node}\n4:pids:{node}"));
+        let service = format!("6:freezer:{node}/kubelet\n4:pids:{node}");
+
+        let selected = select_within(&service, &NamespaceRoots::default(), &init);
+
+        assert_eq!(&*selected, "/kubelet");
     }
 }
