@@ -263,22 +263,16 @@ fn rules_and_self_protection_share_one_sys_exit_program() {
     check_shared_program(
         "rules_and_self_protection_share_one_sys_exit_program",
         "tmpfs",
-        3,
     );
 }
 
 #[test]
 fn rules_and_self_protection_share_one_perf_event() {
-    check_shared_program(
-        "rules_and_self_protection_share_one_perf_event",
-        "tracefs",
-        1,
-    );
+    check_shared_program("rules_and_self_protection_share_one_perf_event", "tracefs");
 }
 
-/// Starts an agent that finds `file_system` in the place of tracefs. If the kernel can preempt the
-/// program for system calls, that program must have this number of standbys.
-fn check_shared_program(test: &str, file_system: &str, standbys: usize) {
+/// Starts an agent that finds `file_system` in the place of tracefs, and counts its programs.
+fn check_shared_program(test: &str, file_system: &str) {
     if missing_kernel_support().is_none() {
         mount_privately(file_system, "/sys/kernel/tracing");
     }
@@ -286,10 +280,11 @@ fn check_shared_program(test: &str, file_system: &str, standbys: usize) {
         return;
     };
 
-    // Only a kernel that can preempt the program has this function.
+    // On a kernel that can preempt the program, the sensor adds three standbys. Such a kernel has
+    // the function below.
     let symbols = std::fs::read_to_string("/proc/kallsyms").unwrap();
     let is_preemptible = symbols.contains(" trace_call_bpf_faultable\n");
-    let standbys = if is_preemptible { standbys } else { 0 };
+    let standbys = if is_preemptible { 3 } else { 0 };
 
     for (rules, need_syscalls) in [(RULE, false), (READ_HOSTS, true), (RULE, false)] {
         setup.change_rules(rules, need_syscalls);

@@ -60,7 +60,7 @@ STANDBYS_OF(on_sys_enter, sys_enter)
 SEC("tp_btf/sys_enter")
 int BPF_PROG(on_sys_enter, struct pt_regs *regs)
 {
-	take_turn(TRACEPOINT_SYSCALL, STANDBYS);
+	take_turn(TRACEPOINT_SYSCALL);
 	WITHOUT_PREEMPTION(record_entry(regs));
 	USE_STACK_OF_TASK(ctx, on_sys_enter_slot);
 	return 0;

@@ -93,8 +93,8 @@ static __always_inline u8 *turn_of_thread(void)
 	return turns_of_row ? &turns_of_row[tid / TURN_ROWS % TURNS_PER_ROW] : NULL;
 }
 
-/* Tells the `following` standbys that the main program has got the event. */
-static __always_inline void take_turn(u32 tracepoint_kind, u8 following)
+/* Tells the following standbys that the main program has got the event. */
+static __always_inline void take_turn(u32 tracepoint_kind)
 {
 	u8 *turn = config_preemptible & tracepoint_kind ? turn_of_thread() : NULL;
 	struct class_counters *counter;
@@ -103,7 +103,7 @@ static __always_inline void take_turn(u32 tracepoint_kind, u8 following)
 	if (!turn)
 		return;
 	if (!(*turn & TURN_RERUN)) {
-		*turn = following;
+		*turn = STANDBYS;
 		return;
 	}
 
@@ -146,15 +146,15 @@ static __always_inline int stand_by(void *ctx, void *slot, u8 following)
 
 #else
 /* Only the variant with direct reads has standbys. Every kernel that needs them supports it. */
-#define take_turn(tracepoint_kind, following)
+#define take_turn(tracepoint_kind)
 #define STANDBYS_OF(program, tracepoint)
 #endif
 
 /* The body of a main program on an ordinary tracepoint. `statement` records the event. */
-#define RUN_WITH_STANDBYS(program, statement)             \
-	({                                                \
-		take_turn(TRACEPOINT_ORDINARY, STANDBYS); \
-		WITHOUT_PREEMPTION(statement);            \
-		USE_STACK_OF_TASK(ctx, program##_slot);   \
-		0;                                        \
+#define RUN_WITH_STANDBYS(program, statement)           \
+	({                                              \
+		take_turn(TRACEPOINT_ORDINARY);         \
+		WITHOUT_PREEMPTION(statement);          \
+		USE_STACK_OF_TASK(ctx, program##_slot); \
+		0;                                      \
 	})

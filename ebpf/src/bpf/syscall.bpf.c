@@ -153,7 +153,7 @@ int BPF_PROG(on_sys_exit, struct pt_regs *regs, long result)
 {
 	struct call_row *row = captured_row(call_number(regs));
 
-	take_turn(TRACEPOINT_SYSCALL, STANDBYS);
+	take_turn(TRACEPOINT_SYSCALL);
 	if (row)
 		WITHOUT_PREEMPTION(record_call(regs, result, row));
 	bpf_tail_call(ctx, &self_protection, 0);
@@ -168,8 +168,8 @@ PROGRAM_SLOT(perf_self_protection);
 /*
  * Takes the place of `on_sys_exit` on a kernel that can preempt that program, because the kernel
  * never preempts a program on a perf event. It skips this program only while a preempted task is
- * inside a system call on a BPF map, which needs privileges. For that case, the last standby of
- * `on_sys_exit` follows this program.
+ * inside a system call on a BPF map, which needs privileges. For that case, the standbys of
+ * `on_sys_exit` follow this program.
  */
 SEC("tracepoint/raw_syscalls/sys_exit")
 int perf_sys_exit(struct trace_event_raw_sys_exit *ctx)
@@ -177,7 +177,7 @@ int perf_sys_exit(struct trace_event_raw_sys_exit *ctx)
 	struct pt_regs *regs = user_registers();
 	struct call_row *row = captured_row(call_number(regs));
 
-	take_turn(TRACEPOINT_SYSCALL, 1);
+	take_turn(TRACEPOINT_SYSCALL);
 	if (row)
 		record_call(regs, ctx->ret, row);
 	bpf_tail_call(ctx, &perf_self_protection, 0);

@@ -138,7 +138,7 @@ fn perf_event_is_used_where_programs_can_be_preempted() {
     let source = KernelSource::open(&workload.options()).unwrap();
 
     if preempts_syscall_programs() {
-        check_sys_exit(&source, BackEnd::PerfEvent, 2, None);
+        check_sys_exit(&source, BackEnd::PerfEvent, 4, None);
     } else {
         check_sys_exit(&source, BackEnd::Typed, 1, None);
     }
@@ -159,7 +159,7 @@ fn sys_enter_has_standbys_where_programs_can_be_preempted() {
 }
 
 #[test]
-fn standbys_replace_a_perf_event_that_cannot_be_restored() {
+fn typed_tracepoint_replaces_a_perf_event_that_cannot_be_restored() {
     mount_for_tracing("tracefs");
     let Some(expected) = capture("paths").map(|captured| captured.paths().count()) else {
         return;

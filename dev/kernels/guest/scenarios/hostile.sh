@@ -18,7 +18,7 @@ open_and_check_losses() { # open_and_check_losses RUN LOOPS
   ! permits_perf_events || check "run $1: at least 9 of 10 opens alert" test "$missing" -le $((opens / 10))
 }
 
-# The kernel skips the program on the perf event during these lookups, so its standby must step in.
+# The kernel skips the program on the perf event during these lookups, so its standbys must step in.
 open_beside_map_lookups() {
   local earlier_skips skips
   earlier_skips=$(count_skipped_runs)

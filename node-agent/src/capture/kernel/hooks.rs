@@ -336,7 +336,7 @@ impl Slot {
             typed, tracepoint, ..
         } = *self.program;
         let added = standby::load(object, typed, tracepoint, btf)
-            .and_then(|()| Ok(self.attach_standbys(object)?));
+            .and_then(|()| Ok(self.standbys.attach(object, typed)?));
         if let Err(error) = added {
             tracing::warn!(
                 error = format!("{error:#}"),
@@ -344,15 +344,6 @@ impl Slot {
                 "failed to attach standby programs"
             );
         }
-    }
-
-    fn attach_standbys(&mut self, object: &mut Ebpf) -> Result<(), ProgramError> {
-        // The program on a perf event expects one standby: see `perf_sys_exit`.
-        let count = match self.link {
-            Some(Link::PerfEvent(_)) => 1,
-            _ => standby::STANDBYS,
-        };
-        self.standbys.attach(object, self.program.typed, count)
     }
 
     /// Attaches the programs of this hook again if another process has detached any of them, and
@@ -376,7 +367,7 @@ impl Slot {
             self.link = Some(link);
         }
         if has_standbys && result.is_ok() {
-            result = self.attach_standbys(object);
+            result = self.standbys.attach(object, self.program.typed);
         }
 
         if let Err(error) = result {

@@ -1,7 +1,7 @@
 //! Attaches the program for system calls to a perf event, where the kernel cannot preempt it.
 //!
 //! `preemption.h` of the BPF programs explains why that matters on Linux 7.2 and newer. A host does
-//! not have to permit it: the agent then uses the typed tracepoint with all of its standbys.
+//! not have to permit it: the agent then uses the typed tracepoint.
 
 use std::io::ErrorKind;
 use std::path::Path;

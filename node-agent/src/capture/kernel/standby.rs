@@ -17,7 +17,7 @@ use super::kernel_support::has_type;
 use super::loader::find;
 
 /// `STANDBYS` of `preemption.h`.
-pub(super) const STANDBYS: usize = 3;
+const STANDBYS: usize = 3;
 
 /// The kinds of tracepoints whose programs a kernel can preempt.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -98,14 +98,9 @@ pub(super) fn load(
 pub(super) struct Standbys(Vec<(String, BtfTracePointLinkId)>);
 
 impl Standbys {
-    /// Attaches the last `count` of the loaded standbys of a main program.
-    pub(super) fn attach(
-        &mut self,
-        object: &mut Ebpf,
-        main: &str,
-        count: usize,
-    ) -> Result<(), ProgramError> {
-        for name in names(main).skip(STANDBYS - count) {
+    /// Attaches the loaded standbys of a main program.
+    pub(super) fn attach(&mut self, object: &mut Ebpf, main: &str) -> Result<(), ProgramError> {
+        for name in names(main) {
             let link = find::<BtfTracePoint>(object, &name)?.attach()?;
             self.0.push((name, link));
         }
