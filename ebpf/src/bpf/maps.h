@@ -13,7 +13,6 @@ const volatile u32 config_own_pid = 0;
 const volatile u32 config_wake_bytes = 0;
 /* Capture only tasks in this cgroup-v2 directory or below it; 0 captures all tasks. */
 const volatile u64 config_scope_cgroup = 0;
-const volatile u32 config_scope_level = 0;
 /* If not 0, capture only the processes in `scope_tree` and their descendants. */
 const volatile u32 config_scope_tree = 0;
 /*

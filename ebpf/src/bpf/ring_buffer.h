@@ -7,22 +7,25 @@
 #include "rate.h"
 #include "text.h"
 
-/* This function is not inlined, so that the verifier checks its loop only once. */
+/*
+ * Returns whether the current task is in the cgroup of the scope, or below it. The kernel's helper
+ * for this is missing in Linux 5.10, and needs a depth that the agent of a nested node cannot know.
+ */
 __noinline int is_in_scope_cgroup(void)
 {
-	if (TASK_IS_TYPED &&
-	    bpf_get_current_task_btf()->cgroups->dfl_cgrp->kn->id == config_scope_cgroup)
-		return true;
+	struct task_struct *task = current_task();
+	struct kernfs_node *directory = BPF_CORE_READ(task, cgroups, dfl_cgrp, kn);
 
-	/* The scope is deeper than the agent knows if the top of the hierarchy is hidden from it.
-	 */
-	for (u32 hidden = 0; hidden < CGROUP_STEPS_MAX; hidden++) {
-		u64 ancestor = bpf_get_current_ancestor_cgroup_id(config_scope_level + hidden);
-
-		if (!ancestor || ancestor == config_scope_cgroup)
-			return ancestor != 0;
+	for (int step = 0; step < CGROUP_STEPS_MAX; step++) {
+		if (!directory)
+			return false;
+		if (BPF_CORE_READ(directory, id) == config_scope_cgroup)
+			return true;
+		directory = (void *)kernfs_parent((u64)directory);
 	}
-	return false;
+
+	/* A task must not be able to leave the scope by nesting its cgroups deeply. */
+	return true;
 }
 
 /* The name of the thread with which the agent tests its capture: see probe.rs. */

@@ -34,40 +34,18 @@ pub enum ScopeError {
     NotUnified(PathBuf),
 }
 
-/// A cgroup as the BPF programs compare it: by its ID and its depth below the mount point.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct CgroupScope {
-    pub(super) id: u64,
-    pub(super) level: u32,
-}
+/// Returns the ID of a cgroup v2 directory, which is its inode number.
+pub(super) fn cgroup_id(path: &Path) -> Result<u64, ScopeError> {
+    let failed = |source| ScopeError::Cgroup {
+        path: path.to_owned(),
+        source,
+    };
 
-impl CgroupScope {
-    /// Returns the ID (inode number) and the depth of a cgroup v2 directory.
-    pub(super) fn find(path: &Path) -> Result<Self, ScopeError> {
-        let failed = |source| ScopeError::Cgroup {
-            path: path.to_owned(),
-            source,
-        };
-        let directory = path.canonicalize().map_err(failed)?;
-        if !is_unified(&directory).map_err(failed)? {
-            return Err(ScopeError::NotUnified(path.to_owned()));
-        }
-
-        let id = directory.metadata().map_err(failed)?.ino();
-        let above = directory
-            .ancestors()
-            .skip(1)
-            .take_while(|parent| is_unified(parent).unwrap_or(false))
-            .count();
-        Ok(Self {
-            id,
-            level: u32::try_from(above).unwrap_or(u32::MAX),
-        })
+    let file_system = statfs(path).map_err(|errno| failed(errno.into()))?;
+    if file_system.filesystem_type() != CGROUP2_SUPER_MAGIC {
+        return Err(ScopeError::NotUnified(path.to_owned()));
     }
-}
-
-fn is_unified(path: &Path) -> io::Result<bool> {
-    Ok(statfs(path)?.filesystem_type() == CGROUP2_SUPER_MAGIC)
+    Ok(path.metadata().map_err(failed)?.ino())
 }
 
 /// Returns a process and its running descendants.
@@ -96,11 +74,11 @@ mod tests {
     #[test]
     fn directory_outside_cgroups_is_rejected() {
         assert!(matches!(
-            CgroupScope::find(Path::new("/tmp")),
+            cgroup_id(Path::new("/tmp")),
             Err(ScopeError::NotUnified(_))
         ));
         assert!(matches!(
-            CgroupScope::find(Path::new("/no/such/place")),
+            cgroup_id(Path::new("/no/such/place")),
             Err(ScopeError::Cgroup { .. })
         ));
     }

@@ -31,6 +31,8 @@ first=$(container_id c001)
 second=$(container_id c002)
 for id in "$first" "$second"; do create_container "$id" "/docker/$id" cat /etc/shadow /proc/self/cgroup; done
 mount_host_directories
+# A scope has code of its own in the BPF programs. This one contains all processes.
+[ "$VARIANT" != v2 ] || export TIERCEL_AGENT__CAPTURE__SCOPE__CGROUP=/sys/fs/cgroup
 start_agent
 
 if [ "$VARIANT" = v1 ]; then

@@ -38,7 +38,7 @@ use self::self_protection::{SelfProtectionError, SelfProtectionPrograms, SelfPro
 use self::standby::{LostRuns, Preemptible};
 use super::map_access::{self, BpfMapError};
 use super::ring::{PollInterval, RingBuffers};
-use super::scope::{CgroupScope, Scope, descendants_of};
+use super::scope::{Scope, cgroup_id, descendants_of};
 use super::{
     CapabilityMatrix, DropReport, KernelEvent, ReadResult, Repair, RequiredSyscalls, Source,
     SourceError,
@@ -159,14 +159,14 @@ impl KernelSource {
         }
         crate::memory::raise_locked_memory_limit();
 
-        let cgroup = match &options.scope {
-            Scope::Cgroup(path) => CgroupScope::find(path)?,
-            Scope::Host | Scope::ProcessTree(_) => CgroupScope::default(),
+        let scope_cgroup = match &options.scope {
+            Scope::Cgroup(path) => Some(cgroup_id(path)?),
+            Scope::Host | Scope::ProcessTree(_) => None,
         };
 
         // Try the faster variant first, and fall back if the kernel rejects it.
         if options.attachment == Attachment::Best {
-            match Self::open_with(options, cgroup, Reads::Direct) {
+            match Self::open_with(options, scope_cgroup, Reads::Direct) {
                 Err(OpenError::DirectReads(error)) => {
                     tracing::warn!(
                         error,
@@ -176,14 +176,14 @@ impl KernelSource {
                 result => return result,
             }
         }
-        Self::open_with(options, cgroup, Reads::Portable)
+        Self::open_with(options, scope_cgroup, Reads::Portable)
     }
 
     /// Loads and attaches one variant of the programs. `reads` selects it, but a kernel without
     /// direct reads always gets the portable variant.
     fn open_with(
         options: &KernelOptions,
-        cgroup: CgroupScope,
+        scope_cgroup: Option<u64>,
         reads: Reads,
     ) -> Result<Self, OpenError> {
         let aya = loader_without_btf();
@@ -197,7 +197,7 @@ impl KernelSource {
             (Reads::Portable, Preemptible::default())
         };
 
-        let constants = Constants::new(options, cgroup, preemptible);
+        let constants = Constants::new(options, scope_cgroup, preemptible);
         let mut loader = Loader::new(constants.add_to(aya), &btf, reads);
         let locked_memory_limit =
             kernel_support::locked_memory_limit(&btf, constants.ring_bytes_total());
@@ -431,7 +431,7 @@ fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscall
 /// Values that are set before the programs are loaded, by their names in `maps.h`: constants of 32
 /// and of 64 bits, and the sizes of the ring buffers.
 struct Constants {
-    values_32_bit: [(&'static str, u32); 9],
+    values_32_bit: [(&'static str, u32); 8],
     values_64_bit: [(&'static str, u64); 3],
     ring_bytes: [(&'static str, u32); 3],
     has_standbys: bool,
@@ -439,7 +439,7 @@ struct Constants {
 
 impl Constants {
     /// Computes the sizes of the ring buffers and the constants of the BPF programs.
-    fn new(options: &KernelOptions, cgroup: CgroupScope, preemptible: Preemptible) -> Self {
+    fn new(options: &KernelOptions, scope_cgroup: Option<u64>, preemptible: Preemptible) -> Self {
         // There are three ring buffers. The `bulk` ring gets the configured size, and each of the
         // other two gets half of it.
         let bulk_bytes = options
@@ -471,13 +471,12 @@ impl Constants {
                 // the bulk ring is three quarters full.
                 ("config_process_bytes", other_bytes / 2),
                 ("config_fair_bytes", bulk_bytes / 4 * 3),
-                ("config_scope_level", cgroup.level),
                 ("config_scope_tree", is_tree_scope.into()),
             ],
             values_64_bit: [
                 ("config_fair_interval_ns", fair_interval_ns),
                 ("config_fair_burst_ns", fair_burst_ns),
-                ("config_scope_cgroup", cgroup.id),
+                ("config_scope_cgroup", scope_cgroup.unwrap_or(0)),
             ],
             ring_bytes: [
                 ("critical", other_bytes),
@@ -567,11 +566,7 @@ mod tests {
     /// this test notices a misspelt name.
     #[test]
     fn constants_exist_in_the_object() {
-        let constants = Constants::new(
-            &KernelOptions::default(),
-            CgroupScope::default(),
-            Preemptible::default(),
-        );
+        let constants = Constants::new(&KernelOptions::default(), None, Preemptible::default());
         let short = constants
             .values_32_bit
             .map(|(name, _)| (name, ([0; 4].as_slice(), true)));
