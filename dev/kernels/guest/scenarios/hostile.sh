@@ -5,6 +5,7 @@
 readonly opens=200
 
 are_losses_counted() { [ "$(count_drops)" -ge $((earlier_drops + missing)) ]; }
+has_skipped_runs() { [ "$(count_skipped_runs)" -ge "$1" ]; } # has_skipped_runs COUNT
 has_drop_alert() { count_alerts "\"rule\":\"$drop_rule" >/dev/null; }
 
 open_and_check_losses() { # open_and_check_losses RUN LOOPS
@@ -20,7 +21,9 @@ open_and_check_losses() { # open_and_check_losses RUN LOOPS
 
 # The kernel skips the program on the perf event during these lookups, so its standbys must step in.
 open_beside_map_lookups() {
-  local earlier_skips skips
+  local earlier_skips
+  # The agent updates this metric only at intervals.
+  sleep 15
   earlier_skips=$(count_skipped_runs)
   map-lookups &
   local lookups=$!
@@ -28,8 +31,7 @@ open_beside_map_lookups() {
   open_and_check_losses lookups 0
   kill "$lookups"
 
-  skips=$(($(count_skipped_runs) - earlier_skips))
-  check "the lookups have caused skipped runs (counted: $skips)" test "$skips" -ge "$opens"
+  check "the lookups have caused skipped runs" wait_until 60 has_skipped_runs $((earlier_skips + opens))
 }
 
 require_preemption_mode

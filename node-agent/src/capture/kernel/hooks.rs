@@ -325,22 +325,37 @@ impl Slot {
             .ok()
     }
 
-    /// Loads and attaches the standbys of the main program. Without them the hook still works, and
-    /// its skipped runs count as dropped events.
-    fn add_standbys(&mut self, object: &mut Ebpf, btf: &Btf) {
-        if !matches!(self.link, Some(Link::Typed(_) | Link::PerfEvent(_))) {
-            return;
-        }
+    /// Attaches the best main program that the kernel accepts, and the standbys that it needs.
+    fn attach(
+        &mut self,
+        object: &mut Ebpf,
+        attachment: Attachment,
+        preemptible: Preemptible,
+        btf: &Btf,
+    ) {
+        let program = self.program;
 
-        let Program {
-            typed, tracepoint, ..
-        } = *self.program;
-        let added = standby::load(object, typed, tracepoint, btf)
-            .and_then(|()| Ok(self.standbys.attach(object, typed)?));
+        // Loading takes time, and a run that is skipped before the standbys are attached is lost.
+        let loaded_standbys = program
+            .needs_standbys(preemptible)
+            .then(|| standby::load(object, program.typed, program.tracepoint, btf));
+
+        if program.prefers_perf_event(preemptible) {
+            self.link = self.attach_perf_event(object);
+        }
+        let link = self
+            .link
+            .get_or_insert_with(|| attach(object, program, attachment, btf));
+
+        // Without standbys the hook still works, and its skipped runs count as dropped events.
+        let (Link::Typed(_) | Link::PerfEvent(_), Some(loaded)) = (link, loaded_standbys) else {
+            return;
+        };
+        let added = loaded.and_then(|()| Ok(self.standbys.attach(object, program.typed)?));
         if let Err(error) = added {
             tracing::warn!(
                 error = format!("{error:#}"),
-                hook = tracepoint,
+                hook = program.tracepoint,
                 "failed to attach standby programs"
             );
         }
@@ -469,19 +484,7 @@ impl Hooks {
         }
 
         for slot in self.slots.iter_mut().filter(|slot| slot.is_pending(calls)) {
-            let object = &mut self.object;
-            let perf_event = slot
-                .program
-                .prefers_perf_event(self.preemptible)
-                .then(|| slot.attach_perf_event(object))
-                .flatten();
-            let link =
-                perf_event.unwrap_or_else(|| attach(object, slot.program, self.attachment, btf));
-            slot.link = Some(link);
-
-            if slot.program.needs_standbys(self.preemptible) {
-                slot.add_standbys(object, btf);
-            }
+            slot.attach(&mut self.object, self.attachment, self.preemptible, btf);
         }
     }
 
