@@ -8,6 +8,7 @@ use axum::Router;
 use rustls::ServerConfig;
 use tiercel_tls::{Handshakes, PendingPeers, Rejections};
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{warn, warn_span};
@@ -19,6 +20,11 @@ use crate::listener::{Acceptor, Listener};
 
 /// The pause after `accept` has failed, for example because the process has no free descriptor.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The limit for accepted connections whose tasks have not begun to run. Further connections wait
+/// in the kernel. Otherwise a burst of new tasks would run before the tasks of the connections that
+/// they evict, and all of them would occupy memory at once.
+const UNSTARTED_MAX: usize = 32;
 
 /// How long a stopping server waits for the requests in progress.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -162,17 +168,26 @@ fn runtime(threads: usize) -> io::Result<Runtime> {
 /// Accepts connections until the server is stopped. Dropping this future closes all of them.
 async fn accept(acceptor: Acceptor, shared: Arc<Shared>) {
     let mut connections = JoinSet::new();
+    let unstarted = Arc::new(Semaphore::new(UNSTARTED_MAX));
 
     loop {
-        let accepted = tokio::select! {
-            accepted = acceptor.accept() => accepted,
+        let next = async {
+            let permit = unstarted.clone().acquire_owned().await;
+            (permit, acceptor.accept().await)
+        };
+        let (permit, accepted) = tokio::select! {
+            next = next => next,
             Some(_) = connections.join_next() => continue,
             () = shared.stop.cancelled() => break,
         };
 
         match accepted {
             Ok(socket) => {
-                connections.spawn(shared.clone().serve(socket));
+                let shared = shared.clone();
+                connections.spawn(async move {
+                    drop(permit);
+                    shared.serve(socket).await;
+                });
             }
             Err(error) => {
                 warn!(parent: &shared.span, %error, "failed to accept connection");
