@@ -283,8 +283,12 @@ fn running(process: tiercel_ebpf::abi::RunningProcess) -> RunningProcess {
     }
 }
 
+/// Returns the difference between the real time and the time since the boot.
 fn boot_offset_ns() -> u64 {
-    now().0.saturating_sub(boot_ns())
+    // If the thread is preempted between the two clocks, the difference is too small, which would
+    // look like a step of the clock. So the largest of three readings counts.
+    let read = || now().0.saturating_sub(boot_ns());
+    read().max(read()).max(read())
 }
 
 #[cfg(test)]
