@@ -46,7 +46,8 @@ pub(crate) fn is_agent_alone() -> bool {
         return false;
     }
 
-    // A process that has entered from outside has the parent 0, so its line does not reach init.
+    // The line is the agent and its ancestors. It does not reach init if one of them has entered
+    // from outside.
     let agent = own_host_pid();
     let line: Vec<u32> = std::iter::successors(Some(agent), |pid| parent_of(*pid)).collect();
     let starters = if line.contains(&INIT) {
@@ -80,9 +81,12 @@ impl Entry {
     }
 }
 
+/// Returns `None` for a parent outside of the node, which /proc shows as 0.
 fn parent_of(pid: u32) -> Option<u32> {
     let process = Process::new_with_root(host_proc().join(pid.to_string()));
-    Entry::read(process).map(|entry| entry.parent)
+    Entry::read(process)
+        .map(|entry| entry.parent)
+        .filter(|parent| *parent != 0)
 }
 
 fn processes() -> impl Iterator<Item = Entry> {

@@ -132,6 +132,31 @@ fn agent_that_is_alone_in_its_pid_namespace_says_so() {
     assert_eq!(agent.alerts(), [] as [Value; 0]);
 }
 
+/// `kubectl exec` starts such a process in the pod of the agent.
+#[test]
+fn process_that_enters_from_outside_leaves_the_agent_alone() {
+    if !can_capture() {
+        return;
+    }
+    let agent = start_node(&format!("echo $$ >unshare.pid; {ONLY_AGENT}"));
+    let unshare = agent.read("unshare.pid");
+
+    // The agent judges its capture every two seconds, so it has done that during the visit.
+    let mut visitor = Command::new("nsenter")
+        .arg(format!(
+            "--pid=/proc/{}/ns/pid_for_children",
+            unshare.trim()
+        ))
+        .args(["sleep", "6"])
+        .spawn()
+        .unwrap();
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    let check = capture_check(&agent);
+
+    assert!(visitor.wait().unwrap().success());
+    assert!(check.contains("alone in its PID namespace"), "{check}");
+}
+
 #[test]
 fn agent_is_alone_again_when_the_other_processes_have_ended() {
     if !can_capture() {
