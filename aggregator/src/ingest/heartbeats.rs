@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -32,6 +32,9 @@ const REASON_BYTES_MAX: usize = 640;
 
 /// Limit for classes of dropped events. Agents have five.
 const CLASSES_MAX: usize = 8;
+
+/// Limit for the addresses of a node. Agents report at most eight of each IP version.
+const ADDRESSES_MAX: usize = 16;
 
 /// The states in a heartbeat of hooks that are needed and not attached.
 const MISSING_STATES: [&str; 2] = ["failed", "unsupported"];
@@ -186,7 +189,19 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
             .take(COMPONENTS_MAX)
             .map(component)
             .collect(),
+        addresses: addresses(heartbeat),
     }
+}
+
+/// Returns the valid addresses in a heartbeat, in the notation of `origin.address`.
+fn addresses(heartbeat: &v1::Heartbeat) -> Vec<Text> {
+    heartbeat
+        .addresses
+        .iter()
+        .take(ADDRESSES_MAX)
+        .filter_map(|text| text.parse::<IpAddr>().ok())
+        .map(|address| address.to_canonical().to_string().into())
+        .collect()
 }
 
 fn component(message: &v1::Component) -> Component {
@@ -247,6 +262,24 @@ mod tests {
         assert!(buffer.is_cut_off(start + CUT_OFF_AFTER));
         buffer.reached_leader(start + CUT_OFF_AFTER);
         assert!(!buffer.is_cut_off(start + CUT_OFF_AFTER));
+    }
+
+    #[test]
+    fn report_contains_a_limited_number_of_valid_addresses() {
+        let mut addresses = vec!["::ffff:10.0.0.5".to_owned(), "web-1".to_owned()];
+        addresses.extend((0..100).map(|number| format!("10.1.0.{number}")));
+        let heartbeat = v1::Heartbeat {
+            addresses,
+            ..v1::Heartbeat::default()
+        };
+
+        let report = report(&v1::Hello::default(), &heartbeat);
+
+        assert_eq!(
+            report.addresses[..2],
+            ["10.0.0.5".into(), "10.1.0.0".into()]
+        );
+        assert!(report.addresses.len() <= ADDRESSES_MAX);
     }
 
     #[test]

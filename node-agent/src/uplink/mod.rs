@@ -14,6 +14,7 @@ mod handle;
 mod join;
 mod messages;
 mod metrics;
+mod node_addresses;
 mod renewal;
 pub mod spool;
 mod state_machine;

@@ -13,6 +13,7 @@ use super::config::UplinkConfig;
 use super::fallback::Fallback;
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::metrics::{ConnectionState, NodeReport, UplinkStatus};
+use super::node_addresses::NodeAddresses;
 use super::spool::{Batch, BatchLimits, Spool, StreamId};
 use super::state_machine::{Command, Input, Jitter, StateMachine};
 
@@ -71,6 +72,7 @@ pub(super) struct Worker {
     counters: Counters,
     attempt: Attempt,
     report: NodeReport,
+    node_addresses: NodeAddresses,
     bundles: BundleExchange,
     bundle_status: watch::Receiver<Option<v1::BundleStatus>>,
     /// The callers that wait for a flush, each with its deadline.
@@ -126,6 +128,7 @@ impl Worker {
             counters,
             attempt: Attempt(0),
             report: NodeReport::default(),
+            node_addresses: NodeAddresses::default(),
             bundle_status: bundles.status.subscribe(),
             bundles,
             flushes: Vec::new(),
@@ -498,7 +501,7 @@ impl Worker {
         }
     }
 
-    fn heartbeat(&self) -> v1::Heartbeat {
+    fn heartbeat(&mut self) -> v1::Heartbeat {
         let since_epoch = SystemTime::now()
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default();
@@ -527,6 +530,7 @@ impl Worker {
                 .collect(),
             // The connection adds the components.
             components: Vec::new(),
+            addresses: self.node_addresses.get(Instant::now()),
             bundle: self.bundle_status.borrow().clone(),
         }
     }

@@ -45,6 +45,8 @@ pub struct AgentReport {
     pub alerts: u64,
     /// The components of the agent that are not ok.
     pub components: Vec<Component>,
+    /// The IP addresses of the node. They tell from which node a login came.
+    pub addresses: Vec<Text>,
 }
 
 /// A heartbeat that a member of the cluster received.
