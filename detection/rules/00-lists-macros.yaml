@@ -326,6 +326,12 @@
 - macro: run_by_web_server
   condition: (proc.pname in (web_servers) or proc.pname startswith php-fpm)
 
+# The parent is a script or a program in a directory for CGI programs, and a web server has started it.
+- macro: run_by_cgi_program
+  condition: >
+    (proc.aname[2] in (web_servers)
+     and (proc.pcmdline contains /cgi-bin/ or proc.pexepath contains /cgi-bin/ or proc.pname endswith .cgi))
+
 - macro: run_by_database_server
   condition: (proc.pname in (database_servers))
 

@@ -5,11 +5,14 @@
 
 - rule: Shell started by a web server
   desc: >
-    A web server or application server started a shell. This is a typical sign of a web shell or a command injection.
+    A web server, an application server or a CGI program started a shell. This is a typical sign of a web shell or a command injection.
     False positives: CGI scripts, log pipes and PHP applications that call system(). Add their command lines to
     allowed_web_server_shell.
     What to do: check the command line, find the request in the access log and search for new files in the web root.
-  condition: program_started and run_by_web_server and (is_shell or proc.name = busybox) and not allowed_web_server_shell
+  condition: >
+    program_started and (is_shell or proc.name = busybox)
+    and (run_by_web_server or run_by_cgi_program)
+    and not allowed_web_server_shell
   output: Shell started by a web server | parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, process, mitre_initial_access, mitre_execution, mitre_persistence, T1190, T1505.003, T1059.004]
@@ -17,7 +20,9 @@
     fires:
       - {evt.type: execve, proc.name: sh, proc.pname: nginx, proc.cmdline: sh -c id}
       - {evt.type: execve, proc.name: dash, proc.pname: php-fpm8.2, proc.cmdline: dash -c uname -a}
+      - {evt.type: execve, proc.name: sh, proc.pname: search, proc.pcmdline: search /usr/lib/cgi-bin/search, 'proc.aname[2]': apache2}
     quiet:
+      - {evt.type: execve, proc.name: sh, proc.pname: search, proc.pcmdline: search /usr/lib/cgi-bin/search, 'proc.aname[2]': bash}
       - {evt.type: execve, proc.name: nginx, proc.pname: nginx}
       - {evt.type: execve, proc.name: sh, proc.pname: sshd}
       - {evt.type: execve, evt.failed: true, proc.name: sh, proc.pname: nginx}
