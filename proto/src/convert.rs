@@ -1,8 +1,6 @@
 //! Conversion between alerts and their protobuf messages.
 
-use tiercel_alert::{
-    Alert, FieldValue, LIST_DEPTH_MAX, Origin, Priority, ProcessSummary, Text, Timestamp,
-};
+use tiercel_alert::{Alert, FieldValue, LIST_DEPTH_MAX, Priority, ProcessSummary, Text, Timestamp};
 
 use crate::v1;
 use crate::v1::field_value::Kind;
@@ -52,16 +50,6 @@ impl From<&ProcessSummary> for v1::Process {
             command_line: process.command_line.to_string(),
             user: process.user.to_string(),
             tree: process.tree.as_deref().unwrap_or_default().to_owned(),
-            origin: process.origin.as_deref().map(|origin| match origin {
-                Origin::Login { user, address } => v1::process::Origin::Login(v1::Login {
-                    user: user.to_string(),
-                    address: address.to_string(),
-                }),
-                Origin::Service { key, name } => v1::process::Origin::Service(v1::Service {
-                    key: key.to_string(),
-                    name: name.to_string(),
-                }),
-            }),
         }
     }
 }
@@ -77,18 +65,6 @@ impl From<v1::Process> for ProcessSummary {
             tree: Some(message.tree)
                 .filter(|tree| !tree.is_empty())
                 .map(Into::into),
-            origin: message.origin.map(|origin| match origin {
-                v1::process::Origin::Login(login) => Origin::Login {
-                    user: login.user.into(),
-                    address: login.address.into(),
-                }
-                .into(),
-                v1::process::Origin::Service(service) => Origin::Service {
-                    key: service.key.into(),
-                    name: service.name.into(),
-                }
-                .into(),
-            }),
         }
     }
 }
@@ -214,13 +190,6 @@ mod tests {
             ],
             tags: ["T1555".into(), "filesystem".into()].into_iter().collect(),
             processes: vec![ProcessSummary {
-                origin: Some(
-                    Origin::Login {
-                        user: "carol".into(),
-                        address: "192.0.2.7".into(),
-                    }
-                    .into(),
-                ),
                 tree: Some("7:1".into()),
                 pid: 42,
                 started_at: Timestamp(1_700_000_000_000_000_000),

@@ -19,7 +19,7 @@ pub const NAME_BYTES_MAX: usize = 1 << 10;
 /// also have the texts of the process that caused the alert.
 const PROCESSES_MAX: usize = 9;
 const PROCESS_TEXT_BYTES_MAX: usize = 512;
-const ORIGIN_TEXT_BYTES_MAX: usize = 64;
+const TREE_BYTES_MAX: usize = 64;
 
 /// Field that lists what was truncated.
 pub const TRUNCATED_FIELD: &str = "tiercel.truncated";
@@ -90,14 +90,7 @@ impl v1::Alert {
             ] {
                 truncate_text(text, PROCESS_TEXT_BYTES_MAX);
             }
-
-            let origin = process.origin.iter_mut().flat_map(|origin| match origin {
-                v1::process::Origin::Login(login) => [&mut login.user, &mut login.address],
-                v1::process::Origin::Service(service) => [&mut service.key, &mut service.name],
-            });
-            for text in origin.chain([&mut process.tree]) {
-                truncate_text(text, ORIGIN_TEXT_BYTES_MAX);
-            }
+            truncate_text(&mut process.tree, TREE_BYTES_MAX);
         }
     }
 

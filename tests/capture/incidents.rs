@@ -1,4 +1,4 @@
-//! The scopes of incidents with a real agent and a real SSH server.
+//! The origins of alerts, and their incidents, with a real agent and a real SSH server.
 
 use std::path::Path;
 use std::time::Duration;
@@ -28,25 +28,25 @@ cd "${0%/*}/steps"; : > step-first; nest 12
 (setsid bash -c 'sleep 0.5; : > step-daemon' &)
 "#;
 
-/// Two logins from different addresses, in namespaces of their own. The forced command does what
-/// `pam_loginuid` does.
+/// Three logins from two addresses, in namespaces of their own. The server does not use PAM, so the
+/// kernel lets the session choose its login user, and the forced command claims to be root.
 const LOGINS: &str = r#"set -e
 cd "$1"; chmod 755 .; mkdir -m 777 steps; ip link set lo up
 printf 'root:x:0:0::/:/bin/sh\nsshd:x:54320:54320::/:/bin/false\ncarol:*:54321:54321::/:/bin/sh\n' > passwd
 mount --bind passwd /etc/passwd; mount -t tmpfs -o mode=755 none /var; mkdir /var/empty
 ssh-keygen -q -t ed25519 -N '' -f key
 "$2" -D -e -f /dev/null -h "$1/key" -o ListenAddress=127.0.0.1 -o PidFile=none -o StrictModes=no \
-  -o "AuthorizedKeysFile=$1/key.pub" -o "ForceCommand=echo 54321 > /proc/self/loginuid; bash $1/session; true" &
+  -o "AuthorizedKeysFile=$1/key.pub" -o "ForceCommand=echo 0 > /proc/self/loginuid; bash $1/session; true" &
 trap "kill $!" EXIT
 for i in {1..200}; do [ -z "$(ss -Hltn)" ] || break; sleep 0.1; done
-for address in 127.0.0.2 127.0.0.3; do
+for address in 127.0.0.2 127.0.0.2 127.0.0.3; do
   ssh -F none -b $address -i key -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null carol@127.0.0.1 true
 done
 "#;
 
 #[test]
-fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
-    const TEST: &str = "each_ssh_login_is_one_incident_whatever_its_processes_do";
+fn logins_from_one_address_are_one_incident_whatever_their_processes_do() {
+    const TEST: &str = "logins_from_one_address_are_one_incident_whatever_their_processes_do";
     let Some(sshd) = tool("sshd") else {
         return skip(TEST, "OpenSSH is missing, run `make setup`");
     };
@@ -94,7 +94,7 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
     })
     .unwrap();
 
-    // The script `LOGINS` starts an SSH server, and logs in twice, from 127.0.0.2 and 127.0.0.3.
+    // The script `LOGINS` starts an SSH server, and logs in from 127.0.0.2 twice, then from 127.0.0.3.
     // Each login runs `SESSION`, which triggers the rule `Step` with three different files: in its
     // shell, in a deeply nested shell, and in a detached daemon.
     scratch.write("session", SESSION).unwrap();
@@ -117,18 +117,37 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
         String::from_utf8_lossy(&output.stderr)
     );
 
-    let alerts = wait_for("six alerts", LIMIT, || {
+    let alerts = wait_for("nine alerts", LIMIT, || {
         cluster.history(0).ok().filter(|alerts| {
             alerts
                 .iter()
                 .filter(|alert| alert["rule"] == "Step")
                 .count()
-                == 6
+                == 9
         })
     });
-    alerts.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
+    let alerts = alerts.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
 
-    // Each login must be one incident, whose name ends with `from ADDRESS`. An incident is shown as
+    let mut origins: Vec<String> = alerts
+        .iter()
+        .filter(|alert| alert["rule"] == "Step")
+        .map(|alert| &alert["output_fields"])
+        .map(|fields| {
+            json!([
+                fields["origin.kind"],
+                fields["origin.user"],
+                fields["origin.address"]
+            ])
+            .to_string()
+        })
+        .collect();
+    origins.sort();
+
+    // The agent shows the ID of carol, whose name exists only in the namespace of the server.
+    assert_eq!(origins[..6], [r#"["login","54321","127.0.0.2"]"#; 6]);
+    assert_eq!(origins[6..], [r#"["login","54321","127.0.0.3"]"#; 3]);
+
+    // Each address must be one incident, whose name ends with `from ADDRESS`. An incident is shown as
     // [address, number of findings, number of alerts], the later login first.
     let describe = |incident: &Value| {
         let (_, origin) = incident["name"]
@@ -151,7 +170,7 @@ fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
                 .iter()
                 .map(describe)
         ),
-        json!([["127.0.0.3", 3, 3], ["127.0.0.2", 3, 3]]),
+        json!([["127.0.0.3", 3, 3], ["127.0.0.2", 3, 6]]),
         "{incidents:#}"
     );
 

@@ -268,7 +268,6 @@ mod tests {
         let mut alert = Alert::from_falco_json(&testing::falco_json(1, "web-1")).unwrap();
         alert.processes.push(tiercel_alert::ProcessSummary {
             tree: None,
-            origin: None,
             pid: 7,
             started_at: alert.time,
             exe_path: "/bin/sh".into(),

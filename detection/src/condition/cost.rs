@@ -150,6 +150,7 @@ fn is_coarse(field: &FieldRef) -> bool {
             | FieldId::FdSockfamily
             | FieldId::UserName
             | FieldId::UserLoginname
+            | FieldId::OriginKind
             | FieldId::GroupName
             | FieldId::ContainerId
             | FieldId::ContainerType

@@ -3,9 +3,17 @@
 use tiercel_alert::{Alert, FieldValue, Text};
 
 use crate::event::Event;
-use crate::field::{FieldId, Fields};
+use crate::field::{FieldId, Fields, origin_value};
 use crate::output_context::OutputContext;
 use crate::rule::Rule;
+
+const ORIGIN_FIELDS: [FieldId; 5] = [
+    FieldId::OriginAddress,
+    FieldId::OriginEntry,
+    FieldId::OriginKind,
+    FieldId::OriginName,
+    FieldId::OriginUser,
+];
 
 /// Statistics of a rule.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -62,10 +70,17 @@ pub(super) fn alert<F: Fields>(
 }
 
 /// Adds the processes and the fields that an alert has even if its rule's output omits them.
-pub(super) fn add_context(alert: &mut Alert, event: &Event) {
+pub(super) fn add_context(alert: &mut Alert, event: &Event, context: &OutputContext) {
     alert.processes = event.process.summarise(&event.lineage);
     alert.processes[0].tree = Some(event.tree().to_string().into());
-    alert.processes[0].origin = Some(event.origin().into());
+
+    if context.adds_origin {
+        for id in ORIGIN_FIELDS {
+            if let Some(value) = origin_value(event, id) {
+                add_field(alert, id, value.to_field_value());
+            }
+        }
+    }
 
     let host = event.context.host.as_ref();
     if event.context.is_incomplete || host.is_some_and(|host| host.has_timed_out(event)) {

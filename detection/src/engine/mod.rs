@@ -142,7 +142,7 @@ impl Engine {
             round.evaluate(&alias, name, alerts);
         }
         for alert in &mut alerts[first_new_alert..] {
-            add_context(alert, event);
+            add_context(alert, event, context);
         }
 
         scratch
@@ -175,7 +175,7 @@ impl Engine {
             matches, evictions, &names, rules, context, counters,
         ));
         for alert in &mut alerts[about_event] {
-            add_context(alert, event);
+            add_context(alert, event, context);
         }
     }
 

@@ -571,26 +571,3 @@ fn ancestor_fields_without_index_test_all_ancestors_but_not_the_process() {
     "#]]
     .assert_eq(&lines(&alerts));
 }
-
-#[test]
-fn service_is_not_named_after_an_unknown_process() {
-    let name = |parents: &[&str]| {
-        let mut event = open(
-            process("cat", "/usr/bin/cat", &[]),
-            parents,
-            "/etc/shadow",
-            &[],
-        );
-        event.lineage = event
-            .lineage
-            .iter()
-            .cloned()
-            .chain([Arc::new(Process::unknown(7))])
-            .collect();
-        let tiercel_alert::Origin::Service { name, .. } = event.origin() else {
-            panic!("there is no login")
-        };
-        name.to_string()
-    };
-    assert_eq!([name(&["sh", "nginx"]), name(&[])], ["nginx", "cat"]);
-}

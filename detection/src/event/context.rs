@@ -23,6 +23,9 @@ pub struct EventContext {
     /// Reads data that the event does not contain. This is `None` if no rule needs such data, or if
     /// the event was not captured live.
     pub host: Option<Arc<dyn HostState>>,
+    /// The addresses of the open logins of the user, if the process is below tmux or a similar
+    /// program (`origin.address`).
+    pub open_logins: Option<Text>,
 }
 
 /// Resource usage of a process.

@@ -12,6 +12,7 @@ mod fd;
 pub mod flags;
 mod kind;
 mod kind_set;
+mod origin;
 mod parameter;
 pub mod path;
 mod process;
@@ -22,7 +23,7 @@ mod syscall_numbers;
 
 use std::sync::Arc;
 
-use tiercel_alert::{Origin, Text, Timestamp};
+use tiercel_alert::{Text, Timestamp};
 
 pub use audit_event::AuditEvent;
 pub use capture_details::{CaptureDetails, Polled};
@@ -30,10 +31,11 @@ pub use context::{EventContext, HostState, Resources};
 pub use fd::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
 pub use kind::{EventKind, kinds};
 pub use kind_set::KindSet;
+pub use origin::{Launcher, Origin, SshConnection};
 pub use parameter::{FlagTable, Parameter, ParameterValue, Parameters};
 pub use process::{
-    Capabilities, Container, Descriptors, KubernetesObject, Mount, NANOSECONDS_PER_TICK, Process,
-    ProcessKey, User,
+    Capabilities, Container, Descriptors, INIT_PID, KubernetesObject, Mount, NANOSECONDS_PER_TICK,
+    Process, ProcessKey, User,
 };
 pub use schema::{ParameterType, Schema};
 pub use source::EventSource;
@@ -124,45 +126,5 @@ impl Event {
             first = parent;
         }
         first.key
-    }
-
-    /// Returns the login or the service that the process belongs to.
-    pub fn origin(&self) -> Origin {
-        let login = &self.process.login_user;
-        if login.id != u32::MAX {
-            let address = self.process.ssh_client.clone().unwrap_or_default();
-            let is_named = !matches!(&*login.name, "" | "<NA>");
-            let user = if is_named {
-                login.name.clone()
-            } else {
-                login.id.to_string().into()
-            };
-            return Origin::Login { user, address };
-        }
-
-        let (key, name) = self
-            .process
-            .own_service()
-            .unwrap_or_else(|| self.service_from_lineage());
-        Origin::Service {
-            key: key.to_string().into(),
-            name,
-        }
-    }
-
-    /// Guesses the service of a process from its ancestors. Returns the key of the oldest ancestor
-    /// below init, and the name of the oldest ancestor whose name is known. The guess is needed
-    /// where no service was recorded: in Falco captures, and in captures of a single process tree.
-    fn service_from_lineage(&self) -> (ProcessKey, Text) {
-        let mut ancestors = self
-            .lineage
-            .iter()
-            .filter(|ancestor| ancestor.key.pid != process::INIT_PID);
-        let named = ancestors
-            .clone()
-            .rfind(|ancestor| &*ancestor.name != "<NA>")
-            .unwrap_or(&self.process);
-        let oldest = ancestors.next_back().unwrap_or(&self.process);
-        (oldest.key, named.name.clone())
     }
 }

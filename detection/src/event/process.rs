@@ -1,12 +1,12 @@
 //! Processes, users and containers: the `proc.*`, `thread.*`, `user.*`, `group.*`, `container.*`
 //! and `k8s.*` fields.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use tiercel_alert::{ProcessSummary, Text, Timestamp};
 
 use super::fd::FdKind;
+use super::origin::{Launcher, Origin};
 
 /// Length of a clock tick in `/proc`.
 pub const NANOSECONDS_PER_TICK: u64 = 10_000_000;
@@ -14,7 +14,8 @@ pub const NANOSECONDS_PER_TICK: u64 = 10_000_000;
 /// Limit for [`Process::forebears`], so that a long chain of processes cannot exhaust memory.
 const FOREBEARS_MAX: usize = 128;
 
-pub(super) const INIT_PID: u32 = 1;
+/// The ID of the process that starts all services.
+pub const INIT_PID: u32 = 1;
 
 /// Identity of a process until the host reboots: PIDs are reused, but not with the same start time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
@@ -179,7 +180,6 @@ impl From<&Process> for ProcessSummary {
             command_line: process.command_line.clone(),
             user: process.user.name.clone(),
             tree: None,
-            origin: None,
         }
     }
 }
@@ -278,11 +278,10 @@ pub struct Process {
     pub forebears: Arc<[ProcessKey]>,
     /// The first process of the tree; `None` if this process is the first one itself.
     pub inherited_tree: Option<ProcessKey>,
-    /// Address of the client for which an SSH server has started this process or an ancestor.
-    pub ssh_client: Option<Text>,
-    /// Key and name of the service, which is the ancestor that init has forked. This is `None` if
-    /// the process is the service itself, or if the service is unknown.
-    pub service: Option<(ProcessKey, Text)>,
+    /// The login, job or service behind the process; `None` if it is unknown, as in Falco captures.
+    pub origin: Option<Arc<Origin>>,
+    /// The kind of new origins that the process starts, if any.
+    pub launcher: Option<Launcher>,
 }
 
 impl Process {
@@ -312,8 +311,8 @@ impl Process {
         self.inherited_tree.unwrap_or(self.key)
     }
 
-    /// Sets the forebears, the tree and the service of a new process. The container and the login
-    /// user of the new process must already be set.
+    /// Sets the forebears and the tree of a new process. The container and the login user
+    /// of the new process must already be set.
     pub fn descend_from(&mut self, creator: &Self) {
         self.forebears = std::iter::once(&creator.key)
             .chain(&*creator.forebears)
@@ -322,41 +321,6 @@ impl Process {
             .collect();
         let continues = self.continues_tree_of(creator, creator.forebears.first().copied());
         self.inherited_tree = continues.then(|| creator.tree());
-        self.service = creator.own_service();
-    }
-
-    /// Records the address of the SSH client after an exec. OpenSSH executes itself for each
-    /// connection with the socket as standard input, and replaces that descriptor at once.
-    pub fn note_ssh_client(&mut self) {
-        // Only an `sshd` without a login user is trusted. A logged-in user could name any program
-        // `sshd` to forge the address.
-        if !self.name.starts_with("sshd") || self.login_user.id != u32::MAX {
-            return;
-        }
-        if let Some(client) = self.client_of_standard_input() {
-            self.ssh_client = Some(client.to_canonical().to_string().into());
-        }
-    }
-
-    /// Returns the client's address if standard input is a socket, named `ip:port->ip:port`.
-    fn client_of_standard_input(&self) -> Option<IpAddr> {
-        let (_, name) = self.descriptors.as_ref()?.standard[0].as_ref()?;
-        let (client, _) = name.split_once("->")?;
-        let (address, _) = client.rsplit_once(':')?;
-        address.parse().ok()
-    }
-
-    /// Returns the key and the name of the process's service, which can be the process itself.
-    pub(super) fn own_service(&self) -> Option<(ProcessKey, Text)> {
-        let is_service = self
-            .forebears
-            .first()
-            .is_some_and(|creator| creator.pid == INIT_PID);
-        if is_service {
-            Some((self.key, self.name.clone()))
-        } else {
-            self.service.clone()
-        }
     }
 
     /// Returns whether this process belongs to the tree of its creator. A new tree starts with

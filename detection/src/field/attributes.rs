@@ -10,6 +10,8 @@ pub enum Class {
     User,
     /// Effective group.
     Group,
+    /// The login, scheduled job or service behind a process.
+    Origin,
     /// File descriptors and sockets.
     Descriptor,
     /// Path arguments of system calls.
@@ -34,6 +36,7 @@ impl Class {
             Self::Process => "processes and their ancestors",
             Self::User => "users",
             Self::Group => "groups",
+            Self::Origin => "origins of processes outside containers",
             Self::Descriptor => "file descriptors and sockets",
             Self::Path => "paths of system calls",
             Self::Poll => "descriptors in a poll call",

@@ -423,6 +423,11 @@ fields! {
     KaUseragent "ka.useragent": KubernetesAudit Text "CHARBUF" None [] "user agent of the client";
     KaValidationsAdmissionPolicyFailure "ka.validations.admission.policy.failure": KubernetesAudit Text "CHARBUF" None [] "failed validating admission policies";
     KaVerb "ka.verb": KubernetesAudit Text "CHARBUF" None [] "verb of the request: get, list, watch, create, update, patch, delete, ...";
+    OriginAddress "origin.address": Origin Text "CHARBUF" None [] "address of the client of an SSH login; below tmux, screen or systemd --user, the addresses of all open SSH logins of the user, sorted and separated by a comma and a space";
+    OriginEntry "origin.entry": Origin Text "CHARBUF" None [] "what the server of a service has started for the process: CGI program NAME, program NAME or command COMMAND";
+    OriginKind "origin.kind": Origin Text "CHARBUF" None [] "what is behind the process: login, job or service";
+    OriginName "origin.name": Origin Text "CHARBUF" None [] "unit of a service; command or timer unit of a job; tmux, screen or systemd --user below these programs; console or session of a login without an address";
+    OriginUser "origin.user": Origin Text "CHARBUF" None [] "user of a login or a job, also after sudo; the ID if the user has no name";
     ProcAargs "proc.aargs": Process Text "CHARBUF" Optional [] "arguments of an ancestor: [1] is the parent";
     ProcAcmdline "proc.acmdline": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "name and arguments of an ancestor: [1] is the parent; without an index any ancestor";
     ProcAenv "proc.aenv": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "environment of an ancestor: [1] is the parent";

@@ -23,6 +23,7 @@ pub use lookup::{FieldError, closest, longest_prefix};
 pub use reference::reference;
 pub use value::Value;
 pub use view::EventView;
+pub(crate) use view::origin_value;
 pub(crate) use view::result_text;
 
 /// Flags of open calls in Falco's encoding.

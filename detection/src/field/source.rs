@@ -17,6 +17,7 @@ impl FieldId {
                 | Class::Process
                 | Class::User
                 | Class::Group
+                | Class::Origin
                 | Class::Descriptor
                 | Class::Path
                 | Class::Poll

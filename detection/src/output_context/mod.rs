@@ -17,6 +17,9 @@ pub struct OutputContext {
     pub time_format: TimeFormat,
     /// Names and values of `static.*`. An engine takes them from its rules.
     pub static_fields: Arc<[(Text, Text)]>,
+    /// Whether every alert gets the fields `origin.*`, from which a cluster forms incidents.
+    /// Otherwise an alert has the same fields as in Falco.
+    pub adds_origin: bool,
 }
 
 impl OutputContext {
@@ -26,6 +29,7 @@ impl OutputContext {
             time_zone,
             time_format: TimeFormat::default(),
             static_fields: Arc::default(),
+            adds_origin: false,
         }
     }
 

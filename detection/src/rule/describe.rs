@@ -189,6 +189,7 @@ fn plugins<'a>(fields: impl Iterator<Item = &'a String>) -> BTreeSet<&'static st
         | Class::Process
         | Class::User
         | Class::Group
+        | Class::Origin
         | Class::Descriptor
         | Class::Path
         | Class::Poll

@@ -51,27 +51,6 @@ pub struct ProcessSummary {
     pub user: Text,
     /// The field `proc.tree`. It is set only for the process that has caused the alert.
     pub tree: Option<Text>,
-    /// What the process belongs to. It is set only if `tree` is set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub origin: Option<Arc<Origin>>,
-}
-
-/// The login or service that a process belongs to, however many parents are between them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Origin {
-    Login {
-        /// `user.loginname`.
-        user: Text,
-        /// The SSH client; empty if unknown.
-        address: Text,
-    },
-    /// The ancestor that init has started, for a process without a login.
-    Service {
-        /// `proc.key`.
-        key: Text,
-        name: Text,
-    },
 }
 
 impl ProcessSummary {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::resource::workload;
-use super::{Alert, Origin, ProcessSummary, Text};
+use super::{Alert, ProcessSummary, Text};
 
 /// The seed of the hash that makes a [`ScopeKey`].
 const KEY_SEED: u64 = 1;
@@ -98,7 +98,7 @@ impl Alert {
         &self,
         sender_kind: &str,
         sender: &str,
-        process: Option<&ProcessSummary>,
+        _process: Option<&ProcessSummary>,
     ) -> Option<Scope> {
         // `scope` takes a `kind` and an `id`, which identify the scope, and then a `name` and a
         // `pod`, which are only shown. `pod` is empty outside of Kubernetes workloads.
@@ -144,22 +144,15 @@ impl Alert {
         // Outside of containers, each login and each service of a host has its own scope.
         let host = self.host(sender);
 
-        // `tree` is the key of the process tree, which tells two logins of one user apart.
-        let origin =
-            process.and_then(|process| process.tree.as_ref().zip(process.origin.as_deref()));
-        let (id, name) = match origin {
-            Some((tree, Origin::Login { user, address })) => {
-                let from = if address.is_empty() { "" } else { " from " };
-                (
-                    format!("{host}\0tree {tree}"),
-                    format!("{host}, login of {user}{from}{address}"),
-                )
-            }
-            Some((_, Origin::Service { key, name })) => {
-                (format!("{host}\0{key}"), format!("{host}, service {name}"))
-            }
+        let [user, address, origin] = ["origin.user", "origin.address", "origin.name"]
+            .map(|field| self.text(field).unwrap_or_default());
+        let name = match self.text("origin.kind") {
+            Some("login") if address.is_empty() => format!("{host}, login of {user}"),
+            Some("login") => format!("{host}, login of {user} from {address}"),
+            Some(kind) => format!("{host}, {kind} {origin}"),
             None => return scope("host", &host, &host, ""),
         };
+        let id = [&*name, user, origin].join("\0");
         scope("processes", &id, &name, "")
     }
 
@@ -186,63 +179,32 @@ impl Alert {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Timestamp;
 
     const POD: &str = r#""k8s.ns.name": "shop", "k8s.pod.name": "cart-7d9f6c5b8d-x2kqp", "container.name": "cart""#;
 
-    fn scope(
-        kind: &str,
-        source: &str,
-        fields: &str,
-        process: Option<(&str, Origin)>,
-    ) -> Option<Scope> {
+    fn scope(kind: &str, source: &str, fields: &str) -> Option<Scope> {
         let json = format!(
             r#"{{"rule": "r", "priority": "Warning", "hostname": "web-3", "source": "{source}", "output": "",
                 "time": "2026-11-23T10:33:53Z", "output_fields": {{{fields}}}}}"#
         );
-        let process = process.map(|(tree, origin)| ProcessSummary {
-            pid: 7,
-            started_at: Timestamp(0),
-            exe_path: "".into(),
-            command_line: "".into(),
-            user: "".into(),
-            tree: Some(tree.into()),
-            origin: Some(origin.into()),
-        });
         Alert::from_falco_json(&json)
             .unwrap()
-            .scope(kind, "web-3", process.as_ref())
-    }
-
-    fn on_host(tree: &str, origin: Origin) -> Scope {
-        scope(
-            "agent",
-            "syscall",
-            r#""container.id": "host""#,
-            Some((tree, origin)),
-        )
-        .unwrap()
+            .scope(kind, "web-3", None)
     }
 
     #[test]
-    fn each_login_is_a_scope_and_all_workers_of_a_service_are_one() {
-        let carol = || Origin::Login {
-            user: "carol".into(),
-            address: "192.0.2.7".into(),
-        };
-        let nginx = |key: &str| Origin::Service {
-            key: key.into(),
-            name: "nginx".into(),
+    fn logins_from_different_addresses_have_different_scopes() {
+        let login = |address: &str| {
+            let fields = format!(
+                r#""origin.kind": "login", "origin.user": "carol", "origin.address": "{address}""#
+            );
+            scope("agent", "syscall", &fields).unwrap()
         };
         assert_eq!(
-            &*on_host("a", carol()).name,
+            &*login("192.0.2.7").name,
             "web-3, login of carol from 192.0.2.7"
         );
-        assert_ne!(on_host("a", carol()).key, on_host("b", carol()).key);
-        assert_eq!(&*on_host("a", nginx("s")).name, "web-3, service nginx");
-        assert_eq!(on_host("a", nginx("s")), on_host("b", nginx("s")));
-        assert_ne!(on_host("a", nginx("s")).key, on_host("a", nginx("t")).key);
-        assert_ne!(on_host("s", nginx("s")).key, on_host("s", carol()).key);
+        assert_ne!(login("192.0.2.7").key, login("192.0.2.8").key);
     }
 
     #[test]
@@ -250,7 +212,7 @@ mod tests {
         // `scope` returns the scope of an alert with this kind of sender, source, output fields and
         // process. `POD` has the fields of a pod of the workload `shop/cart`, so a system call in
         // that pod has the scope of this workload.
-        let in_pod = scope("agent", "syscall", POD, None).unwrap();
+        let in_pod = scope("agent", "syscall", POD).unwrap();
         assert_eq!(
             (&*in_pod.name, &*in_pod.pod),
             ("shop/cart", "cart-7d9f6c5b8d-x2kqp")
@@ -265,7 +227,7 @@ mod tests {
             let fields =
                 format!(r#""ka.user.name": "kim", "ka.target.namespace": "shop", {target}"#);
             assert_eq!(
-                scope("agent", "k8s_audit", &fields, None).unwrap().key,
+                scope("agent", "k8s_audit", &fields).unwrap().key,
                 in_pod.key,
                 "{target}"
             );
@@ -275,16 +237,15 @@ mod tests {
         let secret =
             r#""ka.user.name": "kim", "ka.target.namespace": "shop", "ka.target.name": "cart""#;
         assert_eq!(
-            &*scope("agent", "k8s_audit", secret, None).unwrap().name,
+            &*scope("agent", "k8s_audit", secret).unwrap().name,
             "Kubernetes user kim"
         );
     }
 
     #[test]
     fn other_alerts_have_the_scope_of_their_container_or_host_or_none() {
-        let name = |source, fields| {
-            scope("agent", source, fields, None).map(|scope| scope.name.to_string())
-        };
+        let name =
+            |source, fields| scope("agent", source, fields).map(|scope| scope.name.to_string());
         assert_eq!(
             name("syscall", r#""container.name": "db""#).unwrap(),
             "db on web-3"
@@ -302,8 +263,8 @@ mod tests {
             [None, None, None]
         );
         assert_ne!(
-            scope("agent", "syscall", POD, None),
-            scope("http_input", "syscall", POD, None)
+            scope("agent", "syscall", POD),
+            scope("http_input", "syscall", POD)
         );
     }
 

@@ -4,7 +4,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
 use serde::Deserialize;
-use tiercel_alert::{Alert, FieldValue, Origin, Priority, ProcessSummary, Text, Timestamp};
+use tiercel_alert::{Alert, FieldValue, Priority, ProcessSummary, Text, Timestamp};
 
 /// The kinds of hosts, and how many there are of each. Hosts of the kind `falco` run Falco.
 const FLEET: [(&str, u32); 5] = [
@@ -71,7 +71,7 @@ struct Ancestors {
     processes: Vec<ProcessSummary>,
     /// The key of the process tree.
     tree: Text,
-    origin: Origin,
+    origin: Vec<(&'static str, Text)>,
 }
 
 /// Returns at least `count` alerts of the 24 hours before `end_ms`, in the order of their times.
@@ -112,7 +112,6 @@ fn process(pid: u32, started_ms: u64, line: &str, user: &str) -> ProcessSummary 
         command_line,
         user: user.into(),
         tree: None,
-        origin: None,
     }
 }
 
@@ -260,14 +259,16 @@ impl Activity {
             process(service_pid, service_started_ms, service, "root"),
         ];
         let origin = match login {
-            Some(login) => Origin::Login {
-                user: login.as_str().into(),
-                address: self.from.as_str().into(),
-            },
-            None => Origin::Service {
-                key: service.into(),
-                name: name(&processes[1]),
-            },
+            Some(login) => vec![
+                ("origin.kind", "login".into()),
+                ("origin.user", login.as_str().into()),
+                ("user.loginname", login.as_str().into()),
+                ("origin.address", self.from.as_str().into()),
+            ],
+            None => vec![
+                ("origin.kind", "service".into()),
+                ("origin.name", name(&processes[1])),
+            ],
         };
 
         // `below` has the command lines of the processes between the root and the command.
@@ -318,9 +319,7 @@ impl Activity {
             ("user.name", own.user.clone()),
         ];
         fields.extend(step.object_field(pid, host));
-        if let Origin::Login { user, .. } = &origin {
-            fields.push(("user.loginname", user.clone()));
-        }
+        fields.extend(origin);
         fields.extend(self.workload_fields(host).into_iter().flatten());
         fields.sort_unstable();
 
@@ -338,7 +337,6 @@ impl Activity {
 
         let own = ProcessSummary {
             tree: Some(tree),
-            origin: Some(origin.into()),
             ..own
         };
         processes.insert(0, own);

@@ -78,6 +78,7 @@ impl Parts {
         let context = OutputContext {
             hostname: config.node_name.as_str().into(),
             time_format: config.time_format,
+            adds_origin: config.uplink.is_some(),
             ..context
         };
 

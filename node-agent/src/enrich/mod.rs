@@ -13,6 +13,7 @@ mod linux_host;
 mod lookup;
 mod metrics;
 mod on_demand;
+mod origin;
 mod parameters;
 mod process;
 mod sockets;
@@ -42,9 +43,11 @@ pub const LOOKUPS: &[&dyn crate::helper::AnyLookup] = &[
     &linux_host::resolve::RESOLVE,
     &linux_host::scan::BRIEF,
     &linux_host::scan::PROCESS,
+    &linux_host::units::HAS_UNIT,
     &name_service::getent::GETENT,
     &on_demand::DESCRIPTOR,
     &on_demand::FD_COUNT,
     &on_demand::FD_KINDS,
+    &on_demand::REMOTE_ADDRESS,
     &on_demand::RESOURCES,
 ];

@@ -24,7 +24,7 @@ pub use writer::Writer;
 const MAGIC: [u8; 8] = *b"TIERCEL\n";
 
 /// Version of the format.
-const VERSION: u16 = 7;
+const VERSION: u16 = 8;
 
 /// The oldest version that can be read. In older versions, events lack some fields at their end.
 const VERSION_MIN: u16 = 4;

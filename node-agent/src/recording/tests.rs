@@ -161,7 +161,7 @@ fn other_formats_and_versions_are_rejected() {
     newer[8] = 9;
     assert_eq!(
         error(&newer),
-        "failed to read capture file: format version 9 is not supported, this agent reads versions 4 to 7"
+        "failed to read capture file: format version 9 is not supported, this agent reads versions 4 to 8"
     );
     assert_eq!(
         error(&recorded(&[])[..10]),

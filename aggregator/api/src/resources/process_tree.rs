@@ -250,7 +250,6 @@ mod tests {
             let (pid, start) = word.split_once('.').unwrap_or((word, word));
             ProcessSummary {
                 tree: (!tree.is_empty()).then(|| format!("{tree}-7").into()),
-                origin: None,
                 pid: pid.parse().unwrap(),
                 started_at: Timestamp(start.parse::<u64>().unwrap() * 2_000_000_000),
                 exe_path: "/bin/x".into(),

@@ -543,7 +543,6 @@ fn compare(store: &Store, database: &ClickHouse) {
         .unwrap();
     let processes = vec![ProcessSummary {
         tree: None,
-        origin: None,
         pid: 7,
         started_at: Timestamp(5_000_000_000),
         exe_path: "".into(),

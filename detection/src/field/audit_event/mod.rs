@@ -67,6 +67,7 @@ impl Fields for AuditEventView<'_> {
             Class::Process
             | Class::User
             | Class::Group
+            | Class::Origin
             | Class::Descriptor
             | Class::Path
             | Class::Poll

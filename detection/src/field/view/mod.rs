@@ -8,6 +8,7 @@ mod event_view;
 mod generic;
 mod kubernetes;
 mod on_demand;
+mod origin;
 mod paths;
 mod poll;
 mod process;
@@ -15,6 +16,7 @@ mod render;
 
 pub use event_view::EventView;
 pub(crate) use generic::{CREATE, CREATED, MODE_EXECUTE, READ, TEMPORARY, WRITE, result_text};
+pub(crate) use origin::origin_value;
 
 use tiercel_alert::Timestamp;
 
@@ -25,7 +27,7 @@ impl<'a> EventView<'a> {
     /// Returns whether the class needs a process and the event has none.
     fn lacks_process(self, class: Class) -> bool {
         let needs_process = match class {
-            Class::Process | Class::User | Class::Group => true,
+            Class::Process | Class::User | Class::Group | Class::Origin => true,
             Class::Container => self.event.process.container.is_none(),
             Class::Event
             | Class::Descriptor
@@ -166,6 +168,7 @@ impl Fields for EventView<'_> {
             Class::Event => generic::value(*self, field),
             Class::Process => process::value(*self, field),
             Class::User | Class::Group => process::account(*self, field.id),
+            Class::Origin => origin_value(self.event, field.id),
             Class::Descriptor => descriptor::value(*self, field),
             Class::Path => paths::value(*self, field.id),
             Class::Container => container::value(*self, field),

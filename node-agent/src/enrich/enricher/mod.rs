@@ -28,6 +28,7 @@ use crate::enrich::host::{Host, Snapshot};
 use crate::enrich::lookup::LookupBudget;
 use crate::enrich::name_service::NameService;
 use crate::enrich::on_demand::OnDemandState;
+use crate::enrich::origin::OpenLogins;
 use crate::enrich::parameters::{self, Built, ParameterContext};
 use crate::enrich::process::{ProcessInstance, ProcessTable};
 use crate::enrich::sockets::SocketTable;
@@ -102,6 +103,7 @@ pub struct Enricher {
     containers: Containers,
     identities: FileIdentities,
     sockets: SocketTable,
+    open_logins: OpenLogins,
     host: Box<dyn Host>,
     options: Options,
     boot_offset_ns: u64,
@@ -129,6 +131,7 @@ impl Enricher {
             containers: Containers::new(snapshot.namespaces),
             identities: FileIdentities::default(),
             sockets: SocketTable::default(),
+            open_logins: OpenLogins::default(),
             host,
             options,
             boot_offset_ns: snapshot.boot_offset_ns,
@@ -292,6 +295,7 @@ impl Enricher {
         {
             self.processes
                 .exit(id, exit.reaper_pid, kernel_event.boot_ns);
+            self.open_logins.remove(id);
         }
         event
     }
@@ -353,6 +357,7 @@ impl Enricher {
         }
 
         let time = Timestamp(self.boot_offset_ns.saturating_add(kernel_event.boot_ns));
+        let context = self.context(time, &process);
         Some(Event {
             number: self.counters.events,
             time,
@@ -368,14 +373,14 @@ impl Enricher {
             parameters: built.parameters,
             fd: built.fd,
             path_aliases,
-            context: self.context(time),
+            context,
             details: None,
         })
     }
 
     /// Returns the times of the first and the previous event, and the host state. Timestamps of
     /// different CPUs can be slightly out of order.
-    fn context(&mut self, time: Timestamp) -> EventContext {
+    fn context(&mut self, time: Timestamp, process: &Process) -> EventContext {
         let (first, previous) = self.event_times.unwrap_or((time, time));
         self.event_times = Some((first, time));
         let host_state = self
@@ -390,6 +395,7 @@ impl Enricher {
             host,
             boot_offset_ns: self.boot_offset_ns,
             is_incomplete: false,
+            open_logins: self.open_logins.sharing(process),
         }
     }
 

@@ -6,6 +6,7 @@ use super::Enricher;
 use crate::capture::kernel_event::{KernelEvent, KernelEventData};
 use crate::enrich::container_table::ProcessOrigin;
 use crate::enrich::host::ScannedProcess;
+use crate::enrich::origin;
 use crate::enrich::process::ProcessInstance;
 use crate::enrich::process::privileges::Privileges;
 use crate::enrich::process::process_attributes::{self, AccountNames};
@@ -115,9 +116,11 @@ impl Enricher {
     /// Adds a process that was read from `/proc` to the process table.
     pub(super) fn add_scanned(&mut self, found: &ScannedProcess, now_ns: u64) {
         let (mut process, parent) = self.describe_scanned(found, now_ns);
-        if let Some(parent) = self.processes.get(parent) {
+        let known_parent = self.processes.get(parent).map(AsRef::as_ref);
+        if let Some(parent) = known_parent {
             process.descend_from(parent);
         }
+        origin::reconstruct(&mut process, known_parent, self.host.as_mut());
 
         let id = ProcessInstance {
             pid: found.pid,
@@ -125,6 +128,7 @@ impl Enricher {
         };
         let in_scope = self.starts_in_scope(id) || self.processes.in_scope(parent);
         self.processes.insert(process, id, parent, in_scope, now_ns);
+        self.open_logins.add(id, &self.processes);
 
         let [permitted, ..] = found.capabilities;
         let privileges =

@@ -7,6 +7,7 @@ use tiercel_detection::event::Process;
 
 use super::Enricher;
 use crate::enrich::host::{RunningProcess, RunningProcesses, ScannedProcess};
+use crate::enrich::origin::{self, PreviousProgram};
 use crate::enrich::process::{ProcessInstance, ticks_of};
 
 /// Parent of orphaned processes whose actual parent is not known yet.
@@ -164,6 +165,7 @@ impl Enricher {
         self.resync.corrections.removed += exited.len() as u64;
         for id in exited {
             self.processes.exit(id, INIT_PID, self.resync.now_ns);
+            self.open_logins.remove(id);
         }
     }
 
@@ -233,6 +235,8 @@ impl Enricher {
 
         self.resync.corrections.programs += 1;
         self.processes.update(id, |known| {
+            let previous_program = PreviousProgram::of(known);
+
             // The history of the process is not in `/proc`, so it is kept.
             let previous = std::mem::take(known);
             *known = Process {
@@ -240,11 +244,13 @@ impl Enricher {
                 exited_ancestors: previous.exited_ancestors,
                 forebears: previous.forebears,
                 inherited_tree: previous.inherited_tree,
-                service: previous.service,
-                ssh_client: previous.ssh_client,
+                origin: previous.origin,
+                launcher: previous.launcher,
                 ..process
             };
+            origin::update_after_exec(known, &previous_program, self.host.as_mut());
         });
+        self.open_logins.add(id, &self.processes);
     }
 
     /// Sets the parent of each process to its parent in the list. Ignores parents that have exited

@@ -11,6 +11,7 @@ use crate::capture::kernel_event::{
 };
 use crate::enrich::accounts::AccountScope;
 use crate::enrich::container_table::ProcessOrigin;
+use crate::enrich::origin::{self, PreviousProgram};
 use crate::enrich::parameters;
 use crate::enrich::process::ProcessInstance;
 use crate::enrich::process::privileges::Privileges;
@@ -87,10 +88,17 @@ impl Enricher {
                 container: container.clone(),
                 ..process_attributes::created(key, self.boot_offset_ns)
             };
+            process_attributes::apply_task(&mut process, task, self.boot_offset_ns);
+            process_attributes::set_name(&mut process, &task.name);
             names.clone().apply(&mut process);
-            if let Some(parent) = self.processes.get(parent) {
+
+            let known_parent = self.processes.get(parent).map(AsRef::as_ref);
+            if let Some(parent) = known_parent {
                 process.descend_from(parent);
+                process.exe_path = parent.exe_path.clone();
             }
+            origin::adopt(&mut process, known_parent);
+
             let in_scope = self.starts_in_scope(id) || self.processes.in_scope(parent);
             self.processes.insert(process, id, parent, in_scope, now_ns);
         }
@@ -104,6 +112,7 @@ impl Enricher {
 
         let boot_offset_ns = self.boot_offset_ns;
         self.processes.update(id, |process| {
+            let previous_program = PreviousProgram::of(process);
             process_attributes::apply_task(process, task, boot_offset_ns);
             names.apply(process);
             process.container = container;
@@ -113,8 +122,10 @@ impl Enricher {
                 Arc::new(descriptors)
             });
             process_attributes::apply_exec(process, exec);
-            process.note_ssh_client();
+            origin::update_after_exec(process, &previous_program, self.host.as_mut());
+            origin::note_ssh_client(process, exec);
         });
+        self.open_logins.add(id, &self.processes);
 
         self.resolve_script(id);
     }
@@ -201,6 +212,7 @@ impl Enricher {
         process_attributes::set_name(&mut process, &task.name);
         process.exited_ancestors = Arc::default();
         process.descend_from(&original);
+        origin::inherit(&mut process, &original);
         process.exec_count = 0;
 
         // With CLONE_PARENT, which runc uses to enter a container, the parent is not the creator.
@@ -266,7 +278,8 @@ impl Enricher {
 
         let login_user = self.accounts.user(&self.scope_of(process), login_uid);
         self.processes
-            .update(id, |process| process.login_user = login_user);
+            .update(id, |process| origin::set_login_user(process, login_user));
+        self.open_logins.add(id, &self.processes);
     }
 
     /// Updates the current directory after chdir or fchdir. As in Falco, the path of chdir is

@@ -7,6 +7,7 @@
 pub(super) mod recording;
 mod scope_filter;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -202,6 +203,12 @@ pub trait Host: Send + std::fmt::Debug {
     fn resolve(&mut self, _pids: &[u32], _path: &str) -> Option<NamedFile> {
         None
     }
+
+    /// Returns the address of the client if this process of an SSH server has a connection.
+    fn ssh_client(&mut self, pid: u32) -> Option<IpAddr>;
+
+    /// Returns whether systemd has a unit with this name, such as `logrotate.timer`.
+    fn has_unit(&mut self, unit: &Text) -> bool;
 
     /// Returns the changes on the host since the previous call, if any.
     fn host_change(&mut self) -> Option<HostChange>;

@@ -1,6 +1,7 @@
 //! Records the answers of a [`Host`], and replays them.
 
 use std::collections::VecDeque;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rustc_hash::FxHashMap;
@@ -32,6 +33,10 @@ pub enum Answer {
     Resolved(Text, Option<NamedFile>),
     /// The answer of [`Host::accounts_in`].
     AccountsInRoot(Text, Option<AccountTables>),
+    /// The answer of [`Host::ssh_client`].
+    SshClient(u32, Option<IpAddr>),
+    /// The answer of [`Host::has_unit`].
+    HasUnit(Text, bool),
 }
 
 /// Records the answers of another host.
@@ -125,6 +130,18 @@ impl Host for HostRecorder {
         found
     }
 
+    fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {
+        let found = self.host.ssh_client(pid);
+        self.answers.add(Answer::SshClient(pid, found));
+        found
+    }
+
+    fn has_unit(&mut self, unit: &Text) -> bool {
+        let exists = self.host.has_unit(unit);
+        self.answers.add(Answer::HasUnit(unit.clone(), exists));
+        exists
+    }
+
     fn host_change(&mut self) -> Option<HostChange> {
         let found = self.host.host_change();
         self.answers.add(Answer::HostChange(found.clone()));
@@ -144,6 +161,8 @@ pub struct HostRecording {
     host_changes: VecDeque<Option<HostChange>>,
     container_requests: FxHashMap<Text, VecDeque<bool>>,
     container_updates: VecDeque<Vec<ContainerUpdate>>,
+    ssh_clients: FxHashMap<u32, VecDeque<Option<IpAddr>>>,
+    units: FxHashMap<Text, VecDeque<bool>>,
 }
 
 impl HostRecording {
@@ -173,6 +192,10 @@ impl HostRecording {
                 .or_default()
                 .push_back(requested),
             Answer::ContainerUpdates(updates) => self.container_updates.push_back(updates),
+            Answer::SshClient(pid, found) => {
+                self.ssh_clients.entry(pid).or_default().push_back(found)
+            }
+            Answer::HasUnit(unit, exists) => self.units.entry(unit).or_default().push_back(exists),
         }
     }
 }
@@ -214,6 +237,17 @@ impl Host for HostRecording {
 
     fn named_files(&mut self, _paths: &[Text], _until_ns: Option<u64>) -> Vec<NamedFile> {
         self.named_files.pop_front().unwrap_or_default()
+    }
+
+    fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {
+        self.ssh_clients.get_mut(&pid)?.pop_front()?
+    }
+
+    fn has_unit(&mut self, unit: &Text) -> bool {
+        self.units
+            .get_mut(unit)
+            .and_then(VecDeque::pop_front)
+            .unwrap_or(false)
     }
 
     fn host_change(&mut self) -> Option<HostChange> {

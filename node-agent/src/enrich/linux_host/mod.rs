@@ -7,8 +7,10 @@ pub(super) mod accounts;
 mod cgroups;
 pub(super) mod resolve;
 pub(super) mod scan;
+pub(super) mod units;
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -23,6 +25,7 @@ use super::host::{
 };
 use super::lookup::LookupBudget;
 use super::name_service::NameService;
+use super::on_demand::REMOTE_ADDRESS;
 use super::process::ticks_of;
 use crate::capture::ProcessIter;
 use crate::clock::{boot_ns, now};
@@ -256,6 +259,15 @@ impl Host for LinuxHost {
 
         let request = (pid, path.to_owned());
         self.look_up(&resolve::RESOLVE, mount_namespace(pid), request)?
+    }
+
+    fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {
+        self.look_up(&REMOTE_ADDRESS, pid, pid)?
+    }
+
+    fn has_unit(&mut self, unit: &Text) -> bool {
+        self.look_up(&units::HAS_UNIT, 0, unit.to_string())
+            .unwrap_or(false)
     }
 
     fn host_change(&mut self) -> Option<HostChange> {

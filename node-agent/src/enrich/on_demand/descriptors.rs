@@ -1,6 +1,7 @@
 //! File descriptors of a process, read from `/proc`.
 
 use std::fs;
+use std::net::IpAddr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
@@ -12,6 +13,9 @@ use crate::enrich::parameters::anonymous_kind;
 
 /// Limit of file descriptors whose type is read; the same as in Falco.
 const DESCRIPTORS_MAX: usize = 4096;
+
+/// The descriptors in which an SSH server has its connection: it opens few files before it.
+const FIRST_DESCRIPTORS: std::ops::Range<u32> = 0..16;
 
 /// Returns the number of open file descriptors.
 pub(super) fn count(directory: &Path) -> Option<u64> {
@@ -42,14 +46,29 @@ pub(super) fn kinds(directory: &Path) -> Option<Vec<FdKind>> {
 pub(super) fn one(directory: &Path, number: u32) -> Option<(FdKind, Text)> {
     let target = link(directory, number)?;
     let kind = kind_of(directory, number, &target);
-    let socket_inode = target
-        .strip_prefix("socket:[")
-        .and_then(|rest| rest.strip_suffix(']'));
-    let name = match socket_inode {
+    let name = match socket_inode(&target) {
         Some(inode) => sockets::name(directory, kind, inode),
         None => target,
     };
     Some((kind, name.into()))
+}
+
+/// Returns the remote address of the first IP socket; `None` if that socket is not connected.
+pub(super) fn remote_address(directory: &Path) -> Option<IpAddr> {
+    for number in FIRST_DESCRIPTORS {
+        let Some(target) = link(directory, number) else {
+            continue;
+        };
+        let kind = kind_of(directory, number, &target);
+        if matches!(kind, FdKind::Ipv4 | FdKind::Ipv6) {
+            return sockets::remote_address(directory, kind, socket_inode(&target)?);
+        }
+    }
+    None
+}
+
+fn socket_inode(target: &str) -> Option<&str> {
+    target.strip_prefix("socket:[")?.strip_suffix(']')
 }
 
 /// Returns the target of a file descriptor, without the suffix that the kernel appends for deleted

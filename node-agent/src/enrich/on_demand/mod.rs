@@ -40,6 +40,12 @@ pub(super) const DESCRIPTOR: Lookup<(Instance, u32), Option<(FdKind, Text)>> = L
     run: |(process, number)| descriptors::one(&directory_of(process)?, number),
 };
 
+/// Given a process ID, returns the remote address of the first IP socket of that process.
+pub(super) const REMOTE_ADDRESS: Lookup<u32, Option<IpAddr>> = Lookup {
+    name: "remote_address",
+    run: |pid| descriptors::remote_address(&crate::host_files::host_proc().join(pid.to_string())),
+};
+
 thread_local! {
     /// The number of the last event with a lookup that had no answer. One thread evaluates all
     /// rules for an event.

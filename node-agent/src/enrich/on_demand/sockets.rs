@@ -2,10 +2,10 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use procfs::net::{TcpNetEntries, TcpState};
+use procfs::net::{TcpNetEntries, TcpNetEntry, TcpState};
 use procfs::{FromBufReadSI as _, current_system_info};
 use tiercel_detection::event::FdKind;
 
@@ -61,8 +61,16 @@ pub(super) fn name(directory: &Path, kind: FdKind, inode: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Returns the name of the socket with this inode number in a table such as `/proc/PID/net/tcp`.
-fn ip_name(table: &Path, inode: &str) -> Option<String> {
+/// Returns the remote address of an established TCP connection.
+pub(super) fn remote_address(directory: &Path, kind: FdKind, inode: &str) -> Option<IpAddr> {
+    let table = if kind == FdKind::Ipv6 { "tcp6" } else { "tcp" };
+    let (entry, _) = ip_entry(&directory.join("net").join(table), inode)?;
+    (entry.state == TcpState::Established).then(|| entry.remote_address.ip())
+}
+
+/// Finds the socket with this inode number in a table such as `/proc/PID/net/tcp`. Also returns the
+/// ports on which sockets of that table listen.
+fn ip_entry(table: &Path, inode: &str) -> Option<(TcpNetEntry, Vec<u16>)> {
     let mut lines = lines(table)?;
     let header = lines.next()?;
 
@@ -88,7 +96,12 @@ fn ip_name(table: &Path, inode: &str) -> Option<String> {
     // Only the line of this socket is parsed completely, as a table of its own.
     let text = format!("{header}\n{}\n", found?);
     let entries = TcpNetEntries::from_buf_read(text.as_bytes(), current_system_info()).ok()?;
-    let entry = entries.0.into_iter().next()?;
+    Some((entries.0.into_iter().next()?, listening_ports))
+}
+
+/// Returns the name of the socket with this inode number in a table of IP sockets.
+fn ip_name(table: &Path, inode: &str) -> Option<String> {
+    let (entry, listening_ports) = ip_entry(table, inode)?;
 
     let local = address_text(entry.local_address);
     if entry.state == TcpState::Listen || entry.remote_address.port() == 0 {

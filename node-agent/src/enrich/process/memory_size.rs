@@ -1,7 +1,7 @@
 //! Memory size of a process, for the limit of the process table.
 
 use tiercel_alert::Text;
-use tiercel_detection::event::Process;
+use tiercel_detection::event::{Origin, Process};
 
 /// Fixed size of a process: the struct, its table entry, its list of ancestors, and the headers of
 /// its texts.
@@ -24,9 +24,12 @@ pub(super) fn memory_size(process: &Process) -> usize {
         .descriptors
         .iter()
         .flat_map(|descriptors| descriptors.standard.iter().flatten());
+    let origin = process.origin.as_deref();
     let text_bytes: usize = texts
         .into_iter()
         .chain(&process.script)
+        .chain(origin.and_then(Origin::name))
+        .chain(origin.and_then(Origin::entry))
         .chain(streams.map(|(_, name)| name))
         .map(|text| text.len())
         .sum();

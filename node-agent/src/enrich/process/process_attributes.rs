@@ -10,6 +10,7 @@ use super::ticks_to_boot_ns;
 use crate::capture::kernel_event::{Exec, KernelEvent, TaskIdentity};
 use crate::enrich::accounts::{AccountScope, Accounts};
 use crate::enrich::host::ScannedProcess;
+use crate::enrich::origin;
 use crate::host_files::{MOUNT_NAMESPACE, PID_NAMESPACE};
 
 /// User, group and audit user of a process.
@@ -36,9 +37,9 @@ impl AccountNames {
 
     /// Sets the user, the group and the audit user of a process.
     pub(crate) fn apply(self, process: &mut Process) {
+        origin::set_login_user(process, self.login_user);
         process.user = self.user;
         process.group = self.group;
-        process.login_user = self.login_user;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests through the public interface: kernel events in, events and state out.
 
 mod events;
+mod origins;
 mod privileges;
 mod resync;
 mod state;

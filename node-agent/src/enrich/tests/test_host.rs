@@ -1,6 +1,7 @@
 //! An in-memory host, and constructors for kernel events.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use tiercel_alert::Text;
@@ -34,6 +35,8 @@ pub(super) struct HostData {
     pub(super) queries: Vec<String>,
     pub(super) has_runtimes: bool,
     pub(super) updates: Vec<ContainerUpdate>,
+    pub(super) ssh_clients: BTreeMap<u32, IpAddr>,
+    pub(super) units: Vec<Text>,
 }
 
 /// Host data shared between the enricher and the test.
@@ -96,6 +99,14 @@ impl Host for TestHost {
                 .cloned()
                 .collect()
         })
+    }
+
+    fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {
+        self.edit(|data| data.ssh_clients.get(&pid).copied())
+    }
+
+    fn has_unit(&mut self, unit: &Text) -> bool {
+        self.edit(|data| data.units.contains(unit))
     }
 
     fn host_change(&mut self) -> Option<HostChange> {

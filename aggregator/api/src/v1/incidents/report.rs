@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use tiercel_alert::{Alert, Fingerprint, Origin, Priority};
+use tiercel_alert::{Alert, Fingerprint, Priority};
 use tiercel_history::{Backend, FindingCounts, HistoryAlert, HistoryError, IncidentCounts, Query};
 use tiercel_rest as rest;
 use tiercel_state::{Incident, Note, NoteSubject, State, UnixMillis, rfc3339};
@@ -347,13 +347,12 @@ fn describe_origin(alert: &Alert) -> String {
         text += &format!(" in {parent}");
     }
 
-    let login = match process.and_then(|process| process.origin.as_deref()) {
-        Some(Origin::Login { user, address }) if address.is_empty() => {
-            format!(", in a login of {user}")
-        }
-        Some(Origin::Login { user, address }) => format!(", in a login of {user} from {address}"),
-        Some(Origin::Service { .. }) => ", without a login".to_owned(),
-        None => String::new(),
+    let login_user = alert.text("origin.user").unwrap_or_default();
+    let login = match (alert.text("origin.kind"), alert.text("origin.address")) {
+        (Some("login"), None) => format!(", in a login of {login_user}"),
+        (Some("login"), Some(address)) => format!(", in a login of {login_user} from {address}"),
+        (Some(_), _) => ", without a login".to_owned(),
+        (None, _) => String::new(),
     };
 
     // `actor` can name the login too, as in `root (login carol)`. It must not be named twice.

@@ -1,0 +1,111 @@
+//! The texts of origins: the names of logins, jobs and services, and the entry of a service.
+
+use ring::digest::{SHA256, digest};
+use tiercel_alert::Text;
+use tiercel_detection::event::Process;
+
+use super::programs;
+
+/// Limit for a text of an origin. The cluster keeps no more than this.
+const TEXT_BYTES_MAX: usize = 200;
+
+/// The major device number of virtual consoles and serial ports, and the minor number of the first
+/// serial port.
+const CONSOLE_MAJOR: u32 = 4;
+const SERIAL_MINOR_MIN: u32 = 64;
+
+/// Returns the text, or its start and a hash of the whole text if it is too long. The hash is a
+/// cryptographic one, so that nobody can write a second command with the name of a silenced job.
+pub(super) fn bounded(text: &str) -> Text {
+    if text.len() <= TEXT_BYTES_MAX {
+        return text.into();
+    }
+
+    let hash = digest(&SHA256, text.as_bytes());
+    let hash_start = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
+    let suffix = format!("... #{:032x}", u128::from_be_bytes(*hash_start));
+    let kept = text.floor_char_boundary(TEXT_BYTES_MAX - suffix.len());
+    format!("{}{suffix}", &text[..kept]).into()
+}
+
+/// Returns the name of a login without an address: its console, its session, or else the process
+/// that has begun it.
+pub(super) fn local_login(process: &Process) -> Text {
+    let session = unit(&process.cgroup)
+        .and_then(|unit| unit.strip_prefix("session-")?.strip_suffix(".scope"));
+
+    match (console(process.tty), session) {
+        (Some(console), _) => console.into(),
+        (None, Some(session)) => bounded(&format!("session {session}")),
+        (None, None) => format!("{} (process {})", process.name, process.key.pid).into(),
+    }
+}
+
+/// Returns the name of a terminal, given its device number, unless it is a pseudo-terminal.
+fn console(device: u32) -> Option<String> {
+    let major = device >> 8;
+    let minor = device & 0xff;
+    if major != CONSOLE_MAJOR {
+        return None;
+    }
+
+    Some(match minor.checked_sub(SERIAL_MINOR_MIN) {
+        Some(port) => format!("ttyS{port}"),
+        None => format!("tty{minor}"),
+    })
+}
+
+/// Returns the name of the job whose first process this is.
+pub(super) fn job(process: &Process) -> Text {
+    if let Some(command) = shell_command(process) {
+        return bounded(command);
+    }
+
+    // `at` passes the file of the job to a shell as standard input. A crontab can also name another
+    // shell, which makes its commands other jobs.
+    let arguments = match &process.script {
+        Some(script) if process.arguments.is_empty() => script,
+        _ => &process.arguments_text,
+    };
+    bounded(format!("{} {arguments}", process.exe_path).trim_end())
+}
+
+/// Describes a program that a server has started.
+pub(super) fn entry(process: &Process) -> Text {
+    if let Some(command) = shell_command(process) {
+        return bounded(&format!("command {command}"));
+    }
+
+    let path = process.script.as_ref().unwrap_or(&process.exe_path);
+    let is_cgi = path.contains("/cgi-bin/") || path.ends_with(".cgi");
+    let kind = if is_cgi { "CGI program" } else { "program" };
+    bounded(&format!("{kind} {}", programs::file_name(path)))
+}
+
+/// Returns the command of `sh -c COMMAND`.
+fn shell_command(process: &Process) -> Option<&str> {
+    let command = match &*process.arguments {
+        [option, command] if &**option == "-c" => command,
+        [option, separator, command] if &**option == "-c" && &**separator == "--" => command,
+        _ => return None,
+    };
+    programs::is_shell(&process.exe_path).then_some(command.trim())
+}
+
+/// Returns the service of systemd that has this cgroup.
+pub(super) fn service_unit(cgroup: &str) -> Option<&str> {
+    unit(cgroup).filter(|unit| unit.ends_with(".service"))
+}
+
+/// Returns the outermost unit in the path of a cgroup. A unit can choose the names below its own.
+fn unit(cgroup: &str) -> Option<&str> {
+    cgroup
+        .split('/')
+        .find(|name| !name.is_empty() && !name.ends_with(".slice"))
+}
+
+/// Returns the name of the timer that starts this service, if such a timer exists.
+pub(super) fn timer_unit(service: &str) -> Option<Text> {
+    let name = service.strip_suffix(".service")?;
+    Some(bounded(&format!("{name}.timer")))
+}
