@@ -24,7 +24,7 @@ chaos: SEEDS ?= 20
 sim: SEEDS ?= 1000
 mutants: SEEDS ?= 300
 
-.PHONY: help setup build docs packages demo demo-stop lifecycle test test-all test-unit test-packages test-kernels test-pod test-cluster test-falco-values test-benign chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-format check-dependencies check-web fix
+.PHONY: help setup build docs packages demo demo-stop lab lab-stop lab-record lifecycle test test-all test-unit test-packages test-kernels test-pod test-cluster test-falco-values test-benign chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-format check-dependencies check-web fix
 
 help: ## list targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 15
@@ -64,6 +64,19 @@ demo: ## start one aggregator and one agent, and show an incident
 
 demo-stop: ## stop the demo
 	@dev/demo/stop.sh
+
+lab: ## start three throw-away Debian hosts with agents, and an aggregator (as root; see dev/lab/README.md)
+	@dev/setup.sh lab
+	$(CARGO) build --locked $(PROGRAMS)
+	@dev/lab/lab.sh up
+
+lab-stop: ## stop the lab and remove its files
+	@dev/lab/lab.sh down
+
+lab-record: ## record the alerts of the lab again, for the benchmarks and `tiercel-loadtest day` (as root)
+	@dev/setup.sh lab
+	$(CARGO) build --locked $(PROGRAMS)
+	@dev/lab/lab.sh record loadtest/src/recorded/alerts.jsonl
 
 lifecycle: ## create, change, restore and upgrade a cluster, showing each command (2 minutes)
 	@dev/setup.sh build

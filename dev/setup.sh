@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing dependencies for a purpose. It prints what it installs and never prompts.
 #
-#   setup.sh build|cross|test|test-all|benign|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench
+#   setup.sh build|cross|test|test-all|benign|lab|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench
 set -euo pipefail
 
 readonly purpose=${1:-build}
@@ -92,6 +92,17 @@ need_packages() {
     need mmdebstrap mmdebstrap
     need nginx nginx-light
     need javac default-jdk-headless
+  fi
+  if [ "$purpose" = lab ] || [ "$purpose" = test-all ]; then
+    need mmdebstrap mmdebstrap
+    need ssh openssh-client
+  fi
+  if [ "$purpose" = lab ]; then
+    need systemd-nspawn systemd-container
+    need ip iproute2
+    need pgrep procps
+    need python3 python3
+    need socat socat
   fi
   if [ "$purpose" = kernels ]; then
     need mmdebstrap mmdebstrap
@@ -349,6 +360,17 @@ need_debian_image() {
     trixie "$tools/trixie"
 }
 
+# The Debian 13 that each host of the lab boots.
+need_lab_image() {
+  local packages=systemd-sysv,dbus,dbus-user-session,libpam-systemd,openssh-server,openssh-client,sudo
+  packages+=,cron,at,anacron,logrotate,procps,iproute2,tmux,screen,apache2,curl,ca-certificates
+  ! is_installed "$tools/lab" "$packages" || return 0
+  say "installing: Debian 13 to $tools/lab"
+  as_root rm -rf "$tools/lab"
+  as_root mmdebstrap --quiet --variant=minbase --include="$packages" trixie "$tools/lab"
+  echo "$packages" | as_root tee "$tools/lab/installed" >/dev/null
+}
+
 need_mdbook() { command -v mdbook >/dev/null || need_conda_packages mdbook mdbook=0.5; }
 
 # Packages for the tests of the web UI.
@@ -411,6 +433,7 @@ case $purpose in
   build) ;;
   cross) need_rust_for_arm64 ;;
   benign) need_debian_image ;;
+  lab) need_lab_image ;;
   kernels)
     need_qemu qemu-system-x86 qemu-system-x86_64
     if boots_arm64; then need_qemu qemu-system-arm qemu-system-aarch64; fi
@@ -448,6 +471,7 @@ case $purpose in
     install_python_tools
     install_small_servers
     [ "$purpose" = test ] || install_large_servers
+    [ "$purpose" = test ] || need_lab_image
     command -v helm >/dev/null || need_conda_packages kubernetes kubernetes-helm ||
       say "helm is not available; the tests of the chart will be skipped"
     # Debian's package would start a server that listens on all addresses.
@@ -463,5 +487,5 @@ case $purpose in
       say "actionlint is not available; the workflow will not be checked"
     install_web_packages
     ;;
-  *) fail "unknown purpose '$purpose': expected build, cross, test, test-all, benign, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
+  *) fail "unknown purpose '$purpose': expected build, cross, test, test-all, benign, lab, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
 esac

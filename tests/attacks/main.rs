@@ -4,4 +4,5 @@ mod aliases;
 mod correlations;
 mod default_rules;
 mod known_attacks;
+mod lab;
 mod self_protection;

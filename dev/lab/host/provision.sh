@@ -1,0 +1,44 @@
+# Sets up a host of the lab after its boot, and starts its agent last.
+#
+#   provision.sh HOST
+set -euo pipefail
+readonly host=$1
+cd "$(dirname "$0")"
+
+add_user() { # add_user NAME PUBLIC_KEY...
+  useradd --create-home --shell /bin/bash "$1"
+  install -d -m 700 -o "$1" "/home/$1/.ssh"
+  cat "${@:2}" | install -m 600 -o "$1" /dev/stdin "/home/$1/.ssh/authorized_keys"
+  echo "$1 ALL=(ALL) NOPASSWD: ALL" >"/etc/sudoers.d/$1"
+}
+
+hostname "$host"
+echo '127.0.0.1 localhost' | cat - hosts >/etc/hosts
+
+# Only the scenarios decide when something happens. They may restart cron as often as they like.
+systemctl stop '*.timer' anacron.service
+mkdir /etc/systemd/system/cron.service.d
+printf '[Unit]\nStartLimitIntervalSec=0\n' >/etc/systemd/system/cron.service.d/lab.conf
+
+install -d -m 700 /root/.ssh
+add_user alice login.pub
+add_user deploy login.pub web.pub
+install backup-etc /usr/local/sbin
+cp password-report.{service,timer} /etc/systemd/system
+
+if [ "$host" = web-1 ]; then
+  install lookup /usr/lib/cgi-bin
+  install -d -m 700 -o www-data /var/www/.ssh
+  install -m 600 -o www-data web /var/www/.ssh/id_ed25519
+  echo "StrictHostKeyChecking no" >/etc/ssh/ssh_config.d/lab.conf
+  a2enmod --quiet cgid
+  systemctl restart apache2.service
+else
+  systemctl stop apache2.service
+fi
+
+install -D -m 600 -t /etc/tiercel agent.yaml ca.pem agent.pem agent.key
+cp tiercel-agent.service /etc/systemd/system
+rm -r "$PWD"
+systemctl daemon-reload
+systemctl start tiercel-agent.service

@@ -1,0 +1,116 @@
+# The layout of the lab, and the functions with which commands and scenarios use a running lab.
+
+scripts=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+repository=$(cd "$scripts/../.." && pwd)
+readonly scripts repository
+source "$repository/dev/shell.sh"
+
+lab=$(realpath -m "${TIERCEL_LAB_DIR:-$repository/.lab}")
+bin=$(realpath -m "${TIERCEL_BIN_DIR:-$repository/target/debug}")
+readonly lab bin
+
+# Namespaces and cgroups are named after the directory, so that several labs can run at once.
+network=tiercel-lab-$(cksum <<<"$lab" | cut -d ' ' -f 1)
+readonly network
+
+readonly hosts=(web-1 db-1 app-1)
+declare -rA host_addresses=(['web-1']=10.77.0.11 ['db-1']=10.77.0.12 ['app-1']=10.77.0.13)
+
+# These addresses are in the network namespace of the lab, outside of the hosts.
+readonly gateway=10.77.0.1 download_server=203.0.113.80 api_port=2802
+declare -rA clients=([A]=192.0.2.10 [B]=192.0.2.20 [C]=198.51.100.30 [D]=198.51.100.40)
+
+say() { printf '%s\n' "$*" >&2; }
+fail() {
+  say "lab: $*"
+  exit 1
+}
+expect() { wait_until 60 "$@" || fail "no success within a minute: $*; the logs are in $lab/log"; }
+
+outside() { # outside COMMAND...
+  ip netns exec "$network" env PATH="$bin:$PATH" no_proxy='*' NO_PROXY='*' \
+    TIERCEL_SERVER="https://localhost:$api_port" TIERCEL_CA="$lab/certs/ca.pem" \
+    TIERCEL_CERT="$lab/certs/client-admin.pem" TIERCEL_KEY="$lab/certs/client-admin.key" "$@"
+}
+
+# Prints the ID that the systemd of a host has on this machine.
+init_of() { # init_of HOST
+  [ -e "$lab/run/$1.pid" ] || fail "there is no host '$1'"
+  pgrep --exact --parent "$(cat "$lab/run/$1.pid")" systemd
+}
+
+# Prints the root directory of a host. Its agent does not see what this machine does there.
+root_of() { echo "/proc/$(init_of "$1")/root"; } # root_of HOST
+
+on() { # on HOST COMMAND...
+  local init
+  init=$(init_of "$1") || return
+  nsenter --target "$init" --all --root --wd \
+    env -i PATH=/usr/sbin:/usr/bin HOME=/root TERM="${TERM:-dumb}" "${@:2}"
+}
+
+login() { # login CLIENT USER@HOST [COMMAND]
+  local source=${clients[$1]:?is not a client} user=${2%@*} host=${2#*@}
+  outside ssh -F none -b "$source" -i "$lab/keys/login" -o BatchMode=yes -o LogLevel=error \
+    -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null \
+    "$user@${host_addresses[$host]:?is not a host}" "${@:3}"
+}
+
+# Lets cron run a command at once instead of at the next full minute, and waits for its end. For
+# this, cron is made to believe that the host has just booted.
+cron() { # cron HOST USER COMMAND
+  local root
+  root=$(root_of "$1")
+  echo "@reboot $2 $3" >"$root/etc/cron.d/now"
+  rm -f "$root/run/crond.reboot"
+  on "$1" systemctl restart cron.service
+
+  expect is_cron_done "$1"
+  rm "$root/etc/cron.d/now"
+}
+
+# Succeeds if cron has started its jobs and then gone to sleep, and all these jobs have ended.
+is_cron_done() { # is_cron_done HOST
+  local daemon
+  daemon=$(on "$1" systemctl show --value --property=MainPID cron.service)
+  [ -e "$(root_of "$1")/run/crond.reboot" ] &&
+    grep -q nanosleep "$(root_of "$1")/proc/$daemon/wchan" &&
+    ! on "$1" pgrep --parent "$daemon" --runstates R,S,D
+}
+
+api() { # api PATH [CURL_OPTION...]
+  outside curl --silent --show-error --fail-with-body --cacert "$lab/certs/ca.pem" \
+    --cert "$lab/certs/client-admin.pem" --key "$lab/certs/client-admin.key" \
+    "${@:2}" "https://localhost:$api_port$1"
+}
+
+alerts() {
+  api '/api/v1/alerts/export?format=ndjson' | jq --compact-output --slurp 'sort_by(.time)[]'
+}
+
+# Requests a page from the status server of an agent.
+agent_status() { # agent_status HOST PATH
+  ip netns exec "$network-$1" curl --silent --fail --noproxy '*' "http://127.0.0.1:8765$2"
+}
+
+has_empty_spool() { # has_empty_spool HOST
+  agent_status "$1" /metrics |
+    awk '/^tiercel_agent_spool_alerts_pending/ { seen = 1; sum += $2 } END { exit !seen || sum }'
+}
+
+settle() {
+  local host
+  # An agent needs a moment to evaluate the last events.
+  sleep 1
+  for host in "${hosts[@]}"; do expect has_empty_spool "$host"; done
+}
+
+# Prints the commands that give somebody a root account. An administrator and an intruder both type
+# them, so that only the origin tells the two apart.
+commands_to_add_administrator() { # commands_to_add_administrator NAME
+  cat <<COMMANDS
+echo 'ssh-ed25519 not-a-key $1' | sudo tee -a /root/.ssh/authorized_keys
+echo '$1 ALL=(ALL) NOPASSWD: ALL' | sudo tee /etc/sudoers.d/$1
+sudo grep -c '' /etc/shadow
+COMMANDS
+}

@@ -1,0 +1,8 @@
+# A pipeline installs a release on app-1 from the client B: a program, its settings and its unit.
+
+login B deploy@app-1 '
+  sudo install /usr/bin/true /usr/local/bin/shop
+  echo "workers = 4" | sudo tee /etc/shop.conf
+  printf "[Service]\nExecStart=/usr/local/bin/shop\n" | sudo tee /etc/systemd/system/shop.service
+  sudo systemctl daemon-reload
+  sudo systemctl start shop.service'
