@@ -1,13 +1,15 @@
 //! Load tests, benchmarks and fault injection with the real programs. This crate is not deployed.
 //!
-//! Each module is one command of `tiercel-loadtest`, with a type for its arguments and a function
+//! Each of these modules is one command of `tiercel-loadtest`, with a type for its arguments and a function
 //! `run`:
 //!
 //! - [`storm`] is a synthetic agent that sends numbered alerts and counts their acks.
 //! - [`mod@bench`] measures the throughput, failover and memory of a cluster.
 //! - [`chaos`] injects faults into a cluster, and then checks that no alert was lost.
-//! - [`day`] sends the alerts of a realistic day, in which three attacks are hidden.
+//! - [`day`] sends the alerts of a realistic day, in which four attacks are hidden.
 //! - [`benign`] runs harmless workloads under the default rules and counts false positives.
+//!
+//! [`recorded`] has the real alerts that `bench` and `day` send.
 //!
 //! Start reading at [`storm::Storm`], which also produces the load of `bench` and `chaos`. The code
 //! that starts clusters, agents and virtual networks is in `tiercel_tests::harness`.
@@ -16,4 +18,5 @@ pub mod bench;
 pub mod benign;
 pub mod chaos;
 pub mod day;
+pub mod recorded;
 pub mod storm;

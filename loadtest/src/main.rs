@@ -27,7 +27,7 @@ enum Command {
     /// invented or notified twice.
     Chaos(chaos::ChaosArguments),
     /// Send the alerts of a realistic day at once: 50 hosts with backups, deployments and
-    /// administrators, and three attacks.
+    /// administrators, and four attacks.
     Day(day::DayArguments),
     /// Send alerts as a synthetic agent and print the counters.
     Storm(storm::StormArguments),

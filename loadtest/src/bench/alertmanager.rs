@@ -7,11 +7,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use futures::future::join_all;
-use serde_json::{Value, json};
+use prost::bytes::Bytes;
+use serde_json::{Map, Value, json};
+use tiercel_alert::{Alert, FieldValue};
 use tiercel_tests::harness::{Daemon, Host, Pki, free_address, get, run_bounded, wait_for};
 use tiercel_tls::{ClientTls, Credentials, Role};
 
+use super::accept::LOADS;
+use super::load::FLOOD_AGENTS;
 use super::report::{Goal, Report};
+use crate::recorded::{AlertStream, Mix};
 
 /// Name of the program and package in Debian.
 const PROGRAM: &str = "prometheus-alertmanager";
@@ -19,19 +24,14 @@ const PROGRAM: &str = "prometheus-alertmanager";
 /// Time limit until the nodes have found each other, which takes at least ten seconds.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
 
-/// Number of producers that send at the same time.
-const PRODUCERS: usize = 6;
 /// Alerts per request, as many as Prometheus sends.
 const BATCH: u64 = 64;
 
-/// Duration of the load.
-const FLOOD: Duration = Duration::from_secs(10);
-
-/// Limit for the alerts of the load, because the nodes keep all of them in memory.
-const FLOOD_ALERTS: u64 = 600_000;
-
-/// Size of an alert.
+/// Size of a numbered alert.
 const ALERT_BYTES: usize = 512;
+
+/// The fields of recorded alerts that differ between the alerts of one finding.
+const CHANGING_FIELDS: [&str; 2] = ["evt.time", "proc.pid"];
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Grouping {
@@ -60,13 +60,31 @@ pub(super) fn missing_requirement() -> Option<String> {
         .then(|| format!("{PROGRAM} is missing: run `make bench-cluster`, which installs it"))
 }
 
-/// Measures the rate of accepted alerts.
-pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<()> {
+/// Measures the rate of accepted alerts, with the loads of the benchmark `accept`.
+pub(super) fn measure(
+    directory: &Path,
+    duration: Duration,
+    report: &Report<'_>,
+) -> anyhow::Result<()> {
     if let Some(why) = missing_requirement() {
         report.skip("Alertmanager", &why);
         return Ok(());
     }
 
+    for load in LOADS {
+        let directory = directory.join(format!("{:?}", load.mix));
+        let rate = flood(&directory, load.mix, load.alerts_max, duration)?;
+        let what = format!(
+            "Alertmanager, in memory of three nodes: {}",
+            load.description
+        );
+        report.result(&what, rate, "/s", Goal::None);
+    }
+    Ok(())
+}
+
+/// Sends recorded alerts to new nodes as fast as possible, and returns the alerts per second.
+fn flood(directory: &Path, mix: Mix, alerts_max: u64, duration: Duration) -> anyhow::Result<f64> {
     let hosts: Vec<Host> = (0..3).map(|_| Host::loopback()).collect();
     // Nothing listens here; no notification is due during the measurement.
     let webhook = format!("http://{}/hook", free_address()?);
@@ -74,17 +92,17 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+    let streams: Vec<AlertStream> = (1..=FLOOD_AGENTS)
+        .map(|number| AlertStream::new(mix, &format!("flood-{number}"), encode))
+        .collect();
 
     // The producers post batches to all three nodes, until the time or their share of alerts is
     // used up.
     let started_at = Instant::now();
-    let producers = (0..PRODUCERS).map(async |producer| {
+    let producers = streams.iter().map(async |stream| {
         let mut taken = 0;
-        while started_at.elapsed() < FLOOD && taken < FLOOD_ALERTS / PRODUCERS as u64 {
-            let alerts: Vec<Value> = (taken..taken + BATCH)
-                .map(|number| alert(producer, number))
-                .collect();
-            let accepting_nodes = alertmanagers.post(&alerts).await;
+        while started_at.elapsed() < duration && taken < alerts_max / FLOOD_AGENTS as u64 {
+            let accepting_nodes = alertmanagers.post_json(batch(stream, taken)).await;
             anyhow::ensure!(
                 accepting_nodes == hosts.len(),
                 "an Alertmanager rejected alerts"
@@ -98,14 +116,54 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
         .into_iter()
         .sum::<anyhow::Result<u64>>()?;
 
-    let rate = taken as f64 / started_at.elapsed().as_secs_f64();
-    report.result(
-        "Alertmanager: same alerts, in memory of three nodes",
-        rate,
-        "/s",
-        Goal::None,
+    Ok(taken as f64 / started_at.elapsed().as_secs_f64())
+}
+
+/// Returns the JSON array with the alerts of one request, beginning with the alert number `first`.
+fn batch(stream: &AlertStream, first: u64) -> Bytes {
+    let mut json = Vec::new();
+    for number in first..first + BATCH {
+        json.push(if number == first { b'[' } else { b',' });
+        stream.write(number, &mut json);
+    }
+    json.push(b']');
+    json.into()
+}
+
+/// Encodes an alert for Alertmanager. Its labels are what identifies a finding, so that both systems
+/// find the same duplicates. Everything else is an annotation.
+fn encode(alert: &Alert) -> Vec<u8> {
+    let mut labels = Map::new();
+    labels.insert("alertname".into(), json!(alert.rule));
+    labels.insert("priority".into(), json!(alert.priority.name()));
+    labels.insert("source".into(), json!(alert.source));
+    labels.insert("hostname".into(), json!(alert.hostname));
+
+    let mut annotations = Map::new();
+    annotations.insert("output".into(), json!(alert.output));
+    annotations.insert("tags".into(), json!(alert.tags.join(",")));
+    annotations.insert(
+        "processes".into(),
+        json!(json!(alert.processes).to_string()),
     );
-    Ok(())
+
+    for (name, value) in &alert.fields {
+        // Alertmanager has no label without a value, and allows few characters in names.
+        let text = value.to_string();
+        if *value == FieldValue::Missing || text.is_empty() {
+            continue;
+        }
+        let key = name.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+
+        if CHANGING_FIELDS.contains(&&**name) {
+            annotations.insert(key, text.into());
+        } else {
+            labels.insert(key, text.into());
+        }
+    }
+
+    let alert = json!({ "labels": labels, "annotations": annotations });
+    alert.to_string().into_bytes()
 }
 
 impl Alertmanagers {
@@ -177,11 +235,16 @@ impl Alertmanagers {
 
     /// Sends alerts to all nodes; returns how many accepted them.
     pub(super) async fn post(&self, alerts: &[Value]) -> usize {
+        self.post_json(json!(alerts).to_string().into()).await
+    }
+
+    async fn post_json(&self, body: Bytes) -> usize {
         let posts = self.nodes.iter().map(|(_, web)| {
             let request = self
                 .client
                 .post(format!("http://{web}/api/v2/alerts"))
-                .json(alerts);
+                .header("content-type", "application/json")
+                .body(body.clone());
             async {
                 request
                     .send()
@@ -202,7 +265,7 @@ impl Alertmanagers {
     }
 }
 
-/// Returns an alert that is padded to the size of the alerts in Tiercel's benchmarks.
+/// Returns a numbered alert, padded to the size of those that Tiercel gets.
 pub(super) fn alert(producer: usize, number: u64) -> Value {
     let mut alert = json!({
         "labels": {

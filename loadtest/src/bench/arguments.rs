@@ -1,5 +1,7 @@
 //! The arguments of `tiercel-loadtest bench`.
 
+use std::time::Duration;
+
 use clap::ValueEnum;
 
 /// Arguments of `tiercel-loadtest bench`.
@@ -11,6 +13,9 @@ pub struct BenchArguments {
     /// The receiver of the cluster gets one thread for each incident, like a chat or a pager.
     #[arg(long)]
     pub incidents: bool,
+    /// Duration of each full load in the benchmarks accept and alertmanager, in seconds.
+    #[arg(long, default_value_t = 15)]
+    pub seconds: u64,
     /// Number of connected agents in the memory benchmark.
     #[arg(long, default_value_t = 10_000)]
     pub agents: u64,
@@ -29,12 +34,19 @@ pub struct BenchArguments {
     pub alerts: u64,
 }
 
+impl BenchArguments {
+    /// Returns the duration of a full load.
+    pub(super) fn flood(&self) -> Duration {
+        Duration::from_secs(self.seconds)
+    }
+}
+
 /// A benchmark that `--only` can select.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
     /// CPU time and log writes of idle nodes.
     Idle,
-    /// Accepted alerts per second, and latency of acks at half of that rate.
+    /// Recorded alerts accepted per second, without and with silences, and the latency of acks.
     Accept,
     /// Time until the next ack after the leader is killed or frozen.
     Failover,
@@ -46,7 +58,7 @@ pub enum Part {
     Findings,
     /// Delivery rate after an outage of a receiver.
     Outage,
-    /// Alerts per second accepted by Alertmanager.
+    /// The same recorded alerts accepted per second by Alertmanager.
     Alertmanager,
     /// Lost and repeated notifications of both systems after a node failure and a network
     /// partition.

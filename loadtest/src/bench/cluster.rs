@@ -12,10 +12,10 @@ use tiercel_tests::harness::{
 };
 
 use super::arguments::{BenchArguments, Part};
-use super::disk::sync_times;
 use super::fleet;
-use super::load::{self, Amount, Load, Taken};
+use super::load::{self, Amount, Content, Load, STEADY_SENDERS, Senders, Taken};
 use super::report::{Goal, Report, milliseconds, quantile};
+use crate::recorded::Mix;
 use crate::storm::Wait;
 
 /// Number of members.
@@ -24,11 +24,8 @@ const MEMBERS: u64 = 3;
 /// Duration of the idle measurement.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Duration of the maximum load.
-const FLOOD: Duration = Duration::from_secs(15);
-
-/// Limit for the alerts of the maximum load. No machine accepts this many within [`FLOOD`].
-const FLOOD_ALERTS: u64 = 3_000_000;
+/// More alerts than a load sends before it is stopped.
+const ENDLESS: u64 = 3_000_000;
 
 /// Duration of a constant load.
 const STEADY: Duration = Duration::from_secs(10);
@@ -44,9 +41,6 @@ const CALM: Duration = Duration::from_secs(2);
 
 /// Duration of the load after a fault of the leader. Longer failovers are reported as this time.
 const FAILOVER: Duration = Duration::from_secs(6);
-
-/// Alerts per second that leave the CPUs mostly idle.
-const LOW_RATE: u64 = 1_200;
 
 /// Time limit of each step on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
@@ -65,11 +59,12 @@ const HISTORY_DROPPED: &str = "tiercel_aggregator_history_dropped_alerts_total";
 /// A benchmark that runs on the shared cluster.
 type Measure<'a> = dyn Fn(&mut Stage<'_>) -> anyhow::Result<()> + 'a;
 
-/// The cluster that the benchmarks of this file share.
-struct Stage<'a> {
+/// A cluster with its receiver. The benchmarks of this file share one.
+pub(super) struct Stage<'a> {
     directory: &'a Path,
     pki: Pki,
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
+    _receiver: WebhookReceiver,
     report: &'a Report<'a>,
 }
 
@@ -86,9 +81,8 @@ pub(super) fn measure(
     wants: &impl Fn(Part) -> bool,
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
-    let parts: [(Part, &Measure<'_>); 6] = [
+    let parts: [(Part, &Measure<'_>); 5] = [
         (Part::Idle, &|stage| stage.idle()),
-        (Part::Accept, &|stage| stage.accept()),
         (Part::Findings, &|stage| {
             stage.store_findings(arguments.findings)
         }),
@@ -102,29 +96,7 @@ pub(super) fn measure(
         return Ok(());
     }
 
-    let receiver = WebhookReceiver::start()?;
-    let pki = Pki::create(&directory.join("pki"))?;
-    let setup = ClusterSetup {
-        members: MEMBERS,
-        webhook: receiver.url(),
-        rate_per_minute: 60,
-    };
-    let settings = json!({
-        // Keeps all findings for the whole run.
-        "dedup": { "window": "1h" },
-        // Prevents alerts about agents that go offline.
-        "agents": { "offline_after": "1h" },
-        "route": { "incidents": arguments.incidents },
-    });
-    let hosts: Vec<Host> = (0..MEMBERS).map(|_| Host::loopback()).collect();
-    let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
-
-    let mut stage = Stage {
-        directory,
-        pki,
-        cluster,
-        report,
-    };
+    let mut stage = Stage::start(directory, arguments, report)?;
     for (part, measure) in parts.into_iter().filter(|(part, _)| wants(*part)) {
         let measured = measure(&mut stage);
         report.outcome(part, measured);
@@ -132,7 +104,42 @@ pub(super) fn measure(
     Ok(())
 }
 
-impl Stage<'_> {
+impl<'a> Stage<'a> {
+    /// Starts a new cluster in `directory`.
+    pub(super) fn start(
+        directory: &'a Path,
+        arguments: &BenchArguments,
+        report: &'a Report<'a>,
+    ) -> anyhow::Result<Self> {
+        let receiver = WebhookReceiver::start()?;
+        let pki = Pki::create(&directory.join("pki"))?;
+        let setup = ClusterSetup {
+            members: MEMBERS,
+            webhook: receiver.url(),
+            rate_per_minute: 60,
+        };
+        let mut settings = json!({
+            // Keeps all findings for the whole run.
+            "dedup": { "window": "1h" },
+            // Prevents alerts about agents that go offline.
+            "agents": { "offline_after": "1h" },
+        });
+        if arguments.incidents {
+            settings["route"] = json!({ "incidents": true });
+        }
+
+        let hosts: Vec<Host> = (0..MEMBERS).map(|_| Host::loopback()).collect();
+        let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
+
+        Ok(Self {
+            directory,
+            pki,
+            cluster,
+            _receiver: receiver,
+            report,
+        })
+    }
+
     /// Measures the CPU time and the log writes of the members without any load.
     fn idle(&self) -> anyhow::Result<()> {
         self.wait_ready()?;
@@ -177,34 +184,9 @@ impl Stage<'_> {
         Ok(all)
     }
 
-    /// Measures the highest rate of accepted alerts, and then the latency of acks at lower rates.
-    fn accept(&self) -> anyhow::Result<()> {
-        let fsync_ms = milliseconds(quantile(&mut sync_times(self.directory)?, 0.99));
-        let rate = self.flood("flood", FLOOD_ALERTS, FLOOD)?.per_second();
-        self.report.result(
-            "accepted: distinct alerts of 512 bytes",
-            rate,
-            "/s",
-            Goal::AtLeast(15_000.0),
-        );
-
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "a rate that was measured"
-        )]
-        let half = (rate / 2.0) as u64;
-        let goal = Goal::AtMost(5.0 * fsync_ms);
-        self.report.note(&format!(
-            "the target of p99 is 5 times that of an fsync on the idle disk, {fsync_ms:.2} ms"
-        ));
-        self.steady("half", "half of that rate", half, goal)?;
-        self.steady("low", &format!("{LOW_RATE} alerts/s"), LOW_RATE, Goal::None)
-    }
-
     /// Sends alerts as fast as possible, and waits until the members have processed them. The load
     /// ends after `alerts` alerts or after `duration`. Returns what the cluster has acked.
-    fn flood(&self, name: &str, alerts: u64, duration: Duration) -> anyhow::Result<Taken> {
+    pub(super) fn flood(&self, mix: Mix, alerts: u64, duration: Duration) -> anyhow::Result<Taken> {
         self.wait_ready()?;
 
         // `highest` returns the largest value of a metric among the members.
@@ -216,7 +198,12 @@ impl Stage<'_> {
             rate: load::UNLIMITED_RATE,
             duration,
         };
-        let taken = load::start(name, &self.cluster, &self.pki, amount)?.finish()?;
+        let senders = Senders {
+            agents: load::FLOOD_AGENTS,
+            content: Content::Recorded(mix),
+        };
+        let taken =
+            load::start_from(senders, "flood", &self.cluster, &self.pki, amount)?.finish()?;
         sleep(CALM);
         wait_for("the history to be written", TIME_LIMIT, || {
             (self.highest(HISTORY_QUEUED).ok()? == 0).then_some(())
@@ -244,19 +231,21 @@ impl Stage<'_> {
 
     /// Measures the latency of acks and of log writes at a constant rate. `name` is the name of the
     /// load, and `what` describes its rate in the report.
-    fn steady(&self, name: &str, what: &str, rate: u64, p99_goal: Goal) -> anyhow::Result<()> {
+    pub(super) fn steady(&self, name: &str, what: &str, rate: u64) -> anyhow::Result<()> {
+        self.wait_ready()?;
         let amount = Amount {
             alerts: rate * STEADY.as_secs(),
             rate,
             duration: STEADY * 2,
         };
-        let taken = load::start(name, &self.cluster, &self.pki, amount)?.finish()?;
-        for (label, fraction, goal) in [("p50", 0.5, Goal::None), ("p99", 0.99, p99_goal)] {
+        let taken =
+            load::start_from(STEADY_SENDERS, name, &self.cluster, &self.pki, amount)?.finish()?;
+        for (label, fraction) in [("p50", 0.5), ("p99", 0.99)] {
             self.report.result(
                 &format!("ack latency at {what}, {label}"),
                 latency_ms(&taken.waits, fraction),
                 "ms",
-                goal,
+                Goal::None,
             );
         }
 
@@ -278,11 +267,11 @@ impl Stage<'_> {
     fn before_fault(&self, name: &str) -> anyhow::Result<(Load, usize)> {
         self.wait_ready()?;
         let amount = Amount {
-            alerts: FLOOD_ALERTS,
+            alerts: ENDLESS,
             rate: FAILOVER_RATE,
             duration: Duration::MAX,
         };
-        let load = load::start(name, &self.cluster, &self.pki, amount)?;
+        let load = load::start_from(STEADY_SENDERS, name, &self.cluster, &self.pki, amount)?;
         sleep(CALM);
         Ok((load, self.cluster.wait_for_leader(TIME_LIMIT)?))
     }
@@ -389,8 +378,9 @@ impl Stage<'_> {
         let known = self.counter("accepted")?;
         let missing = findings.saturating_sub(known);
         // Round up, so that each agent sends the same number of alerts, and at least one.
-        let alerts = missing.next_multiple_of(load::AGENTS) + load::AGENTS;
-        let taken = self.flood("fill", alerts, FILLING)?;
+        let agents = load::FLOOD_AGENTS as u64;
+        let alerts = missing.next_multiple_of(agents) + agents;
+        let taken = self.flood(Mix::NewFindings, alerts, FILLING)?;
         let evicted = metric_sum(
             &self.cluster.metrics(0)?,
             "tiercel_aggregator_findings_evicted_total",
@@ -450,7 +440,7 @@ impl Stage<'_> {
             rate,
             duration: TIME_LIMIT,
         };
-        let load = load::start("snapshot", &self.cluster, &self.pki, amount)?;
+        let load = load::start_from(STEADY_SENDERS, "snapshot", &self.cluster, &self.pki, amount)?;
         sleep((STEADY / 2).saturating_sub(load.started_at().elapsed()));
 
         let from = load.started_at().elapsed();
@@ -486,13 +476,13 @@ impl Stage<'_> {
         })
     }
 
-    fn counter(&self, name: &str) -> anyhow::Result<u64> {
+    pub(super) fn counter(&self, name: &str) -> anyhow::Result<u64> {
         Ok(self.cluster.get(0, "/api/v1/counters")?[name]
             .as_u64()
             .unwrap_or_default())
     }
 
-    fn wait_ready(&self) -> anyhow::Result<()> {
+    pub(super) fn wait_ready(&self) -> anyhow::Result<()> {
         self.positions()
             .try_for_each(|position| self.cluster.wait_until_ready(position, TIME_LIMIT))
     }

@@ -1,4 +1,4 @@
-//! Load from several agents on all nodes, with distinct findings.
+//! Load from several agents on all nodes, each with findings of its own.
 
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -9,15 +9,24 @@ use tiercel_tests::harness::{Cluster, Pki};
 use tiercel_tls::Role;
 use tokio::sync::watch;
 
+use crate::recorded::Mix;
 use crate::storm::{Counters, Storm, Traffic, Wait};
 
-/// How many agents send a load, and with how many different rules.
+/// How many agents send a load, and which alerts.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Senders {
     /// Number of agents.
     pub(super) agents: usize,
-    /// Number of rule names.
-    pub(super) rules: u64,
+    pub(super) content: Content,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Content {
+    /// Small alerts of this many rules, each of which is a new finding. Benchmarks that count
+    /// notifications need them.
+    Numbered { rules: u64 },
+    /// The alerts that were recorded in the lab.
+    Recorded(Mix),
 }
 
 /// Number of agents in the default load. Each agent sends the same number of alerts.
@@ -25,8 +34,18 @@ pub(super) const AGENTS: u64 = SENDERS.agents as u64;
 
 const SENDERS: Senders = Senders {
     agents: 6,
-    rules: 100,
+    content: Content::Numbered { rules: 100 },
 };
+
+/// The senders of a load at a limited rate, whose latency is measured.
+pub(super) const STEADY_SENDERS: Senders = Senders {
+    agents: 6,
+    content: Content::Recorded(Mix::NewFindings),
+};
+
+/// Number of agents in a load without a rate limit. With a million findings, each of these agents
+/// stays within its share of the state.
+pub(super) const FLOOD_AGENTS: usize = 12;
 
 /// Alerts per batch, as sent by real agents.
 const BATCH: u64 = 100;
@@ -35,7 +54,7 @@ const BATCH: u64 = 100;
 const BATCHES_PER_SECOND: u64 = 50;
 
 /// Limit for alerts in flight per agent.
-const WINDOW: u64 = 2_000;
+const WINDOW: u64 = 1_000;
 
 /// The [`Amount::rate`] of a load that is sent as fast as the cluster accepts it.
 pub(super) const UNLIMITED_RATE: u64 = 0;
@@ -80,7 +99,7 @@ pub(super) fn start(
     start_from(SENDERS, name, cluster, pki, amount)
 }
 
-/// Starts a load like [`start`], with the number of agents and rules in `senders`. Each simulated
+/// Starts a load like [`start`], with the agents and the alerts in `senders`. Each simulated
 /// agent (a `Storm`) runs on its own thread.
 pub(super) fn start_from(
     senders: Senders,
@@ -106,8 +125,8 @@ pub(super) fn start_from(
             .build()?;
         let traffic = traffic_of_agent(senders, amount);
 
-        // `number` selects the member to which the agent connects first. `below` puts the files in
-        // its alerts into a directory of that name, so that it has findings of its own.
+        // `number` selects the member to which the agent connects first. `below` gives the agent
+        // findings of its own.
         let storm = Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&name);
 
         let mut stopped = stop.subscribe();
@@ -134,11 +153,17 @@ fn traffic_of_agent(senders: Senders, amount: Amount) -> Traffic {
     } else {
         (rate / BATCHES_PER_SECOND).clamp(1, BATCH)
     };
+    let (recorded, rules) = match senders.content {
+        Content::Numbered { rules } => (None, rules),
+        Content::Recorded(mix) => (Some(mix), 0),
+    };
+
     Traffic {
         alerts,
         batch,
         window: WINDOW,
-        rules: senders.rules,
+        recorded,
+        rules,
         files: alerts,
         rate,
     }

@@ -3,6 +3,7 @@
 //! The report marks missed targets, and includes the fsync times of the disk. A missed target does
 //! not fail the command; a lost or repeated alert does.
 
+mod accept;
 mod alertmanager;
 mod archive;
 mod archive_servers;
@@ -41,9 +42,14 @@ pub fn run(arguments: &BenchArguments) -> anyhow::Result<()> {
     cluster::measure(&scratch.join("cluster"), arguments, &wants, &report)?;
 
     let outage = Duration::from_secs(arguments.outage);
-    let others: [(Part, &Measure<'_>); 6] = [
+    let others: [(Part, &Measure<'_>); 7] = [
+        (Part::Accept, &|directory, report| {
+            accept::measure(directory, arguments, report)
+        }),
         (Part::Outage, &outage::measure),
-        (Part::Alertmanager, &alertmanager::measure),
+        (Part::Alertmanager, &|directory, report| {
+            alertmanager::measure(directory, arguments.flood(), report)
+        }),
         (Part::Faults, &faults::measure),
         (Part::Archive, &|directory, report| {
             archive::measure(directory, outage, arguments.rate, report)

@@ -19,7 +19,6 @@ pub(super) struct Report<'a> {
 /// Target of a value.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Goal {
-    AtLeast(f64),
     AtMost(f64),
     /// A count that only a bug changes, such as lost alerts. Any other value fails the command.
     Exactly(f64),
@@ -50,7 +49,6 @@ impl<'a> Report<'a> {
     /// Prints one line of the table.
     pub(super) fn result(&self, what: &str, value: f64, unit: &str, goal: Goal) {
         let (wanted, is_met) = match goal {
-            Goal::AtLeast(least) => (format!(">= {}", number(least)), value >= least),
             Goal::AtMost(most) => (format!("<= {}", number(most)), value <= most),
             Goal::Exactly(wanted) => (number(wanted), value == wanted),
             Goal::None => (String::new(), true),

@@ -10,13 +10,13 @@ use anyhow::Context;
 use serde_json::json;
 use tiercel_tests::harness::{Cluster, ClusterSetup, Host, Pki, WebhookReceiver, wait_for};
 
-use super::load::{self, Amount, Senders};
+use super::load::{self, Amount, Content, Senders};
 use super::report::{Goal, Report};
 
 /// Only one agent sends, because the same finding on further agents would be collected in a group.
 const SENDERS: Senders = Senders {
     agents: 1,
-    rules: 100,
+    content: Content::Numbered { rules: 100 },
 };
 
 /// Number of changes, and the time between them.

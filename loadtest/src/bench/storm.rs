@@ -10,13 +10,14 @@ use tiercel_tests::harness::{
     Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, wait_for,
 };
 
-use super::load::{self, Amount, Senders};
+use super::load::{self, Amount, Content, Senders};
 use super::report::{Goal, Report, milliseconds};
 
-/// Nodes and rules of the storm.
+/// Rules and nodes of the storm.
+const RULES: u64 = 3;
 const SENDERS: Senders = Senders {
     agents: 50,
-    rules: 3,
+    content: Content::Numbered { rules: RULES },
 };
 
 const CRITICAL: &str = "Critical alert in the storm";
@@ -86,7 +87,7 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
 
     let what = format!(
         "storm of {alerts} alerts of {} rules from {} nodes",
-        SENDERS.rules, SENDERS.agents
+        RULES, SENDERS.agents
     );
     let counted = storm_counts(&pager);
     report.result(

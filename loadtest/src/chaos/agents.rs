@@ -117,6 +117,7 @@ impl Fleet<'_> {
             // Large enough to sustain the rate on a busy machine, where acks take longer.
             batch: 50,
             window: 200,
+            recorded: None,
             rules: RULES,
             // With this many files, each alert of an agent is a finding of its own.
             files: RATE * self.duration.as_secs().max(1) / RULES,

@@ -1,21 +1,18 @@
-//! Turns `activities.yaml` into the alerts of a day.
+//! Turns `activities.yaml` into alerts, and mixes them with those of the lab to a day.
 
 use rand::rngs::StdRng;
-use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde::Deserialize;
 use tiercel_alert::{Alert, FieldValue, Priority, ProcessSummary, Text, Timestamp};
 
-/// The kinds of hosts, and how many there are of each. Hosts of the kind `falco` run Falco.
-const FLEET: [(&str, u32); 5] = [
-    ("web", 12),
-    ("db", 8),
-    ("node", 20),
-    ("build", 4),
-    ("falco", 6),
-];
+use super::lab_activities;
 
-const DAY_MS: u64 = 86_400_000;
+/// The kinds of hosts in `activities.yaml`, and how many there are of each. Hosts of the kind
+/// `falco` run Falco.
+const FLEET: [(&str, u32); 3] = [("node", 16), ("build", 4), ("falco", 6)];
+
+pub(super) const DAY_MS: u64 = 86_400_000;
 
 /// One alert of a generated day.
 #[derive(Debug, Clone)]
@@ -23,7 +20,8 @@ pub struct DayAlert {
     pub alert: Alert,
     /// Whether Falco posts the alert. Such an alert has no list of processes.
     pub is_from_falco: bool,
-    /// The number of the attack that the alert belongs to, from 0 to 2; `None` for other alerts.
+    /// The number of the attack that the alert belongs to; `None` for other alerts. Attack 0 is a
+    /// web shell, 1 a stolen key, 2 a miner in a pod, and 3 an intruder who raises only warnings.
     pub attack: Option<usize>,
 }
 
@@ -31,25 +29,19 @@ pub struct DayAlert {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Activity {
-    attack: bool,
+    /// The number of the attack, if the activity is one.
+    attack: Option<usize>,
     /// How often the activity happens in a day. Without a number, it is noise that fills the day.
     times: Option<usize>,
     /// The kinds of hosts on which the activity can happen, separated by spaces.
     hosts: String,
-    /// Users, one of whom logs in to run the commands. Empty for a service or a workload.
-    logins: Vec<String>,
-    /// The address from which the user logs in.
-    from: String,
+    /// The program of the service, if the activity happens outside of containers.
     service: Option<String>,
-    /// How many children of the service take turns to run the steps. Each is its own process tree.
-    workers: Option<u32>,
     /// The Kubernetes workload, as `NAMESPACE/NAME`.
     workload: Option<String>,
     user: Option<String>,
-    /// The command lines of the processes between the login or service and the commands.
+    /// The command lines of the processes between the container or service and the commands.
     below: Vec<String>,
-    /// If this is set, at most this many of the steps happen, in a random order.
-    pick: Option<usize>,
     steps: Vec<String>,
 }
 
@@ -71,7 +63,6 @@ struct Ancestors {
     processes: Vec<ProcessSummary>,
     /// The key of the process tree.
     tree: Text,
-    origin: Vec<(&'static str, Text)>,
 }
 
 /// Returns at least `count` alerts of the 24 hours before `end_ms`, in the order of their times.
@@ -80,10 +71,10 @@ pub fn generate(seed: u64, count: usize, end_ms: u64) -> Vec<DayAlert> {
         serde_saphyr::from_str(include_str!("activities.yaml")).expect("a test reads the file");
     let random = &mut StdRng::seed_from_u64(seed);
 
-    let mut alerts = Vec::new();
-    for (index, activity) in activities.iter().enumerate() {
+    let mut alerts = lab_activities::generate(random, end_ms);
+    for activity in &activities {
         for _ in 0..activity.times.unwrap_or_default() {
-            alerts.extend(activity.happen(random, end_ms, activity.attack.then_some(index)));
+            alerts.extend(activity.happen(random, end_ms));
         }
     }
 
@@ -92,7 +83,7 @@ pub fn generate(seed: u64, count: usize, end_ms: u64) -> Vec<DayAlert> {
         .filter(|activity| activity.times.is_none())
         .collect();
     while let Some(activity) = noise.choose(random).filter(|_| alerts.len() < count) {
-        alerts.extend(activity.happen(random, end_ms, None));
+        alerts.extend(activity.happen(random, end_ms));
     }
 
     alerts.sort_by_key(|day_alert| day_alert.alert.time);
@@ -181,8 +172,8 @@ impl<'a> Step<'a> {
 
 impl Activity {
     /// Returns the alerts of one occurrence of the activity, on a random host at a random time in
-    /// the day before `end_ms`. `attack` is the number of the attack, if the activity is one.
-    fn happen(&self, random: &mut StdRng, end_ms: u64, attack: Option<usize>) -> Vec<DayAlert> {
+    /// the day before `end_ms`.
+    fn happen(&self, random: &mut StdRng, end_ms: u64) -> Vec<DayAlert> {
         // `FLEET` has each kind of host with its number of hosts.
         let kinds: Vec<_> = FLEET
             .iter()
@@ -192,29 +183,17 @@ impl Activity {
         let host = random.random_range(1..=hosts);
         let start_ms = end_ms - random.random_range(60_000..DAY_MS);
         let pid: u32 = random.random_range(2_000..4_000_000);
-        let login = self.logins.choose(random);
-
-        let mut steps: Vec<&String> = self.steps.iter().collect();
-        // With `pick`, at most that many of the steps happen, in a random order.
-        if let Some(count) = self.pick {
-            steps.shuffle(random);
-            steps.truncate(random.random_range(1..=count));
-        }
 
         // Each step is one alert, a few seconds after the previous one. The offsets to `pid` only
-        // give each worker and each step a process ID of its own.
+        // give each step a process ID of its own.
         let mut at_ms = start_ms;
         let mut alerts = Vec::new();
-        for (number, step) in (0..).zip(steps) {
+        for (number, step) in (0..).zip(&self.steps) {
             at_ms += random.random_range(200..3_500);
 
-            // In a step, `{n}` stands for a random number, and `{time}` for the start time.
+            // In a step, `{n}` stands for a random number.
             let step = step.replace("{n}", &random.random_range(10_000..99_999).to_string());
-            let step = step.replace("{time}", &format_time(start_ms, "%Y-%m-%dT%H:%M:%S"));
-
-            // The workers of a service take turns to run the steps.
-            let worker = number % self.workers.unwrap_or(1);
-            let ancestors = self.ancestors(login, pid + 100 * worker, start_ms);
+            let ancestors = self.ancestors(pid, start_ms);
 
             let mut alert = self.alert(
                 &Step::parse(&step),
@@ -232,21 +211,19 @@ impl Activity {
             alerts.push(DayAlert {
                 alert,
                 is_from_falco: kind == "falco",
-                attack,
+                attack: self.attack,
             });
         }
         alerts
     }
 
     /// Returns the processes above a command: systemd, a service, and a tree of processes whose
-    /// root has the ID `pid`. The service is sshd if `login` names a user, or else that of the
-    /// activity, or else a container runtime.
-    fn ancestors(&self, login: Option<&String>, pid: u32, start_ms: u64) -> Ancestors {
+    /// root has the ID `pid`. The service is that of the activity, or else a container runtime.
+    fn ancestors(&self, pid: u32, start_ms: u64) -> Ancestors {
         let user = self.user.as_deref().unwrap_or("root");
-        let (service, root_command) = match (login, &self.service) {
-            (Some(login), _) => ("/usr/sbin/sshd", format!("/usr/sbin/sshd {login}@pts/0")),
-            (None, Some(service)) => (&**service, service.clone()),
-            (None, None) => ("/usr/bin/containerd-shim", "/usr/bin/tini".to_owned()),
+        let (service, root_command) = match &self.service {
+            Some(service) => (&**service, service.clone()),
+            None => ("/usr/bin/containerd-shim", "/usr/bin/tini".to_owned()),
         };
 
         // The list is built from systemd downwards and reversed at the end. These values are
@@ -258,18 +235,6 @@ impl Activity {
             process(1, systemd_started_ms, "/usr/lib/systemd/systemd", "root"),
             process(service_pid, service_started_ms, service, "root"),
         ];
-        let origin = match login {
-            Some(login) => vec![
-                ("origin.kind", "login".into()),
-                ("origin.user", login.as_str().into()),
-                ("user.loginname", login.as_str().into()),
-                ("origin.address", self.from.as_str().into()),
-            ],
-            None => vec![
-                ("origin.kind", "service".into()),
-                ("origin.name", name(&processes[1])),
-            ],
-        };
 
         // `below` has the command lines of the processes between the root and the command.
         let lines = std::iter::once(&root_command).chain(&self.below);
@@ -280,7 +245,6 @@ impl Activity {
         Ancestors {
             processes,
             tree: format!("{pid}:{start_ms}").into(),
-            origin,
         }
     }
 
@@ -297,13 +261,7 @@ impl Activity {
         let Ancestors {
             mut processes,
             tree,
-            origin,
         } = ancestors;
-        if step.rule.starts_with("Shell started") {
-            // A web shell is the direct child of the server's worker, so remove the processes in
-            // between. They are those of `below`, and come first because the parent is first.
-            processes.drain(..self.below.len());
-        }
         let own = process(
             pid,
             at_ms,
@@ -319,7 +277,6 @@ impl Activity {
             ("user.name", own.user.clone()),
         ];
         fields.extend(step.object_field(pid, host));
-        fields.extend(origin);
         fields.extend(self.workload_fields(host).into_iter().flatten());
         fields.sort_unstable();
 
@@ -377,7 +334,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn day_has_fifty_hosts_and_three_attacks_and_follows_from_its_seed() {
+    fn day_has_fifty_hosts_and_four_attacks_and_follows_from_its_seed() {
         let day = |seed| generate(seed, 5_000, 1_800_000_000_000);
         let alerts = |seed| Vec::from_iter(day(seed).into_iter().map(|it| it.alert));
         assert!(alerts(1) == alerts(1) && alerts(1) != alerts(2));
@@ -390,11 +347,27 @@ mod tests {
                 .into_iter()
                 .filter_map(|it| Some((it.attack?, it.is_from_falco))),
         );
-        assert_eq!(Vec::from_iter(attacks), [(0, false), (1, false), (2, true)]);
-        let workers = day(1)
-            .into_iter()
-            .filter(|it| it.attack == Some(0))
-            .map(|it| it.alert.processes[0].tree.clone());
-        assert_eq!(BTreeSet::from_iter(workers).len(), 3);
+        assert_eq!(
+            Vec::from_iter(attacks),
+            [(0, false), (1, false), (2, true), (3, false)]
+        );
+    }
+
+    #[test]
+    fn backup_is_the_same_job_on_all_hosts_and_one_attack_has_only_warnings() {
+        let day = generate(1, 0, 1_800_000_000_000);
+
+        let job = FieldValue::Text("/usr/local/sbin/backup-etc".into());
+        let backups = day
+            .iter()
+            .filter(|it| it.alert.field("origin.name") == Some(&job));
+        assert_eq!(
+            BTreeSet::from_iter(backups.map(|it| &it.alert.hostname)).len(),
+            24
+        );
+
+        let quiet = day.iter().filter(|it| it.attack == Some(3));
+        let priorities = BTreeSet::from_iter(quiet.map(|it| it.alert.priority));
+        assert_eq!(Vec::from_iter(priorities), [Priority::Warning]);
     }
 }

@@ -1,9 +1,13 @@
 //! `tiercel-loadtest day`: the alerts of a realistic day, for people and tests that have to find
-//! its three attacks.
+//! its four attacks.
+//!
+//! The alerts about hosts were recorded in the lab (`lab_activities.rs`). The lab has neither
+//! Kubernetes nor Falco, so their alerts are described by hand (`activities.yaml`).
 //!
 //! The events are spread over the last 24 hours, but the cluster receives them within seconds.
 
 mod generate;
+mod lab_activities;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -83,8 +87,10 @@ pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
                 .context("the cluster does not accept alerts")??;
         }
 
+        // An attack that moves on is named by the host of its first alert, which is collected last.
         let attacks: BTreeMap<_, _> = day
             .iter()
+            .rev()
             .filter_map(|day_alert| Some((day_alert.attack?, &day_alert.alert.hostname)))
             .collect();
         let attacked = Vec::from_iter(attacks.values());

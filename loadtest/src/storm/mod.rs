@@ -3,6 +3,7 @@
 //! The content of each alert is derived from its sequence, so that a retransmission is identical,
 //! and the history can be compared with what was sent.
 
+mod encoded;
 mod send_window;
 mod sender;
 mod traffic;

@@ -8,17 +8,16 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use tiercel_proto::envelope::SpoolId;
 use tiercel_proto::v1;
-use tiercel_proto::v1::forward_request::Kind as Request;
 use tiercel_proto::v1::forward_response::Kind as Response;
-use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_tests::harness::Cluster;
 use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
+use tonic::transport::Channel;
 
+use super::encoded::{EncodedBatch, EncodedRequest, forward};
 use super::send_window::{Counters, SendWindow};
-use super::traffic::{LANE, Traffic, alert};
+use super::traffic::{Alerts, LANE, Traffic};
 
 /// The connection counts as lost without a response for this time. It must be shorter than the
 /// failover time of the cluster, which the storm measures.
@@ -57,7 +56,7 @@ pub struct Storm {
     connections: u64,
     retries: u64,
     announced: u64,
-    directory: String,
+    alerts: Alerts,
     /// The last sequence and the due time of each batch that is not acked. The latency is counted
     /// from the due time, so it includes the time in the send queue.
     in_flight: VecDeque<(u64, Duration)>,
@@ -97,6 +96,7 @@ impl Storm {
     ) -> Self {
         let send_window = SendWindow::new(traffic.alerts, traffic.window, traffic.batch);
         let tls = ClientTls::new(credentials);
+        let alerts = Alerts::new(&traffic, "storm");
         let now = Instant::now();
         Self {
             aggregators,
@@ -109,7 +109,7 @@ impl Storm {
             connections: 0,
             retries: 0,
             announced: 0,
-            directory: "storm".to_owned(),
+            alerts,
             in_flight: VecDeque::new(),
             waits: Vec::new(),
             last_response_at: now,
@@ -148,12 +148,12 @@ impl Storm {
         ))
     }
 
-    /// Sets the directory in the file names, which gives the agent distinct findings. Digits in the
-    /// name are ignored.
+    /// Gives the agent findings of its own. The name is the host of recorded alerts, and the
+    /// directory in the file names of numbered alerts, where its digits are ignored.
     #[must_use]
-    pub fn below(self, directory: &str) -> Self {
+    pub fn below(self, name: &str) -> Self {
         Self {
-            directory: directory.to_owned(),
+            alerts: Alerts::new(&self.traffic, name),
             ..self
         }
     }
@@ -204,38 +204,25 @@ impl Storm {
         }
     }
 
-    async fn connect(
-        &self,
-        address: &str,
-    ) -> anyhow::Result<IngestClient<tonic::transport::Channel>> {
-        let channel = self
+    async fn connect(&self, address: &str) -> anyhow::Result<Channel> {
+        Ok(self
             .tls
             .connect(address, self.server_name.as_deref())
-            .await?;
-        Ok(IngestClient::new(channel))
+            .await?)
     }
 
     /// Opens a stream and sends alerts on it, until all are acked or the connection is lost.
     /// `announce` is called with the number of acked alerts, to show progress.
-    async fn use_connection(
-        &mut self,
-        mut client: IngestClient<tonic::transport::Channel>,
-        announce: &impl Fn(u64),
-    ) -> Closed {
+    async fn use_connection(&mut self, channel: Channel, announce: &impl Fn(u64)) -> Closed {
         let (requests, receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
         if requests.try_send(self.hello()).is_err() {
             return Closed::Lost;
         }
-        let opened = tokio::time::timeout(
-            CONNECT_TIMEOUT,
-            client.forward(ReceiverStream::new(receiver)),
-        )
-        .await;
-        let Ok(Ok(response)) = opened else {
+        let opened = tokio::time::timeout(CONNECT_TIMEOUT, forward(channel, receiver)).await;
+        let Ok(Ok(mut responses)) = opened else {
             return Closed::Lost;
         };
 
-        let mut responses = response.into_inner();
         self.last_response_at = Instant::now();
 
         // These count batches that still wait for a response, and a new stream has none.
@@ -255,7 +242,7 @@ impl Storm {
     }
 
     /// Sends what window and rate permit; returns false if the connection is lost.
-    async fn fill_window(&mut self, requests: &mpsc::Sender<v1::ForwardRequest>) -> bool {
+    async fn fill_window(&mut self, requests: &mpsc::Sender<EncodedRequest>) -> bool {
         while self.until_due().is_zero() {
             let due = self.due();
             let Some(range) = self.send_window.take_batch() else {
@@ -275,23 +262,17 @@ impl Storm {
     }
 
     /// Returns the request with the alerts of these sequences.
-    fn batch(&self, sequences: Range<u64>) -> v1::ForwardRequest {
-        let first_sequence = sequences.start;
-        let items = sequences
-            .map(|sequence| alert(&self.traffic, &self.directory, sequence))
-            .map(|alert| v1::Item {
-                kind: Some(v1::item::Kind::Alert(alert)),
-            })
-            .collect();
-        let batch = v1::Batch {
-            spool_id: self.spool.0.to_vec().into(),
+    fn batch(&self, sequences: Range<u64>) -> EncodedRequest {
+        let batch = EncodedBatch {
+            spool_id: self.spool.0.to_vec(),
             generation: 1,
             lane: LANE.number(),
-            first_sequence,
-            items,
+            first_sequence: sequences.start,
+            items: self.alerts.items(sequences),
         };
-        v1::ForwardRequest {
-            kind: Some(Request::Batch(batch)),
+        EncodedRequest {
+            hello: None,
+            batch: Some(batch),
         }
     }
 
@@ -397,7 +378,7 @@ impl Storm {
         }
     }
 
-    fn hello(&self) -> v1::ForwardRequest {
+    fn hello(&self) -> EncodedRequest {
         let hello = v1::Hello {
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
             boot_id: "storm".to_owned(),
@@ -405,8 +386,9 @@ impl Storm {
             generation: 1,
             kernel_release: String::new(),
         };
-        v1::ForwardRequest {
-            kind: Some(Request::Hello(hello)),
+        EncodedRequest {
+            hello: Some(hello),
+            batch: None,
         }
     }
 }

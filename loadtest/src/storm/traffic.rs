@@ -1,8 +1,13 @@
 //! The alerts that a storm sends.
 
+use std::ops::Range;
+
 use prost::Message as _;
+use prost::bytes::Bytes;
 use tiercel_proto::envelope::Lane;
 use tiercel_proto::v1;
+
+use crate::recorded::{AlertStream, Mix};
 
 /// Content and rate of the alerts.
 #[derive(Debug, Clone, clap::Args)]
@@ -16,6 +21,9 @@ pub struct Traffic {
     /// Maximum number of alerts without ack.
     #[arg(long, default_value_t = 2_000)]
     pub window: u64,
+    /// Send the alerts that were recorded in the lab, instead of small numbered ones.
+    #[arg(long, value_enum, conflicts_with_all = ["rules", "files"])]
+    pub recorded: Option<Mix>,
     /// Number of distinct rules.
     #[arg(long, default_value_t = 10)]
     pub rules: u64,
@@ -27,14 +35,57 @@ pub struct Traffic {
     pub rate: u64,
 }
 
-/// Lane of the alerts, which have priority warning.
+/// Lane of the alerts, nearly all of which have priority warning.
 pub(super) const LANE: Lane = Lane::Important;
 
 /// Size of the command line field without its text.
 const COMMAND_LINE_OVERHEAD_BYTES: usize = 23;
 
-/// The encoded size of each alert, which is typical for real alerts.
+/// The encoded size of each numbered alert.
 const ALERT_BYTES: usize = 512;
+
+/// The alerts of one agent.
+#[derive(Debug)]
+pub(super) enum Alerts {
+    /// Small alerts whose rule and finding follow from their sequence, so that a test can predict
+    /// their notifications.
+    Numbered {
+        traffic: Traffic,
+        directory: String,
+    },
+    Recorded(AlertStream),
+}
+
+impl Alerts {
+    /// Prepares the alerts of an agent. Agents with different names have different findings.
+    pub(super) fn new(traffic: &Traffic, name: &str) -> Self {
+        match traffic.recorded {
+            Some(mix) => Self::Recorded(AlertStream::new(mix, name, |alert| item(alert.into()))),
+            None => Self::Numbered {
+                traffic: traffic.clone(),
+                directory: name.to_owned(),
+            },
+        }
+    }
+
+    /// Returns the alerts with these sequences, each encoded as an `Item`.
+    pub(super) fn items(&self, sequences: Range<u64>) -> Vec<Bytes> {
+        let encode = |sequence| match self {
+            Self::Numbered { traffic, directory } => item(alert(traffic, directory, sequence)),
+            Self::Recorded(stream) => {
+                let mut bytes = Vec::new();
+                stream.write(sequence, &mut bytes);
+                bytes
+            }
+        };
+        sequences.map(encode).map(Bytes::from).collect()
+    }
+}
+
+fn item(alert: v1::Alert) -> Vec<u8> {
+    let kind = Some(v1::item::Kind::Alert(alert));
+    v1::Item { kind }.encode_to_vec()
+}
 
 /// Writes a number in letters. Files whose names differ only in a number would count as the same
 /// finding.
@@ -46,8 +97,8 @@ fn letters(number: u64) -> String {
         .collect()
 }
 
-/// Returns the alert with this sequence. The same arguments always give the same alert.
-pub(super) fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
+/// Returns the numbered alert with this sequence. The same arguments always give the same alert.
+fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
     // Consecutive alerts cycle through the rules, and each cycle has the next file. Each pair of a
     // rule and a file is one finding.
     let rule = sequence % traffic.rules.max(1);
@@ -100,6 +151,7 @@ mod tests {
             alerts: 0,
             batch: 0,
             window: 0,
+            recorded: None,
             rules: 10,
             files: 1_000_000,
             rate: 0,

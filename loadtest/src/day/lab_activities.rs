@@ -1,0 +1,95 @@
+//! The work and the intrusions on the hosts of a day, which are alerts that were recorded in the lab.
+
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use tiercel_alert::Timestamp;
+
+use super::generate::{DAY_MS, DayAlert};
+use crate::recorded::{self, Replay};
+
+/// A day has this many hosts for each of the three hosts of the lab.
+const HOSTS_PER_KIND: u32 = 8;
+
+/// The intrusions, with the numbers of their attacks. Attack 2 is in `activities.yaml`.
+const INTRUSIONS: [(&str, usize); 3] = [("web-shell", 0), ("stolen-key", 1), ("quiet-intruder", 3)];
+
+/// The scenarios that people play on random hosts, and how often they do so in a day.
+const WORK: [(&str, usize); 3] = [("administration", 8), ("deployment", 36), ("tmux", 6)];
+
+/// The scenarios that all hosts play at the same time, and how often they do so in a day.
+const JOBS: [(&str, u64); 2] = [("backup", 1), ("timer", 4)];
+
+/// Returns the alerts of the day before `end_ms`, in no particular order.
+pub(super) fn generate(random: &mut StdRng, end_ms: u64) -> Vec<DayAlert> {
+    let mut day = LabDay {
+        random,
+        end_ms,
+        alerts: Vec::new(),
+    };
+
+    for (scenario, attack) in INTRUSIONS {
+        day.play_anywhere(scenario, Some(attack));
+    }
+    for (scenario, times) in WORK {
+        for _ in 0..times {
+            day.play_anywhere(scenario, None);
+        }
+    }
+    for (scenario, times) in JOBS {
+        day.play_on_schedule(scenario, times);
+    }
+    day.alerts
+}
+
+struct LabDay<'a> {
+    random: &'a mut StdRng,
+    end_ms: u64,
+    alerts: Vec<DayAlert>,
+}
+
+impl LabDay<'_> {
+    /// Every scenario ends within this time.
+    const SCENARIO_MS: u64 = 60_000;
+
+    /// Plays a scenario once, on random hosts and at a random time.
+    fn play_anywhere(&mut self, scenario: &str, attack: Option<usize>) {
+        let host_number = self.random.random_range(1..=HOSTS_PER_KIND);
+        let start_ms = self.end_ms - self.random.random_range(Self::SCENARIO_MS..DAY_MS);
+        self.play(scenario, host_number, start_ms, attack);
+    }
+
+    /// Plays a scenario on all hosts, at equal intervals.
+    fn play_on_schedule(&mut self, scenario: &str, times: u64) {
+        let interval_ms = DAY_MS / times;
+        let last_ms = self.end_ms - self.random.random_range(Self::SCENARIO_MS..interval_ms);
+        for run in 0..times {
+            for host_number in 1..=HOSTS_PER_KIND {
+                let delay_ms = self.random.random_range(0..1_000);
+                self.play(
+                    scenario,
+                    host_number,
+                    last_ms - run * interval_ms + delay_ms,
+                    None,
+                );
+            }
+        }
+    }
+
+    fn play(&mut self, scenario: &str, host_number: u32, start_ms: u64, attack: Option<usize>) {
+        let first = recorded::scenario(scenario).next();
+        let replay = Replay {
+            host_number,
+            recorded_at: first.expect("each scenario has alerts").time,
+            starts_at: Timestamp(start_ms * 1_000_000),
+            booted_at: Timestamp((self.end_ms - 2 * DAY_MS) * 1_000_000),
+            pid_offset: self.random.random_range(2_000..4_000_000),
+        };
+
+        let alerts = recorded::scenario(scenario).map(|recorded| DayAlert {
+            alert: replay.apply(recorded),
+            is_from_falco: false,
+            attack,
+        });
+        self.alerts.extend(alerts);
+    }
+}

@@ -1,0 +1,51 @@
+//! The requests of `ingest.proto`, with alerts that are already encoded. On the wire, these messages
+//! are the same as `ForwardRequest` and `Batch`.
+
+use anyhow::Context as _;
+use hyper::http::uri::PathAndQuery;
+use tiercel_proto::v1;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+use tonic::transport::Channel;
+use tonic_prost::ProstCodec;
+
+/// A request has either a greeting or a batch.
+#[derive(prost::Message)]
+pub(super) struct EncodedRequest {
+    #[prost(message, optional, tag = "1")]
+    pub(super) hello: Option<v1::Hello>,
+    #[prost(message, optional, tag = "2")]
+    pub(super) batch: Option<EncodedBatch>,
+}
+
+#[derive(prost::Message)]
+pub(super) struct EncodedBatch {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) spool_id: Vec<u8>,
+    #[prost(uint32, tag = "2")]
+    pub(super) generation: u32,
+    #[prost(uint32, tag = "3")]
+    pub(super) lane: u32,
+    #[prost(uint64, tag = "4")]
+    pub(super) first_sequence: u64,
+    /// Each is an encoded `Item`.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub(super) items: Vec<prost::bytes::Bytes>,
+}
+
+/// Calls `Ingest.Forward` with these requests, and returns its responses.
+pub(super) async fn forward(
+    channel: Channel,
+    requests: mpsc::Receiver<EncodedRequest>,
+) -> anyhow::Result<Streaming<v1::ForwardResponse>> {
+    let mut client = tonic::client::Grpc::new(channel);
+    client.ready().await.context("failed to connect")?;
+
+    let request = tonic::Request::new(ReceiverStream::new(requests));
+    let path = PathAndQuery::from_static("/tiercel.v1.Ingest/Forward");
+    let response = client
+        .streaming(request, path, ProstCodec::default())
+        .await?;
+    Ok(response.into_inner())
+}
