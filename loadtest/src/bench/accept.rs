@@ -95,12 +95,11 @@ impl Accept<'_> {
         }
 
         let taken = stage.flood(load.mix, load.alerts_max, self.arguments.flood())?;
-        self.report.note(&format!(
-            "of {} alerts, {} were duplicates and {} were silenced",
-            stage.counter("accepted")?,
-            stage.counter("duplicates")?,
-            stage.counter("silenced")?
-        ));
+        anyhow::ensure!(taken.acked > 0, "the cluster has acked no alert");
+
+        stage.wait_ready()?;
+        let counters = stage.cluster.get(0, "/api/v1/counters")?;
+        self.report.note(&describe_outcomes(&counters));
 
         // The log and the history of one load take gigabytes.
         drop(stage);
@@ -126,6 +125,20 @@ impl Accept<'_> {
             half,
         )
     }
+}
+
+/// Says what has become of the alerts, so that a reader sees which work the cluster has done.
+fn describe_outcomes(counters: &Value) -> String {
+    let mut text = format!(
+        "{} alerts: {} notified",
+        counters["accepted"], counters["notified"]
+    );
+    for (outcome, count) in counters["suppressed"].as_object().into_iter().flatten() {
+        if count != 0 {
+            text += &format!(", {count} {outcome}");
+        }
+    }
+    text
 }
 
 /// Returns a silence in the format of Alertmanager. It tests fields that the alerts have, but it

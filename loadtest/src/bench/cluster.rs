@@ -476,7 +476,7 @@ impl<'a> Stage<'a> {
         })
     }
 
-    pub(super) fn counter(&self, name: &str) -> anyhow::Result<u64> {
+    fn counter(&self, name: &str) -> anyhow::Result<u64> {
         Ok(self.cluster.get(0, "/api/v1/counters")?[name]
             .as_u64()
             .unwrap_or_default())

@@ -127,7 +127,11 @@ pub(super) fn start_from(
 
         // `number` selects the member to which the agent connects first. `below` gives the agent
         // findings of its own.
-        let storm = Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&name);
+        let mut storm =
+            Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&name);
+        if amount.rate == UNLIMITED_RATE {
+            storm = storm.patient();
+        }
 
         let mut stopped = stop.subscribe();
         let end = async move { tokio::time::timeout(amount.duration, stopped.changed()).await };

@@ -63,6 +63,8 @@ pub struct Storm {
     waits: Vec<Wait>,
     last_response_at: Instant,
     response_timeout: Duration,
+    /// The response timeout after an ack.
+    response_timeout_min: Duration,
     /// Number of batches without a response. Each batch gets one response, in order.
     unanswered: usize,
     /// Number of unanswered batches that were sent before the last retransmission. A request to
@@ -114,6 +116,7 @@ impl Storm {
             waits: Vec::new(),
             last_response_at: now,
             response_timeout: RESPONSE_TIMEOUT_MIN,
+            response_timeout_min: RESPONSE_TIMEOUT_MIN,
             unanswered: 0,
             outdated: 0,
         }
@@ -154,6 +157,17 @@ impl Storm {
     pub fn below(self, name: &str) -> Self {
         Self {
             alerts: Alerts::new(&self.traffic, name),
+            ..self
+        }
+    }
+
+    /// Makes the agent wait as long for a response as a real one. Under full load, a shorter timeout
+    /// would make it send alerts again that only wait in the queue of the cluster.
+    #[must_use]
+    pub fn patient(self) -> Self {
+        Self {
+            response_timeout: RESPONSE_TIMEOUT_MAX,
+            response_timeout_min: RESPONSE_TIMEOUT_MAX,
             ..self
         }
     }
@@ -363,7 +377,7 @@ impl Storm {
             });
         }
         self.send_window.ack(sequence, now);
-        self.response_timeout = RESPONSE_TIMEOUT_MIN;
+        self.response_timeout = self.response_timeout_min;
     }
 
     fn retransmit(&mut self) {
