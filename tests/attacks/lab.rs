@@ -119,6 +119,11 @@ fn login_cannot_pass_as_another_origin() {
     let screen = format!("screen -D -m {backup}");
     check_origins(&backups_of(&screen), &[format!("{intruder} | screen")]);
 
+    // `at` runs the command later, and has no address.
+    let later = format!("echo '{backup}; touch done' | at now; until rm done; do sleep 0.2; done");
+    let origin = origin_of(&backups_of(&later)[0]);
+    assert!(origin.starts_with("db-1 | login | alice | atd"), "{origin}");
+
     // An agent that starts during a login finds its address.
     let restart = format!(
         "sudo systemctl restart tiercel-agent

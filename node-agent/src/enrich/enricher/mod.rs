@@ -4,6 +4,7 @@
 mod container_start;
 mod counters;
 mod names;
+mod open_logins;
 mod process_lookup;
 mod resync;
 mod state_update;
@@ -28,11 +29,11 @@ use crate::enrich::host::{Host, Snapshot};
 use crate::enrich::lookup::LookupBudget;
 use crate::enrich::name_service::NameService;
 use crate::enrich::on_demand::OnDemandState;
-use crate::enrich::origin::OpenLogins;
 use crate::enrich::parameters::{self, Built, ParameterContext};
 use crate::enrich::process::{ProcessInstance, ProcessTable};
 use crate::enrich::sockets::SocketTable;
 use crate::host_files::{INITIAL_PID_NAMESPACE, PID_NAMESPACE};
+use open_logins::OpenLogins;
 use resync::Resync;
 
 pub use counters::Counters;

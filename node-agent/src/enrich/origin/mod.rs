@@ -13,7 +13,6 @@
 //! | any process executes tmux or screen | a session that the logins of its user share |
 
 mod names;
-mod open_logins;
 mod programs;
 
 use std::net::IpAddr;
@@ -24,7 +23,7 @@ use tiercel_detection::event::{INIT_PID, Launcher, Origin, Process, SshConnectio
 
 use super::host::Host;
 use crate::capture::kernel_event::{Address, Exec};
-pub(super) use open_logins::OpenLogins;
+pub(super) use names::bounded;
 
 const ROOT_UID: u32 = 0;
 
@@ -235,6 +234,11 @@ fn begin_service(process: &mut Process, host: &mut dyn Host) {
                 entry: None,
             },
         },
+        // `run0` opens a session without setting a login user.
+        None if names::session(&process.cgroup).is_some() => {
+            let name = names::local_login(process);
+            Origin::LocalLogin { user, name }
+        }
         None => Origin::Service {
             name: process.name.clone(),
             entry: None,

@@ -16,7 +16,7 @@ const SERIAL_MINOR_MIN: u32 = 64;
 
 /// Returns the text, or its start and a hash of the whole text if it is too long. The hash is a
 /// cryptographic one, so that nobody can write a second command with the name of a silenced job.
-pub(super) fn bounded(text: &str) -> Text {
+pub(crate) fn bounded(text: &str) -> Text {
     if text.len() <= TEXT_BYTES_MAX {
         return text.into();
     }
@@ -31,14 +31,18 @@ pub(super) fn bounded(text: &str) -> Text {
 /// Returns the name of a login without an address: its console, its session, or else the process
 /// that has begun it.
 pub(super) fn local_login(process: &Process) -> Text {
-    let session = unit(&process.cgroup)
-        .and_then(|unit| unit.strip_prefix("session-")?.strip_suffix(".scope"));
-
-    match (console(process.tty), session) {
+    match (console(process.tty), session(&process.cgroup)) {
         (Some(console), _) => console.into(),
         (None, Some(session)) => bounded(&format!("session {session}")),
         (None, None) => format!("{} (process {})", process.name, process.key.pid).into(),
     }
+}
+
+/// Returns the ID of the session of logind that has this cgroup.
+pub(super) fn session(cgroup: &str) -> Option<&str> {
+    unit(cgroup)?
+        .strip_prefix("session-")?
+        .strip_suffix(".scope")
 }
 
 /// Returns the name of a terminal, given its device number, unless it is a pseudo-terminal.
@@ -61,13 +65,8 @@ pub(super) fn job(process: &Process) -> Text {
         return bounded(command);
     }
 
-    // `at` passes the file of the job to a shell as standard input. A crontab can also name another
-    // shell, which makes its commands other jobs.
-    let arguments = match &process.script {
-        Some(script) if process.arguments.is_empty() => script,
-        _ => &process.arguments_text,
-    };
-    bounded(format!("{} {arguments}", process.exe_path).trim_end())
+    // A crontab can name another shell, which makes its commands other jobs.
+    bounded(&format!("{} {}", process.exe_path, process.arguments_text))
 }
 
 /// Describes a program that a server has started.

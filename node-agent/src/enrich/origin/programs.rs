@@ -21,7 +21,7 @@ pub(super) fn is_ssh_server(exe_path: &str) -> bool {
 }
 
 pub(super) fn is_scheduler(exe_path: &str) -> bool {
-    matches!(file_name(exe_path), "cron" | "crond" | "anacron" | "atd") && is_installed(exe_path)
+    matches!(file_name(exe_path), "cron" | "crond" | "anacron") && is_installed(exe_path)
 }
 
 pub(super) fn is_systemd_executor(exe_path: &str) -> bool {

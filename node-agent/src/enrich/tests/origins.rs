@@ -277,6 +277,7 @@ fn unit_is_a_service_unless_it_has_a_timer() {
             "/system.slice/a.service/backup.service",
             "service | a.service",
         ),
+        ("/user.slice/session-c4.scope", "login | root | session c4"),
         ("/", "service | program"),
     ] {
         let process = node.start(cgroup, &["/usr/bin/program"]);

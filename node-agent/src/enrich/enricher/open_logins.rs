@@ -6,12 +6,12 @@ use rustc_hash::FxHashMap;
 use tiercel_alert::Text;
 use tiercel_detection::event::{Origin, Process};
 
-use super::names;
+use crate::enrich::origin;
 use crate::enrich::process::{ProcessInstance, ProcessTable};
 
 /// The open logins. There are at most as many as the process table has processes.
 #[derive(Debug, Default)]
-pub(in crate::enrich) struct OpenLogins {
+pub(super) struct OpenLogins {
     /// The logins by the process of their SSH server.
     by_server: FxHashMap<ProcessInstance, OpenLogin>,
     /// The value of `origin.address` for each user ID. An entry is made when an event needs it,
@@ -27,7 +27,7 @@ struct OpenLogin {
 
 impl OpenLogins {
     /// Adds the login to which a process belongs, if that login is new and still open.
-    pub(in crate::enrich) fn add(&mut self, id: ProcessInstance, processes: &ProcessTable) {
+    pub(super) fn add(&mut self, id: ProcessInstance, processes: &ProcessTable) {
         let Some(process) = processes.get(id) else {
             return;
         };
@@ -57,7 +57,7 @@ impl OpenLogins {
     }
 
     /// Removes the login of a process that has exited, if that process was an SSH server.
-    pub(in crate::enrich) fn remove(&mut self, id: ProcessInstance) {
+    pub(super) fn remove(&mut self, id: ProcessInstance) {
         if self.by_server.remove(&id).is_some() {
             self.addresses.clear();
         }
@@ -66,7 +66,7 @@ impl OpenLogins {
     /// Returns the addresses of the logins that share the session of a process, sorted and joined
     /// by commas. Returns `None` if the process is in no shared session, or if no login is open.
     #[inline]
-    pub(in crate::enrich) fn sharing(&mut self, process: &Process) -> Option<Text> {
+    pub(super) fn sharing(&mut self, process: &Process) -> Option<Text> {
         let Some(Origin::SharedSession { user, .. }) = process.origin.as_deref() else {
             return None;
         };
@@ -86,5 +86,5 @@ fn join_addresses<'a>(logins: impl Iterator<Item = &'a OpenLogin>, uid: u32) -> 
     if addresses.is_empty() {
         return None;
     }
-    Some(names::bounded(&Vec::from_iter(addresses).join(", ")))
+    Some(origin::bounded(&Vec::from_iter(addresses).join(", ")))
 }
