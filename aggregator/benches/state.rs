@@ -1,4 +1,4 @@
-//! Cost of a million findings in the replicated state: memory, and the time for which a copy blocks
+//! Cost of many findings in the replicated state: memory, and the time for which a copy blocks
 //! the state.
 //!
 //! `cargo bench -p tiercel-aggregator --bench state`. Most times are processor times, which other
@@ -16,12 +16,15 @@ use tiercel_alert::{Alert, Fingerprint, Priority, SpreadKey, Timestamp};
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::v1;
 use tiercel_state::{
-    Admission, Batch, Command, Item, Origin, Policy, Sender, SenderKind, State, StoredAlert,
+    Admission, Batch, Command, Item, Numbering, Policy, Sender, SenderKind, State, StoredAlert,
     Target, UnixMillis,
 };
 
-/// Number of findings: the limit of the replicated state.
-const FINDINGS: u64 = 1_000_000;
+/// Number of findings: nearly all that the shares of the agents permit.
+const FINDINGS: u64 = 750_000;
+
+/// Number of hosts, each of which is a sender and has one incident.
+const HOSTS: u64 = 101;
 
 /// Alerts per command, as a busy leader batches them into one log entry.
 const ALERTS_PER_COMMAND: u64 = 400;
@@ -117,7 +120,7 @@ fn admit(state: &mut State, alerts: &mut u64, count: u64) -> f64 {
 
 /// Returns the command that follows the first `alerts` alerts.
 fn command(alerts: u64) -> Command {
-    let origin = Origin::Spool {
+    let numbering = Numbering::Spool {
         node: "web-1".into(),
         spool: SpoolId([7; 16]),
         generation: Generation(1),
@@ -132,7 +135,7 @@ fn command(alerts: u64) -> Command {
     Command::Admit(Admission {
         received_at,
         policy: POLICY,
-        batches: vec![Batch { origin, items }],
+        batches: vec![Batch { numbering, items }],
     })
 }
 
@@ -143,33 +146,27 @@ fn alert(number: u64) -> StoredAlert {
         rule: format!("rule {}", number % RULES).into(),
         priority: Priority::Warning,
         source: "syscall".into(),
-        hostname: "web-1".into(),
+        hostname: format!("web-{}", number % HOSTS).into(),
         output: "x".repeat(OUTPUT_BYTES).into(),
         fields: Vec::new(),
         tags: [].into_iter().collect(),
         processes: Vec::new(),
     };
+    let sender = Sender {
+        kind: SenderKind::Agent,
+        name: alert.hostname.clone(),
+    };
+    let body = Bytes::from(v1::Alert::from(&alert).encode_to_vec());
+
     StoredAlert {
-        rule: alert.rule.clone(),
-        priority: alert.priority,
-        hostname: alert.hostname.clone(),
-        sender: Sender {
-            kind: SenderKind::Agent,
-            name: alert.hostname.clone(),
-        },
-        resource: alert.hostname.clone(),
         // An odd factor keeps the fingerprints distinct, and the product is distributed like a
         // hash.
         fingerprint: Fingerprint(
             u128::from(number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
         ),
         spread_key: SpreadKey(u128::from(number)),
-        incident: None,
         targets: [Target::alone("hook")].into(),
-        muted_by: None,
-        inhibitions: [].into(),
-        body: Bytes::from(v1::Alert::from(&alert).encode_to_vec()),
-        processes: Vec::new().into(),
+        ..StoredAlert::new(&alert, sender, body)
     }
 }
 

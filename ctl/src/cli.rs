@@ -17,6 +17,8 @@ Examples:
   tiercelctl alerts tail --rule 'Read sensitive*' --hostname 'web-*'
   tiercelctl alerts show 7pSo2b9TNg1cedavCe7z-7-1-42
   tiercelctl -o json alerts list --text /etc/shadow | jq .output_fields
+  tiercelctl incidents queue
+  tiercelctl incidents resolve 7pSo2b9TNg1cedavCe7z-7-1-42 --classification benign --silence 30days
   tiercelctl silence add 'rule = Read sensitive file' 'proc.name = backup' --duration 2h --comment 'nightly backup'
   tiercelctl route test 7pSo2b9TNg1cedavCe7z-7-1-42
   tiercelctl agents list --state offline
@@ -72,10 +74,10 @@ enum Command {
     /// Manage silences.
     #[command(subcommand, alias = "silences")]
     Silence(silences::SilenceCommand),
-    /// List, acknowledge, resolve and reopen findings.
+    /// List findings.
     #[command(subcommand, alias = "finding")]
     Findings(findings::FindingsCommand),
-    /// List, show, acknowledge, resolve and export incidents.
+    /// Show the queue; list, show and export incidents, and decide about them.
     #[command(subcommand, alias = "incident")]
     Incidents(incidents::IncidentsCommand),
     /// List routes, and test the routing of an alert.
@@ -164,6 +166,21 @@ mod tests {
                 && parses("login --token-file t")
                 && parses("-o yaml cluster audit --by ada")
         );
+    }
+
+    #[test]
+    fn decision_needs_either_ids_or_a_row() {
+        assert!(parses("incidents acknowledge a-1-1-7 b-1-1-2@3"));
+        assert!(parses("incidents acknowledge --row 1f"));
+        assert!(!parses("incidents acknowledge"));
+        assert!(!parses("incidents acknowledge a-1-1-7 --row 1f"));
+    }
+
+    #[test]
+    fn all_hosts_needs_a_silence() {
+        let resolve = "incidents resolve --row 1f --classification benign --all-hosts";
+        assert!(!parses(resolve));
+        assert!(parses(&format!("{resolve} --silence 30days")));
     }
 
     #[test]

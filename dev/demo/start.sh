@@ -174,7 +174,7 @@ show_incident() {
 export TIERCEL_SERVER=https://localhost:$api_port TIERCEL_CA=$demo/certs/ca.pem PATH=$bin:\$PATH
 export TIERCEL_CERT=$demo/certs/client-operator.pem TIERCEL_KEY=$demo/certs/client-operator.key
 SH
-  say "Try \`source $demo/env; tiercelctl incidents list\`. \`make demo-stop\` stops both programs."
+  say "Try \`source $demo/env; tiercelctl incidents queue\`. \`make demo-stop\` stops both programs."
   say
   alerts | jq -r 'first.output'
   say

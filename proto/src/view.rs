@@ -9,6 +9,9 @@ use crate::v1;
 /// The tag of the variant `text` in the message [`v1::FieldValue`].
 const TEXT_TAG: u32 = 6;
 
+/// The tag of the output fields in the message [`v1::Alert`].
+const FIELD_TAG: u32 = 7;
+
 /// An encoded [`v1::Alert`] without its processes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AlertView<'a> {
@@ -52,10 +55,11 @@ impl<'a> AlertView<'a> {
                 4 => source = text(bytes)?,
                 5 => hostname = text(bytes)?,
                 6 => output = text(bytes)?,
-                7 => {
-                    let (name, value) = field(bytes)?;
+                FIELD_TAG => {
+                    let [name, encoded_value] = parts_of_field(bytes)?;
+                    let field = (text(name)?, value(encoded_value)?);
                     if !name.is_empty() {
-                        fields.push((name, value));
+                        fields.push(field);
                     }
                 }
                 8 => tags.push(text(bytes)?),
@@ -88,6 +92,24 @@ impl<'a> AlertView<'a> {
     }
 }
 
+/// Reads some output fields of an encoded [`v1::Alert`], which is faster than an [`AlertView`].
+/// `select` gets the name of each field. If it returns something, `each` gets that with the value.
+pub fn visit_fields<'a, T>(
+    bytes: &'a [u8],
+    select: impl Fn(&[u8]) -> Option<T>,
+    mut each: impl FnMut(T, ValueView<'a>),
+) {
+    visit(bytes, |tag, _, field| {
+        if tag == FIELD_TAG {
+            let [name, encoded_value] = parts_of_field(field)?;
+            if let Some(selected) = select(name) {
+                each(selected, value(encoded_value)?);
+            }
+        }
+        Some(())
+    });
+}
+
 /// Calls `each` with PID and start time of the processes in an encoded [`v1::AlertProcesses`], up
 /// to the first invalid one.
 pub fn visit_processes(bytes: &[u8], mut each: impl FnMut([u64; 2])) {
@@ -105,8 +127,8 @@ pub fn visit_processes(bytes: &[u8], mut each: impl FnMut([u64; 2])) {
     });
 }
 
-/// Reads name and value of an encoded [`v1::Field`].
-fn field(bytes: &[u8]) -> Option<(&str, ValueView<'_>)> {
+/// Returns the name and the encoded value of an encoded [`v1::Field`].
+fn parts_of_field(bytes: &[u8]) -> Option<[&[u8]; 2]> {
     // `visit` calls the closure with the protobuf tag and the bytes of each part of a message. The
     // name has the tag 1, and the value the tag 2. A missing part stays empty.
     let mut parts = [&bytes[..0]; 2];
@@ -116,8 +138,11 @@ fn field(bytes: &[u8]) -> Option<(&str, ValueView<'_>)> {
         }
         Some(())
     })?;
-    let [name, encoded_value] = parts;
+    Some(parts)
+}
 
+/// Reads an encoded [`v1::FieldValue`].
+fn value(encoded_value: &[u8]) -> Option<ValueView<'_>> {
     // A text is borrowed, and any other value is decoded. If a value has several variants, the last
     // one counts, as always in protobuf.
     let mut borrowed_text = None;
@@ -130,12 +155,10 @@ fn field(bytes: &[u8]) -> Option<(&str, ValueView<'_>)> {
         Some(())
     })?;
 
-    let name = text(name)?;
-    let value = match borrowed_text {
+    Some(match borrowed_text {
         Some(text) => ValueView::Text(text),
         None => ValueView::Other(v1::FieldValue::decode(encoded_value).ok()?.into()),
-    };
-    Some((name, value))
+    })
 }
 
 fn text(bytes: &[u8]) -> Option<&str> {

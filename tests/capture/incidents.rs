@@ -155,11 +155,7 @@ fn logins_from_one_address_are_one_incident_whatever_their_processes_do() {
             .unwrap()
             .rsplit_once(" from ")
             .unwrap_or_default();
-        json!([
-            origin,
-            incident["findings"].as_array().unwrap().len(),
-            incident["alerts"]
-        ])
+        json!([origin, incident["findings"], incident["alerts"]])
     };
     let incidents = cluster.get(0, "/api/v1/incidents").unwrap();
     assert_eq!(

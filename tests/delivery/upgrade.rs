@@ -42,18 +42,18 @@ impl Setup {
             _scratch: scratch,
         };
         setup.alert(0);
-        let fingerprint = setup.wait_for("the alert in the history", || {
+        let incident = setup.wait_for("the alert in the history", || {
             setup
                 .cluster
                 .history(0)
                 .ok()?
                 .first()
-                .map(|alert| alert["fingerprint"].clone())
+                .map(|alert| alert["incident"].clone())
         });
-        let status = json!({ "fingerprints": [fingerprint], "status": "acknowledged", "idle_timeout": "24h" });
+        let status = json!({ "incidents": [{"id": incident}], "action": "acknowledge" });
         setup
             .cluster
-            .post(0, "/api/v1/findings/status", &status)
+            .post(0, "/api/v1/incidents/decisions", &status)
             .unwrap();
         let silence = json!({ "matchers": ["rule=Silenced"], "endsAt": "2099-01-01T00:00:00Z" });
         setup.cluster.post(0, "/api/v2/silences", &silence).unwrap();
@@ -72,8 +72,10 @@ impl Setup {
     #[track_caller]
     fn alert(&mut self, position: usize) {
         self.alerts += 1;
+
+        // Each alert has a host of its own, so that none opens the acknowledged incident again.
         let alert = json!({
-            "hostname": "web-1", "output": "it happened", "output_fields": {"proc.name": "cat"}, "priority": "Warning",
+            "hostname": format!("web-{}", self.alerts), "output": "it happened", "output_fields": {"proc.name": "cat"}, "priority": "Warning",
             "rule": format!("Rule {}", self.alerts), "source": "syscall", "tags": [], "time": "2026-11-23T10:33:53Z",
         });
         self.wait_for("an alert to be accepted", || {
@@ -93,7 +95,7 @@ impl Setup {
             && get("/api/v1/notifications")["total"].as_u64() >= Some(self.alerts);
         // The silence and the acknowledgement do not exist yet when the first alert is checked.
         let has_decisions = len(&get("/api/v2/silences")) == 1
-            && get("/api/v1/findings?status=acknowledged")["total"] == 1;
+            && get("/api/v1/incidents?status=acknowledged")["total"] == 1;
         is_complete && (has_decisions || self.alerts == 1)
     }
 

@@ -271,7 +271,7 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     // The finding of rule A lists each of the faulty `notify-` receivers as undelivered.
     let findings = cluster.get(follower, "/api/v1/findings?rule=A").unwrap();
     assert_eq!(
-        findings["findings"][0]["undelivered"]
+        findings["findings"][0]["incident"]["undelivered"]
             .as_array()
             .unwrap()
             .len(),

@@ -63,6 +63,9 @@ pub enum ApiError {
         /// Next step.
         hint: String,
     },
+    /// An incident has findings that the user who wants to resolve it has not seen.
+    #[error("{message}")]
+    UnseenFindings { message: String },
     /// The cluster cannot commit now.
     #[error("{message}")]
     Unavailable { message: String },
@@ -107,6 +110,7 @@ impl ApiError {
             Self::MethodNotAllowed { .. } => ErrorCode::MethodNotAllowed,
             Self::Forbidden { .. } => ErrorCode::Forbidden,
             Self::Rejected { .. } => ErrorCode::Rejected,
+            Self::UnseenFindings { .. } => ErrorCode::UnseenFindings,
             Self::Unavailable { .. } | Self::DatabaseUnavailable { .. } => ErrorCode::Unavailable,
             Self::UnknownOutcome => ErrorCode::UnknownOutcome,
             Self::Internal { .. } => ErrorCode::Internal,
@@ -134,6 +138,9 @@ impl ApiError {
             Self::NotFound { hint, .. } | Self::DatabaseUnavailable { hint, .. } => hint,
             Self::MethodNotAllowed { .. } => "see GET /api/v1/openapi.json",
             Self::Forbidden { hint, .. } | Self::Rejected { hint, .. } => hint,
+            Self::UnseenFindings { .. } => {
+                "nothing has changed; look at the new findings, then decide again"
+            }
             Self::Unavailable { .. } => {
                 "check that a quorum is running: `tiercelctl cluster status`"
             }
@@ -191,6 +198,7 @@ impl From<UserActionError> for ApiError {
                 message,
                 hint: "repeat the request".to_owned(),
             },
+            UserActionError::UnseenFindings => Self::UnseenFindings { message },
             UserActionError::EndsTooEarly
             | UserActionError::Unchangeable
             | UserActionError::TooMany => Self::InvalidParameter {
@@ -211,7 +219,7 @@ impl ApiError {
             Self::NotFound { .. } => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed { .. } => StatusCode::METHOD_NOT_ALLOWED,
             Self::Forbidden { .. } | Self::PasswordChangeRequired => StatusCode::FORBIDDEN,
-            Self::Rejected { .. } => StatusCode::CONFLICT,
+            Self::Rejected { .. } | Self::UnseenFindings { .. } => StatusCode::CONFLICT,
             Self::Unavailable { .. } | Self::DatabaseUnavailable { .. } => {
                 StatusCode::SERVICE_UNAVAILABLE
             }

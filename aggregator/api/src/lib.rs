@@ -12,7 +12,7 @@
 //! Start reading at `routes.rs`, which lists each endpoint with its permission and its handler.
 //!
 //! - `v1` has the handlers of our own API, and `compat` has those that imitate other products.
-//! - `resources` has the code that several handlers share, such as searches and findings.
+//! - `resources` has the code that several handlers share, such as searches and incidents.
 //! - `auth` finds out who sends a request, and what that sender may do.
 //! - `server` has the HTTP plumbing: extractors, query parameters, static files and OpenAPI.
 //! - `node` defines what the API needs from the rest of the aggregator.

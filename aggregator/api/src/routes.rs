@@ -121,14 +121,6 @@ fn findings() -> Vec<Endpoint> {
         route(GET, "/findings", "List findings", Read, findings::list)
             .paged()
             .obeying_scope(),
-        route(
-            POST,
-            "/findings/status",
-            "Set status of findings",
-            Acknowledge,
-            findings::set_status,
-        )
-        .obeying_scope(),
         route(GET, "/notes", "List notes", Read, notes::list),
         route(POST, "/notes", "Add note", Acknowledge, notes::add),
         route(
@@ -164,10 +156,17 @@ fn incidents() -> Vec<Endpoint> {
         ),
         route(
             POST,
-            "/incidents/{id}/status",
-            "Set status of incident",
+            "/incidents/decisions",
+            "Decide about incidents",
             Acknowledge,
-            incidents::set_status,
+            incidents::decide,
+        ),
+        route(
+            POST,
+            "/incidents/silence-proposal",
+            "Propose silences",
+            Read,
+            incidents::propose_silences,
         ),
         route(
             GET,

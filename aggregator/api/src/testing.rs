@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
 use prost::Message as _;
-use tiercel_alert::{Alert, Fingerprint, SpreadKey};
+use tiercel_alert::{Alert, Fingerprint, SpreadKey, Tactics};
 use tiercel_config::{Document, Section};
 use tiercel_history::{History, Retention};
 use tiercel_notify::Receivers;
@@ -15,7 +15,7 @@ use tiercel_raft::{
 };
 use tiercel_state::{
     Admission, AgentState, AlertOutcome, Author, Backlog, Batch, Command, Counters, Item,
-    LastError, Origin, Policy, Record, Reply, Sender, SenderKind, State, StoredAlert, Target,
+    LastError, Numbering, Policy, Record, Reply, Sender, SenderKind, State, StoredAlert, Target,
     UnixMillis, UserAction, UserActionError,
 };
 
@@ -58,7 +58,7 @@ impl FakeCluster {
             lane,
             sequence: first,
         } = alert_id(1);
-        let origin = Origin::Spool {
+        let numbering = Numbering::Spool {
             node: "web-1".into(),
             spool,
             generation,
@@ -81,7 +81,7 @@ impl FakeCluster {
         let admission = Admission {
             received_at: UnixMillis(1_795_430_000_001),
             policy,
-            batches: vec![Batch { origin, items }],
+            batches: vec![Batch { numbering, items }],
         };
         self.state.lock().unwrap().apply(Command::Admit(admission));
     }
@@ -307,11 +307,12 @@ pub fn agent(name: &str) -> Sender {
 }
 
 /// Returns the records of alerts 1 to `count`. All come from the agent `web-1`, belong to the
-/// finding with the fingerprint `feed`, and were sent to the receiver `audit`. Alert `n` arrived
-/// `n` milliseconds after 2026-11-23T10:33:20Z.
+/// finding with the fingerprint `feed` in the incident of alert 1, and were sent to the receiver
+/// `audit`. Alert `n` arrived `n` milliseconds after 2026-11-23T10:33:20Z.
 pub fn records(count: u64) -> Vec<Record> {
     let record = |number| {
         let alert = Alert::from_falco_json(&falco_json(number, "web-1")).unwrap();
+        let identity = alert.identity("agent", "web-1");
         Record {
             id: alert_id(number),
             number,
@@ -321,7 +322,12 @@ pub fn records(count: u64) -> Vec<Record> {
                 priority: alert.priority,
                 hostname: alert.hostname.clone(),
                 sender: agent("web-1"),
-                resource: alert.hostname.clone(),
+                resource: identity.resource,
+                pod: format!("web-{number}").into(),
+                origin: identity.origin,
+                row: identity.row,
+                tactics: Tactics::default(),
+                is_recovery: false,
                 fingerprint: Fingerprint(0xfeed),
                 spread_key: SpreadKey(0xfeed),
                 targets: Arc::from([Target::alone("audit")]),
@@ -329,13 +335,12 @@ pub fn records(count: u64) -> Vec<Record> {
                 inhibitions: Arc::from([]),
                 body: v1::Alert::from(&alert).encode_to_vec().into(),
                 processes: Vec::new().into(),
-                incident: None,
             },
             outcome: AlertOutcome::Notified {
                 receivers: Arc::from(["audit".into()]),
             },
             seen: 1,
-            incident: None,
+            incident: Some(alert_id(1)),
         }
     };
     (1..=count).map(record).collect()

@@ -277,7 +277,7 @@ pub(super) struct RawRoute {
     pub(super) group_interval: Option<Located<TimeSpan>>,
     /// Time until a group may contain the same finding again, at most 1d. Default: 4h.
     pub(super) repeat_interval: Option<Located<TimeSpan>>,
-    /// Whether the findings of an incident are one thread, instead of a message each. Default: true
+    /// Whether the findings of a row of the queue are one thread, instead of a message each. Default: true
     /// for chats, mail and pagers, false for receivers that programs read.
     pub(super) incidents: Option<bool>,
     /// Test the next routes too if this one matches. Default: false.

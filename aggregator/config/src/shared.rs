@@ -4,14 +4,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prost::Message as _;
-use tiercel_alert::{Alert, Identity, ProcessSummary, Tactics, Text};
+use tiercel_alert::{Alert, Text};
 use tiercel_config::Part;
 use tiercel_notify::{InstrumentedNotifier, Receivers};
 use tiercel_proto::{ConvertError, v1};
-use tiercel_state::{
-    IncidentLabels, InhibitRule, Policy, Route, Sender, SenderKind, StoredAlert, Targets,
-    UnixMillis,
-};
+use tiercel_state::{InhibitRule, Policy, Route, Sender, StoredAlert, UnixMillis};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -103,60 +100,20 @@ impl SharedConfig {
         let body = message.encode_to_vec();
         let alert = Alert::try_from(message)?;
 
-        // For the HTTP input, the sender's name is only an address, possibly that of a proxy. So
-        // this name identifies the alert only if the alert has no host name.
-        let uses_sender_name = sender.kind == SenderKind::Agent || alert.hostname.is_empty();
-        let kind = sender.kind.name();
-        let name = if uses_sender_name { &*sender.name } else { "" };
-        let Identity {
-            resource,
-            fingerprint,
-            spread_key,
-        } = alert.identity(kind, name);
-
         let inhibitions = self
             .inhibit_rules
             .iter()
             .filter_map(|rule| rule.evaluate(&alert, sender.kind))
             .collect();
 
-        // `muted_by` names a time interval that has muted a route. `with_incidents` has the
-        // receivers that get one thread for each incident.
-        let Targets {
-            receivers,
-            muted_by,
-            with_incidents,
-        } = self.route.targets(&alert, now);
-
-        // The first process has caused the alert. Its origin decides to which incident it belongs.
-        let encoded_processes = processes.encode_to_vec();
-        let process = processes
-            .processes
-            .into_iter()
-            .next()
-            .map(ProcessSummary::from);
-        let incident = alert.scope(kind, name, process.as_ref()).map(|scope| {
-            Arc::new(IncidentLabels {
-                scope,
-                tactics: Tactics::of(alert.tactics()),
-                receivers: with_incidents,
-            })
-        });
+        let targets = self.route.targets(&alert, now);
 
         Ok(StoredAlert {
-            sender,
-            resource,
-            fingerprint,
-            spread_key,
-            targets: receivers.into(),
-            muted_by,
+            targets: targets.receivers.into(),
+            muted_by: targets.muted_by,
             inhibitions,
-            priority: alert.priority,
-            rule: alert.rule,
-            hostname: alert.hostname,
-            body: body.into(),
-            processes: encoded_processes.into(),
-            incident,
+            processes: processes.encode_to_vec().into(),
+            ..StoredAlert::new(&alert, sender, body.into())
         })
     }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use prost::Message as _;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
-use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, SpreadKey, Timestamp};
+use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Timestamp};
 use tiercel_detection::search::SearchCondition;
 use tiercel_history::{FacetQuery, Filter, History, Query, Retention};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
@@ -262,6 +262,12 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         _ => AlertOutcome::NoRoute,
     };
 
+    let sender = Sender {
+        kind: SenderKind::Agent,
+        name: alert.hostname.clone(),
+    };
+    let body = v1::Alert::from(&alert).encode_to_vec();
+
     Record {
         incident: None,
         id: AlertId {
@@ -273,22 +279,8 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         number,
         received_at: UnixMillis(received_at),
         alert: StoredAlert {
-            rule: alert.rule.clone(),
-            priority,
-            hostname: alert.hostname.clone(),
-            sender: Sender {
-                kind: SenderKind::Agent,
-                name: alert.hostname.clone(),
-            },
-            resource: alert.hostname.clone(),
             fingerprint: Fingerprint((rule * 1_000 + host) as u128),
-            spread_key: SpreadKey(0),
-            incident: None,
-            targets: Arc::from([]),
-            muted_by: None,
-            inhibitions: Arc::from([]),
-            body: v1::Alert::from(&alert).encode_to_vec().into(),
-            processes: Vec::new().into(),
+            ..StoredAlert::new(&alert, sender, body.into())
         },
         outcome,
         seen: 1,

@@ -8,7 +8,7 @@ use tiercel_detection::field::Value;
 use tiercel_detection::search::{Parts, SearchCondition};
 use tiercel_state::Sender;
 
-use super::block::columns::{Column, FindingStates, PROCESSES, Part, names_of};
+use super::block::columns::{Column, IncidentStates, PROCESSES, Part, names_of};
 
 /// A filter; all conditions must match.
 #[derive(Debug, Clone, Default)]
@@ -16,8 +16,8 @@ pub struct Filter {
     pub conditions: Vec<SearchCondition>,
     /// Only alerts that these processes or their descendants have caused.
     pub processes: Option<ProcessFilter>,
-    /// Needed by conditions that test the status or the owner of findings.
-    pub findings: Arc<FindingStates>,
+    /// Needed by conditions that test the status or the assignee of incidents.
+    pub incidents: Arc<IncidentStates>,
 }
 
 /// Matches alerts of processes of one agent, and of the processes that these started.
@@ -114,7 +114,7 @@ impl Filter {
         let columns: Vec<_> = condition
             .fields()
             .iter()
-            .map(|field| part.search_column(field, &self.findings))
+            .map(|field| part.search_column(field, &self.incidents))
             .collect();
         let (groups, example_rows) = group(&columns, &rows);
 

@@ -49,8 +49,8 @@ use std::time::SystemTime;
 
 pub use backend::Backend;
 pub use backend::counts::FacetQuery;
-pub use backend::tallies::{FindingCounts, IncidentCounts, Occurrences};
-pub use block::columns::{FindingState, FindingStates};
+pub use backend::tallies::{FindingCounts, IncidentCounts, Occurrences, RuleCounts, Variant};
+pub use block::columns::{IncidentState, IncidentStates};
 pub use clickhouse::{ClickHouse, ClickHouseOptions};
 pub use error::HistoryError;
 pub use filter::{Filter, ProcessFilter};

@@ -280,7 +280,7 @@ pub struct HistoryAlert {
     /// Position in the history.
     pub cursor: Cursor,
     pub fingerprint: Fingerprint,
-    /// The ID of the incident that the alert belongs to, or of a candidate that may become one.
+    /// The incident of the alert. A silenced alert has none.
     pub incident: Option<AlertId>,
     /// Who sent the alert.
     pub sender: Sender,
@@ -355,7 +355,6 @@ pub(crate) enum StoredOutcome<'a> {
     Acknowledged(&'a str),
     Inhibited(AlertId),
     Muted(&'a str),
-    Expected(&'a str),
 }
 
 impl<'a> StoredOutcome<'a> {
@@ -371,7 +370,6 @@ impl<'a> StoredOutcome<'a> {
             AlertOutcome::Acknowledged { by } => Self::Acknowledged(by),
             AlertOutcome::Inhibited { by } => Self::Inhibited(*by),
             AlertOutcome::Muted { by } => Self::Muted(by),
-            AlertOutcome::Expected { by } => Self::Expected(by),
         }
     }
 
@@ -390,7 +388,6 @@ impl<'a> StoredOutcome<'a> {
             Self::Acknowledged(by) => AlertOutcome::Acknowledged { by: (*by).into() },
             Self::Inhibited(by) => AlertOutcome::Inhibited { by: *by },
             Self::Muted(by) => AlertOutcome::Muted { by: (*by).into() },
-            Self::Expected(by) => AlertOutcome::Expected { by: (*by).into() },
         }
     }
 }

@@ -1,4 +1,4 @@
-about: Sends alerts to Alertmanager. An alert is resolved with its finding, or when the finding was not notified again for `resolve_timeout`.
+about: Sends alerts to Alertmanager. An alert is resolved with its incident, or when its finding was not notified again for `resolve_timeout`.
 api: https://github.com/prometheus/alertmanager/blob/main/api/v2/openapi.yaml
 options:
   resolve_timeout: {about: Time until the alert is resolved., default: 1h}
@@ -25,5 +25,5 @@ body: |
     "endsAt": {{ now() if event == "resolved" else now() | after(options.resolve_timeout) }}
     {% if link %}, "generatorURL": {{ link }}{% endif %}
   }]
-update: {on: [resolved]}
+update: {on: [open, resolved]}
 example: "url: http://alertmanager:9093"

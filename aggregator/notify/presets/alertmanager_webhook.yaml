@@ -1,7 +1,7 @@
 about: Posts notifications as the `webhook_configs` of Alertmanager do, for programs that expect this body.
 api: https://prometheus.io/docs/alerting/latest/configuration/#webhook_config
 options:
-  send_resolved: {about: Whether a request is sent when findings are resolved., default: "true", values: ["true", "false"]}
+  send_resolved: {about: Whether a request is sent when incidents are resolved., default: "true", values: ["true", "false"]}
 labels:
   alertname: "{{ rule }}"
   rule: "{{ rule }}"
@@ -46,5 +46,5 @@ body: |
       {% endfor %}
     ]
   }
-update: {on: [resolved]}
+update: {on: [open, resolved]}
 example: "url: https://example.org/alertmanager-webhook"

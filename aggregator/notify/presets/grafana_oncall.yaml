@@ -10,5 +10,5 @@ body: |
     {% if link %}"link_to_upstream_details": {{ link }},{% endif %}
     "message": {{ [summary, advice, text] | select | join("\n\n") }}
   }
-update: {on: [resolved]}
+update: {on: [open, resolved]}
 example: "url_file: /etc/tiercel/secrets/oncall-url"

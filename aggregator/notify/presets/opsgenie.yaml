@@ -1,4 +1,4 @@
-about: "Creates an alert in Opsgenie. Further notifications of the same finding raise its count. It is acknowledged and closed with the finding. European accounts: set `url` to https://api.eu.opsgenie.com/v2/alerts."
+about: "Creates an alert in Opsgenie. Further notifications about the same incident raise its count. It is acknowledged and closed with the incident. European accounts: set `url` to https://api.eu.opsgenie.com/v2/alerts."
 api: https://docs.opsgenie.com/docs/alert-api
 people: true
 options:
@@ -7,7 +7,7 @@ url: https://api.opsgenie.com/v2/alerts
 headers: {Authorization: "GenieKey {{ options.api_key }}"}
 body: |
   {
-    {% if event != "alert" %}"source": "Tiercel", "note": {{ status | escape_html | shorten(25000) }}{% else %}
+    {% if event in ["acknowledged", "resolved"] %}"source": "Tiercel", "note": {{ status | escape_html | shorten(25000) }}{% else %}
     "message": {{ title | shorten(130) }},
     "alias": {{ key }},
     "description": {{ [summary, advice, text] | select | join("\n\n") | escape_html | shorten(15000) }},
@@ -21,6 +21,6 @@ body: |
     {% endif %}
   }
 update:
-  on: [acknowledged, resolved]
-  url: alerts/{{ key }}/{{ "close" if event == "resolved" else "acknowledge" }}?identifierType=alias
+  on: [open, acknowledged, resolved]
+  url: alerts{% if event != "open" %}/{{ key }}/{{ "close" if event == "resolved" else "acknowledge" }}?identifierType=alias{% endif %}
 example: "api_key_file: /etc/tiercel/secrets/opsgenie-key"

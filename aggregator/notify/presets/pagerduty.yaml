@@ -1,16 +1,16 @@
-about: "Triggers an incident in PagerDuty. Further findings of the same attack belong to it unless they are more severe, and it is acknowledged and resolved with them. European accounts: set `url` to https://events.eu.pagerduty.com/v2/enqueue."
+about: "Triggers an incident in PagerDuty. The further findings of the same row of the queue belong to it unless they are more severe, and it is acknowledged and resolved with their incidents. European accounts: set `url` to https://events.eu.pagerduty.com/v2/enqueue."
 api: https://developer.pagerduty.com/docs/send-alert-event
 people: true
 options:
   routing_key: {about: Integration key of the service (Events API v2)., secret: true}
-  webhook_secret: {about: "Secret of a webhook subscription (V3) for the events `incident.acknowledged` and `incident.resolved`, with the URL `/api/v1/receivers/NAME/incidents` of an aggregator: what people do in PagerDuty then happens to the finding too. PagerDuty must be able to reach it, for example through a proxy.", secret: true, default: ""}
+  webhook_secret: {about: "Secret of a webhook subscription (V3) for the events `incident.acknowledged` and `incident.resolved`, with the URL `/api/v1/receivers/NAME/incidents` of an aggregator: what people do in PagerDuty then happens to the incidents in Tiercel too. PagerDuty must be able to reach it, for example through a proxy.", secret: true, default: ""}
 url: https://events.pagerduty.com/v2/enqueue
 body: |
   {
     "routing_key": {{ options.routing_key }},
     "event_action": {{ {"acknowledged": "acknowledge", "resolved": "resolve"}[event] | default("trigger") }},
     "dedup_key": {{ key }}
-    {% if event == "alert" %},
+    {% if event in ["alert", "open"] %},
     "client": "Tiercel",
     {% if link %}"client_url": {{ link }},{% endif %}
     "links": [{% for link in links %}{"href": {{ link.url }}, "text": {{ link.text }}}{% if not loop.last %},{% endif %}{% endfor %}],
@@ -27,5 +27,5 @@ body: |
     }
     {% endif %}
   }
-update: {on: [acknowledged, resolved]}
+update: {on: [open, acknowledged, resolved]}
 example: "routing_key_file: /etc/tiercel/secrets/pagerduty-key"

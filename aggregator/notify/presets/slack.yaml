@@ -34,7 +34,7 @@ body: |
   }
 error: "{{ response.error }}"
 update:
-  on: [alert, open, acknowledged, resolved]
+  on: [alert, open, acknowledged, resolved, expired]
   url: chat.update
   reference: {channel: /channel, ts: /ts}
   threads: true

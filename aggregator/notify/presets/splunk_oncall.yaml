@@ -10,5 +10,5 @@ body: |
     "monitoring_tool": "Tiercel"
   }
 error: "{{ text if response.result == 'failure' }}"
-update: {on: [acknowledged, resolved]}
+update: {on: [open, acknowledged, resolved]}
 example: "url_file: /etc/tiercel/secrets/splunk-oncall-url"

@@ -1,4 +1,4 @@
-about: Sends a message to a chat, group or channel of Telegram. A finding has one message, which is updated.
+about: Sends a message to a chat, group or channel of Telegram. The first message about an incident is updated with its status.
 api: https://core.telegram.org/bots/api#sendmessage
 people: true
 options:
@@ -21,7 +21,7 @@ body: |
   }
 error: "{{ response.description if response.ok == false }}"
 update:
-  on: [alert, open, acknowledged, resolved]
+  on: [alert, open, acknowledged, resolved, expired]
   url: editMessageText
   reference: {message_id: /result/message_id}
 example: |-

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tiercel_alert::{Alert, Fingerprint, Priority, Text};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId};
 use tiercel_state::{
-    Content, Finding, FindingGroup, FindingSpread, GroupKey, HostAlerts, Notification,
+    Content, Finding, FindingGroup, FindingSpread, HostAlerts, MessageKey, Notification,
     NotificationEvent, NotificationId, RateLimitSummary, Sender, SenderKind, UnixMillis,
 };
 use uuid::Uuid;
@@ -13,9 +13,15 @@ use uuid::Uuid;
 const ALERT: &str = r#"{"hostname":"web-1","output":"10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)","output_fields":{"container.id":"host","fd.name":"/etc/shadow","k8s.ns.name":null,"user.loginuid":1000},"priority":"Warning","rule":"Read sensitive file","source":"syscall","tags":["T1555","host"],"time":"2026-11-23T10:33:53.419063181Z"}"#;
 
 fn notification(content: Content) -> Notification {
+    let message = if matches!(content, Content::Finding(_)) {
+        0xfeed
+    } else {
+        0xbeef
+    };
     Notification {
         id: NotificationId(7),
         key: Uuid::from_u128(0x1234),
+        message: MessageKey(message),
         receiver: "pager".into(),
         created_at: UnixMillis(1_795_430_034_000),
         attempt: 2,
@@ -54,6 +60,7 @@ pub(super) fn finding() -> Notification {
 fn found(sequence: u64) -> Finding {
     Finding {
         alert_id: alert_id(sequence),
+        incident: Some(alert_id(1)),
         fingerprint: Fingerprint(0xfeed),
         resource: "web-1".into(),
         received_at: UnixMillis(1_795_430_033_500),
@@ -67,7 +74,6 @@ fn found(sequence: u64) -> Finding {
 
 pub(super) fn group() -> Notification {
     notification(Content::Group(FindingGroup {
-        key: GroupKey(0xbeef),
         labels: vec![("hostname".into(), "web-1".into())],
         priority: Priority::Warning,
         since: UnixMillis(1_795_430_033_500),
@@ -78,7 +84,7 @@ pub(super) fn group() -> Notification {
             resources: [("web-1".into(), 1), ("web-2".into(), 1)].into(),
             example: Some(found(1)),
         }],
-        fingerprints: vec![Fingerprint(0xfeed), Fingerprint(0xf00d)],
+        incidents: vec![alert_id(1), alert_id(2)],
         omitted: 7,
     }))
 }

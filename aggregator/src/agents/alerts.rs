@@ -2,7 +2,8 @@
 
 use tiercel_alert::{Alert, FieldValue, Priority, Text};
 use tiercel_state::{
-    Agent, AgentChange, AgentState, Sender, StoredAlert, UnixMillis, internal_alert, rfc3339,
+    Agent, AgentChange, AgentState, COMPONENT_STATE_FIELD, Sender, StoredAlert, UnixMillis,
+    internal_alert, rfc3339,
 };
 
 use crate::ingest::Parser;
@@ -71,11 +72,14 @@ impl AgentAlerts {
         } else {
             &last_heartbeat
         };
+        let state = if rule == ONLINE { "ok" } else { "failed" };
         let fields = vec![
             text("agent.boot_id", &known.report.boot_id),
             text("agent.last_heartbeat_at", reported_heartbeat),
             text("agent.name", name),
             text("agent.version", &known.report.version),
+            text(COMPONENT_STATE_FIELD, state),
+            text("origin.name", "agent"),
         ];
         let alert = Alert {
             hostname: name.clone(),

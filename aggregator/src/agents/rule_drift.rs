@@ -185,6 +185,7 @@ impl Outlier {
             ("agent.expected_sha256", expected_sha256),
             ("agent.name", name),
             ("agent.rules_sha256", sha256),
+            ("origin.name", &Text::from("rules")),
         ];
         let fields = fields
             .map(|(key, value)| (key.into(), FieldValue::Text(value.clone())))

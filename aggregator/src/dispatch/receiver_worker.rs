@@ -72,6 +72,7 @@ impl Finished {
         let result = AttemptResult::Retry {
             due: now,
             may_have_arrived: false,
+            was_rejected: false,
             error: "the claim expired before the attempt started".into(),
         };
         Self {
@@ -323,6 +324,7 @@ impl ReceiverWorker {
             return AttemptResult::Retry {
                 due: now.plus(wait),
                 may_have_arrived,
+                was_rejected: rejection.is_some(),
                 error,
             };
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tiercel_alert::{Alert, FieldValue, Priority, Text};
 use tiercel_health::{Component, State};
 use tiercel_raft::{NodeId, describe_component};
-use tiercel_state::{Agent, AgentState, Agents, UnixMillis, internal_alert};
+use tiercel_state::{Agent, AgentState, Agents, COMPONENT_STATE_FIELD, UnixMillis, internal_alert};
 
 /// An outage is reported after this many rounds of one second. Retries cover shorter outages.
 const ROUNDS_MIN: u32 = 20;
@@ -125,23 +125,34 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     };
 
     let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
+    let owner_name = match owner {
+        // The node is `None` for a receiver, which belongs to the whole cluster.
+        Owner::Node(node) => node.map(|node| format!("node {node}")),
+        Owner::Agent(name) => Some(format!("agent {name}")),
+    };
+
+    // All alerts about one component have the same origin, so that its recovery resolves its outage.
+    // An agent is the host of that origin, while a member has to be part of its name.
+    let origin = match owner {
+        Owner::Node(Some(node)) => format!("{} of node {node}", component.name),
+        Owner::Node(None) | Owner::Agent(_) => component.name.clone(),
+    };
+
     // The start time in `component.outage` keeps a later outage from being a duplicate of this one.
     let mut fields = vec![
         text("component.name", &component.name),
         text("component.outage", &component.since_ms.to_string()),
     ];
+    fields.extend(owner_name.map(|name| text("component.owner", &name)));
+    fields.push(text(COMPONENT_STATE_FIELD, component.state.name()));
+    fields.push(text("origin.name", &origin));
 
     match owner {
-        // `node` is `None` for a receiver, which belongs to the whole cluster.
-        Owner::Node(node) => {
-            fields.extend(node.map(|node| text("component.owner", &format!("node {node}"))));
-            Alert {
-                fields,
-                ..internal_alert(rule, priority, &describe_component(*node, component), now)
-            }
-        }
+        Owner::Node(node) => Alert {
+            fields,
+            ..internal_alert(rule, priority, &describe_component(*node, component), now)
+        },
         Owner::Agent(name) => {
-            fields.push(text("component.owner", &format!("agent {name}")));
             let message = format!("Agent {name}, {}", describe_component(None, component));
             Alert {
                 hostname: name.clone(),

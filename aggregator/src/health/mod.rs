@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
-use tiercel_state::{Admission, Batch, Command, Item, Origin, Sender};
+use tiercel_state::{Admission, Batch, Command, Item, Numbering, Sender, UnixMillis};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -28,6 +28,13 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 const FATAL_ROUNDS_MAX: u32 = 5;
 
 const HISTORY: &str = "history";
+const INCIDENTS: &str = "incidents";
+
+/// A warning names at most this many senders.
+const SENDERS_NAMED_MAX: usize = 3;
+
+/// How long the expiry of incidents is a warning: until the people of every shift have seen it.
+const EXPIRY_SHOWN: Duration = Duration::from_secs(24 * 3_600);
 
 const UNAVAILABLE: &str = "the leader cannot use it; its component `config` has the reason";
 
@@ -79,6 +86,7 @@ impl Monitor {
         }
         self.update_receivers(&health);
         self.warn_of_dead_letters();
+        self.warn_of_exhausted_shares();
 
         let now = self.cluster.now();
         let of_agents = self
@@ -203,6 +211,21 @@ impl Monitor {
         }
     }
 
+    /// Warns of senders that have used up their share of the incidents. Only the leader does, so
+    /// that the cluster raises one alert about it.
+    fn warn_of_exhausted_shares(&self) {
+        if self.cluster.leads().is_err() {
+            return;
+        }
+
+        let now = self.cluster.now();
+        if let Some(reason) = self.cluster.read(|state| describe_shares(state, now)) {
+            self.cluster
+                .components()
+                .warn(INCIDENTS, &reason, ROUND_INTERVAL * 5);
+        }
+    }
+
     /// Proposes the alerts about outages that are due. They bypass the batcher, which may be the
     /// component that has failed. Returns false if they were not committed and must be retried.
     async fn raise_alerts(&self) -> bool {
@@ -220,7 +243,7 @@ impl Monitor {
         }
 
         let batches = vec![Batch {
-            origin: Origin::Direct,
+            numbering: Numbering::Direct,
             items,
         }];
         let admission = Admission {
@@ -234,4 +257,32 @@ impl Monitor {
         }
         proposed.is_ok()
     }
+}
+
+/// Says which senders have no room for further findings, or that incidents have expired for room.
+fn describe_shares(state: &tiercel_state::State, now: UnixMillis) -> Option<String> {
+    let mut senders = state.overflowing_senders(now);
+    let mut names: Vec<String> = senders
+        .by_ref()
+        .take(SENDERS_NAMED_MAX)
+        .map(|sender| format!("{} {}", sender.kind.name(), sender.name))
+        .collect();
+    if senders.next().is_some() {
+        names.push("others".to_owned());
+    }
+
+    if !names.is_empty() {
+        return Some(format!(
+            "too many findings from {}: further ones are only counted, in an incident named \
+             \"too many findings\"; look at it, and silence or tune the noisy rule",
+            names.join(", ")
+        ));
+    }
+
+    let has_expired = now < state.last_expiry_at()?.plus(EXPIRY_SHOWN);
+    has_expired.then(|| {
+        "incidents have expired without a decision, because their sender had too many open ones; \
+         `tiercelctl incidents list --status expired` shows them"
+            .to_owned()
+    })
 }

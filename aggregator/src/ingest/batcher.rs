@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use tiercel_alert::Text;
+use tiercel_alert::{Origin, Text};
 use tiercel_proto::Lane;
-use tiercel_state::{Batch, IncidentLabels, Item, Origin, Target, is_reserved};
+use tiercel_state::{Batch, Item, Numbering, Target, is_reserved};
 
 /// Size limit of a proposal. It must reach each member within one heartbeat interval.
 const PROPOSAL_BYTES_MAX: usize = 512 << 10;
@@ -31,7 +31,7 @@ const URGENT_BYTES_MAX: usize = PENDING_BYTES_MAX / 4;
 
 /// Size of an item in the log in addition to its texts and its body: fingerprint, lengths and
 /// numbers.
-const ITEM_OVERHEAD_BYTES: usize = 160;
+const ITEM_OVERHEAD_BYTES: usize = 200;
 
 /// Size of the length prefix of a text.
 const TEXT_OVERHEAD_BYTES: usize = 3;
@@ -250,16 +250,13 @@ const GROUPING_BYTES: usize = 36;
 /// Maximum size of an inhibition in the log.
 const INHIBITION_BYTES: usize = 28;
 
-/// Maximum size of the labels of an incident in the log, in addition to their texts.
-const INCIDENT_BYTES: usize = 32;
-
 fn text_bytes(text: &Text) -> usize {
     text.len() + TEXT_OVERHEAD_BYTES
 }
 
-fn incident_bytes(labels: &IncidentLabels) -> usize {
-    let receivers: usize = labels.receivers.iter().map(text_bytes).sum();
-    INCIDENT_BYTES + text_bytes(&labels.scope.name) + text_bytes(&labels.scope.pod) + receivers
+fn origin_bytes(origin: &Origin) -> usize {
+    let texts = [&origin.host, &origin.user, &origin.address, &origin.name];
+    texts.into_iter().map(text_bytes).sum()
 }
 
 fn target_bytes(target: &Target) -> usize {
@@ -283,8 +280,8 @@ fn item_bytes(item: &Item) -> usize {
                 + alert.resource.len();
             let targets: usize = alert.targets.iter().map(target_bytes).sum();
             let inhibitions = alert.inhibitions.len() * INHIBITION_BYTES;
-            let incident = alert.incident.as_deref().map_or(0, incident_bytes);
-            names + targets + inhibitions + incident + alert.body.len() + alert.processes.len()
+            let origin = origin_bytes(&alert.origin) + alert.pod.len();
+            names + targets + inhibitions + origin + alert.body.len() + alert.processes.len()
         }
         Item::Skip { reason, .. } | Item::Invalid { reason } => reason.len(),
     };
@@ -295,9 +292,9 @@ fn item_bytes(item: &Item) -> usize {
 /// its lane is, because the batches of a lane must keep their order. A batch of the HTTP input is
 /// judged by its alerts: that input submits only one batch at a time.
 fn is_urgent(batch: &Batch) -> bool {
-    match &batch.origin {
-        Origin::Spool { spool, lane, .. } if !is_reserved(*spool) => *lane == Lane::Critical,
-        Origin::Spool { .. } | Origin::Direct => batch.items.iter().any(|item| match item {
+    match &batch.numbering {
+        Numbering::Spool { spool, lane, .. } if !is_reserved(*spool) => *lane == Lane::Critical,
+        Numbering::Spool { .. } | Numbering::Direct => batch.items.iter().any(|item| match item {
             Item::Alert(alert) => Lane::of(alert.priority) == Lane::Critical,
             Item::Skip { .. } | Item::Invalid { .. } => false,
         }),
@@ -308,14 +305,14 @@ fn is_urgent(batch: &Batch) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use tiercel_alert::{Scope, ScopeKey, Tactics};
+    use tiercel_alert::{OriginKey, OriginKind, RowKey, Tactics};
     use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
 
     use super::*;
     use tiercel_state::{Grouping, Inhibition, Sender, SenderKind, StoredAlert};
 
     fn batch(lane: Lane, items: u64) -> Vec<Batch> {
-        let origin = Origin::Spool {
+        let numbering = Numbering::Spool {
             node: "web-1".into(),
             spool: SpoolId([1; 16]),
             generation: Generation(1),
@@ -323,7 +320,7 @@ mod tests {
             first: Sequence(1),
         };
         vec![Batch {
-            origin,
+            numbering,
             items: (0..items)
                 .map(|_| Item::Invalid { reason: "".into() })
                 .collect(),
@@ -456,6 +453,7 @@ mod tests {
             let receiver = format!("receiver-{n:04}").into();
             Target {
                 receiver,
+                audience: tiercel_state::Audience::People,
                 group: n.is_multiple_of(2).then(|| group.clone()),
                 already_notified: false,
             }
@@ -471,18 +469,18 @@ mod tests {
             resource: "h".repeat(1024).into(),
             fingerprint: tiercel_alert::Fingerprint(u128::MAX),
             spread_key: tiercel_alert::SpreadKey(u128::MAX),
-            incident: Some(
-                IncidentLabels {
-                    scope: Scope {
-                        key: ScopeKey(u128::MAX),
-                        name: "n".repeat(5000).into(),
-                        pod: "p".repeat(253).into(),
-                    },
-                    tactics: Tactics::default(),
-                    receivers: vec!["r".repeat(64).into(); 20],
-                }
-                .into(),
-            ),
+            pod: "p".repeat(253).into(),
+            origin: Origin {
+                key: OriginKey(u128::MAX),
+                kind: OriginKind::Login,
+                host: "h".repeat(200).into(),
+                user: "u".repeat(200).into(),
+                address: "a".repeat(200).into(),
+                name: "n".repeat(200).into(),
+            },
+            row: RowKey(u128::MAX),
+            tactics: Tactics::default(),
+            is_recovery: false,
             targets: (0..200).map(target).collect(),
             muted_by: None,
             inhibitions: [Inhibition {

@@ -11,7 +11,7 @@ use tiercel_alert::Text;
 use tiercel_api::StoreAlerts;
 use tiercel_proto::{Generation, Lane, Sequence};
 use tiercel_raft::ProposeError;
-use tiercel_state::{Batch, BatchReply, Item, Origin, StoredAlert, member_spool};
+use tiercel_state::{Batch, BatchReply, Item, Numbering, StoredAlert, member_spool};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tracing::debug;
@@ -196,7 +196,7 @@ impl Forwarder {
     /// Proposes the alerts of the current requests as one batch, and advances the sequence if the
     /// cluster accepts the batch.
     async fn submit(&mut self) -> Result<(), ProposeError> {
-        let origin = Origin::Spool {
+        let numbering = Numbering::Spool {
             node: self.owner.clone(),
             // This member numbers its alerts as an agent does, under a spool ID of its own.
             spool: member_spool(self.submitter.cluster.node()),
@@ -211,7 +211,7 @@ impl Forwarder {
         let is_forwarded = false;
         let admitted = self
             .submitter
-            .submit(vec![Batch { origin, items }], is_forwarded)
+            .submit(vec![Batch { numbering, items }], is_forwarded)
             .await?;
         match admitted.replies.first() {
             Some(BatchReply::Accepted { through }) => {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tiercel_state::{Batch, Item, Origin, Sender};
+use tiercel_state::{Batch, Item, Numbering, Sender};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -39,7 +39,7 @@ async fn report(submitter: &AlertSubmitter) {
     };
 
     let batch = Batch {
-        origin: Origin::Direct,
+        numbering: Numbering::Direct,
         items: vec![Item::Alert(alert)],
     };
     match submitter.submit(vec![batch], false).await {

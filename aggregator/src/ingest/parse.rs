@@ -11,7 +11,7 @@ use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_proto::v1;
 use tiercel_raft::wall_clock;
-use tiercel_state::{Batch, Item, Origin, Sender, SenderKind, StoredAlert, is_reserved};
+use tiercel_state::{Batch, Item, Numbering, Sender, SenderKind, StoredAlert, is_reserved};
 
 use super::custom::CustomData;
 
@@ -106,7 +106,7 @@ impl Parser {
             )));
         }
 
-        let origin = Origin::Spool {
+        let numbering = Numbering::Spool {
             node: node.clone(),
             spool,
             generation: Generation(message.generation),
@@ -123,7 +123,7 @@ impl Parser {
             .into_iter()
             .map(|item| self.item(item, &sender, &config))
             .collect();
-        Ok(Batch { origin, items })
+        Ok(Batch { numbering, items })
     }
 
     /// Converts an alert to its stored form.

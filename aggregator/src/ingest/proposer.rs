@@ -81,7 +81,7 @@ impl Proposer {
 
         let result = match forward_to {
             None => self.admit(batches).await,
-            Some(leader) => self.cluster.forward_batches(leader, &batches).await,
+            Some(leader) => self.cluster.forward_batches(leader, batches).await,
         };
         answer(handles, result);
     }

@@ -123,26 +123,20 @@ fn write_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
             counters.acked_by_previous_cluster,
         ),
         (names::PRODUCERS_EXPIRED, counters.producers_expired),
-        (names::FINDINGS_EVICTED, counters.findings_evicted),
-        (
-            names::TRACKED_FINDINGS_EVICTED,
-            counters.tracked_findings_evicted,
-        ),
+        (names::OVERFLOWED, counters.overflowed),
         (names::INCIDENTS_OPENED, counters.incidents),
-        (names::INCIDENTS_EVICTED, counters.incidents_evicted),
+        (names::INCIDENTS_EXPIRED, counters.incidents_expired),
         (names::NOTIFICATIONS, counters.notifications),
         (names::DELIVERED, counters.delivered),
-        (names::COALESCED, counters.coalesced),
         (names::CANCELLED, counters.cancelled),
         (names::RESENT, counters.resent),
         (names::MESSAGES_EVICTED, counters.messages_evicted),
         (names::DEAD_LETTERS_EVICTED, counters.dead_letters_evicted),
-        (names::GROUP_LIMIT_REACHED, counters.group_limit_reached),
         (
-            names::INHIBITION_SOURCES_EVICTED,
-            counters.inhibition_sources_evicted,
+            names::INHIBITION_SOURCES_DROPPED,
+            counters.inhibition_sources_dropped,
         ),
-        (names::GROUPS, sums.groups as u64),
+        (names::WAITING, sums.waiting),
         (names::DEAD_LETTERS, sums.dead_letters as u64),
         (names::AGENTS_REJECTED, sums.agents_rejected),
         (names::RETRIES, counters.retries),
@@ -182,13 +176,11 @@ fn write_labelled_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
         [("firing", counters.accepted)],
     );
 
-    for (family, counts) in [
-        (names::FINDINGS, &sums.findings),
-        (names::INCIDENTS, &sums.incidents),
-    ] {
-        let counts = counts.iter().map(|(status, count)| (status.name(), count));
-        exposition.by_label(family, "status", counts);
-    }
+    let incidents = sums
+        .incidents
+        .iter()
+        .map(|(status, count)| (status.name(), count));
+    exposition.by_label(names::INCIDENTS, "status", incidents);
 
     let agents = sums
         .agents

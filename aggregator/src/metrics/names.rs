@@ -115,9 +115,9 @@ pub(super) const PRODUCERS_EXPIRED: Family = counter(
     "tiercel_aggregator_producers_expired_total",
     "Spool lanes removed because they were inactive (replicated).",
 );
-pub(super) const FINDINGS_EVICTED: Family = counter(
-    "tiercel_aggregator_findings_evicted_total",
-    "Findings evicted before their deduplication window ended because there were too many (replicated).",
+pub(super) const OVERFLOWED: Family = counter(
+    "tiercel_aggregator_alerts_overflowed_total",
+    "Alerts counted in an overflow incident because their sender had used up its share (replicated).",
 );
 pub(super) const ROUTED: Family = counter(
     "tiercel_aggregator_routed_alerts_total",
@@ -135,41 +135,25 @@ pub(super) const FAILED: Family = counter(
     "tiercel_aggregator_notifications_failed_total",
     "Failed notifications by reason (replicated).",
 );
-pub(super) const COALESCED: Family = counter(
-    "tiercel_aggregator_notifications_coalesced_total",
-    "Alerts, groups and summaries merged into a pending notification about the same subject (replicated).",
-);
-pub(super) const FINDINGS: Family = gauge(
-    "tiercel_aggregator_findings",
-    "Findings of the last 30 days by status (replicated).",
-);
-pub(super) const TRACKED_FINDINGS_EVICTED: Family = counter(
-    "tiercel_aggregator_tracked_findings_evicted_total",
-    "Findings whose status was removed because there were too many (replicated).",
-);
 pub(super) const INCIDENTS: Family = gauge(
     "tiercel_aggregator_incidents",
-    "Incidents of the last 30 days by status (replicated).",
+    "Incidents by status. Closed ones are kept for 90 days (replicated).",
 );
 pub(super) const INCIDENTS_OPENED: Family = counter(
     "tiercel_aggregator_incidents_opened_total",
-    "Incidents (replicated).",
+    "Incidents that have needed a decision (replicated).",
 );
-pub(super) const INCIDENTS_EVICTED: Family = counter(
-    "tiercel_aggregator_incidents_evicted_total",
-    "Incidents, and records that could have become one, that were ended or removed because there were too many (replicated).",
+pub(super) const INCIDENTS_EXPIRED: Family = counter(
+    "tiercel_aggregator_incidents_expired_total",
+    "Incidents that left the queue without a decision because their sender had too many (replicated).",
 );
-pub(super) const GROUPS: Family = gauge(
-    "tiercel_aggregator_groups",
-    "Groups of findings (replicated).",
+pub(super) const WAITING: Family = gauge(
+    "tiercel_aggregator_waiting_findings",
+    "Pairs of finding and receiver that wait for a reply, a group or a summary (replicated).",
 );
-pub(super) const GROUP_LIMIT_REACHED: Family = counter(
-    "tiercel_aggregator_group_limit_reached_total",
-    "Findings sent without their group because there were too many groups (replicated).",
-);
-pub(super) const INHIBITION_SOURCES_EVICTED: Family = counter(
-    "tiercel_aggregator_inhibition_sources_evicted_total",
-    "Source alerts of inhibition rules evicted before their time because there were too many (replicated).",
+pub(super) const INHIBITION_SOURCES_DROPPED: Family = counter(
+    "tiercel_aggregator_inhibition_sources_dropped_total",
+    "Source alerts of inhibition rules that inhibit nothing because their sender had too many (replicated).",
 );
 pub(super) const DEAD_LETTERS: Family = gauge(
     "tiercel_aggregator_dead_letters",

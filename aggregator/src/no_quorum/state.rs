@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tiercel_aggregator_config::NoQuorum;
 use tiercel_alert::{Fingerprint, Priority, Text, Timestamp, TokenBucket};
 use tiercel_proto::{AlertId, Sequence};
-use tiercel_state::{Batch, Item, Origin, StoredAlert, direct_id};
+use tiercel_state::{Batch, Item, Numbering, StoredAlert, direct_id};
 
 /// Rate limit for notifications. Alerts beyond it trigger notifications when there is a quorum
 /// again.
@@ -233,8 +233,8 @@ fn alerts(batch: &Batch) -> impl Iterator<Item = (AlertId, &StoredAlert)> {
             return None;
         };
 
-        let id = match &batch.origin {
-            Origin::Spool {
+        let id = match &batch.numbering {
+            Numbering::Spool {
                 spool,
                 generation,
                 lane,
@@ -246,7 +246,7 @@ fn alerts(batch: &Batch) -> impl Iterator<Item = (AlertId, &StoredAlert)> {
                 lane: *lane,
                 sequence: first.plus(offset),
             },
-            Origin::Direct => direct_id(alert, Sequence(0)),
+            Numbering::Direct => direct_id(alert, Sequence(0)),
         };
         Some((id, alert))
     })
@@ -280,7 +280,7 @@ mod tests {
             Item::Alert(parser.validate(&alert, testing::agent("web-1")).unwrap())
         };
         Batch {
-            origin: Origin::Direct,
+            numbering: Numbering::Direct,
             items: rules.map(item).collect(),
         }
     }

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Alert, Fingerprint, Priority, Scope, SpreadKey, Tactics, Text, Timestamp};
-use tiercel_proto::{AlertId, ConvertError, v1};
+use tiercel_alert::{
+    Alert, Fingerprint, Origin, Priority, RowKey, SpreadKey, Tactics, Text, Timestamp,
+};
+use tiercel_proto::{ConvertError, v1};
 
 use crate::{GroupKey, InhibitionKey, UnixMillis, rfc3339};
 
@@ -41,6 +43,22 @@ impl Sender {
             name: Text::default(),
         }
     }
+
+    pub(crate) fn is_agent(&self) -> bool {
+        self.kind == SenderKind::Agent
+    }
+
+    /// Returns the sender whose shares and rate limits an alert about this host counts against. An
+    /// alert of the cluster itself counts against the node that it is about.
+    pub(crate) fn originator(&self, hostname: &Text) -> Self {
+        match self.kind {
+            SenderKind::Agent | SenderKind::HttpInput => self.clone(),
+            SenderKind::Cluster => Self {
+                kind: SenderKind::Cluster,
+                name: hostname.clone(),
+            },
+        }
+    }
 }
 
 impl SenderKind {
@@ -68,6 +86,15 @@ pub struct StoredAlert {
     pub sender: Sender,
     /// Where it happened: a Kubernetes workload, a container image on a host, or a host.
     pub resource: Text,
+    /// The name of the pod; empty outside of Kubernetes.
+    pub pod: Text,
+    /// Who or what is behind the alert, which decides its incident.
+    pub origin: Origin,
+    /// The row of the queue for an incident that begins with this alert.
+    pub row: RowKey,
+    pub tactics: Tactics,
+    /// Whether the cluster reports with the alert that a component is healthy again.
+    pub is_recovery: bool,
     /// Identity of the finding.
     pub fingerprint: Fingerprint,
     /// Identity of the finding without its resource: the same act on another resource has the same
@@ -81,31 +108,28 @@ pub struct StoredAlert {
     pub inhibitions: Arc<[Inhibition]>,
     /// The alert as an encoded Protobuf message, without its processes.
     pub body: Bytes,
-    /// The processes of the alert as an encoded [`v1::AlertProcesses`]. Only the history stores
-    /// them: in the state this is empty.
+    /// The processes of the alert as an encoded [`v1::AlertProcesses`]. Only the history stores them.
     pub processes: Bytes,
-    /// The labels that assign the alert to an incident; `None` if the alert has no scope. The state
-    /// removes them when it accepts the alert.
-    pub incident: Option<Arc<IncidentLabels>>,
-}
-
-/// The properties of an alert that decide which incident it belongs to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IncidentLabels {
-    pub scope: Scope,
-    pub tactics: Tactics,
-    /// The receivers of the alert that get one thread for an incident.
-    pub receivers: Vec<Text>,
 }
 
 /// A receiver of an alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     pub receiver: Text,
-    /// Group of the finding; `None` if the finding is sent in a notification of its own.
+    pub audience: Audience,
+    /// The group of the finding, if its route has `group_by`.
     pub group: Option<Arc<Grouping>>,
     /// Whether a member without quorum has already notified this receiver.
     pub already_notified: bool,
+}
+
+/// Who reads the notifications of a receiver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Audience {
+    /// People get one thread for each row of the queue.
+    People,
+    /// Programs get each finding.
+    Programs,
 }
 
 impl Target {
@@ -113,6 +137,7 @@ impl Target {
     pub fn alone(receiver: impl Into<Text>) -> Self {
         Self {
             receiver: receiver.into(),
+            audience: Audience::Programs,
             group: None,
             already_notified: false,
         }
@@ -134,16 +159,6 @@ pub struct Grouping {
     pub repeat_interval_ms: u64,
 }
 
-/// A finding in a pending notification.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct PendingFinding {
-    pub(super) alert_id: AlertId,
-    pub(super) received_at: UnixMillis,
-    /// Earlier alerts of the finding that this receiver was not notified about.
-    pub(super) suppressed: u64,
-    pub(super) alert: StoredAlert,
-}
-
 /// The result of one inhibition rule for an alert. The leader computes it, as it does for routes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inhibition {
@@ -155,39 +170,44 @@ pub struct Inhibition {
     pub is_target: bool,
 }
 
-/// A finding that a group lists without keeping its alert.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct OtherFinding {
-    pub(super) spread_key: SpreadKey,
-    pub(super) rule: Text,
-    pub(super) priority: Priority,
-    pub(super) hostname: Text,
-    pub(super) resource: Text,
-}
-
-impl PendingFinding {
-    /// Merges a later alert of the same finding. The later alert is kept unless it has a lower
-    /// priority, and the alert that is not kept counts as suppressed.
-    pub(super) fn renew(&mut self, later: Self) {
-        let suppressed = self.suppressed + 1 + later.suppressed;
-        if later.alert.priority <= self.alert.priority {
-            *self = later;
-        }
-        self.suppressed = suppressed;
-    }
-}
-
 impl StoredAlert {
-    /// Returns the sender whose rate limits the alert is charged to. An alert of the cluster itself
-    /// is charged to the node that it is about.
-    pub(super) fn originator(&self) -> Sender {
-        match self.sender.kind {
-            SenderKind::Agent | SenderKind::HttpInput => self.sender.clone(),
-            SenderKind::Cluster => Sender {
-                kind: SenderKind::Cluster,
-                name: self.hostname.clone(),
-            },
+    /// Derives the identity of an alert, which has no receivers yet. `body` is the encoded alert
+    /// without its processes.
+    pub fn new(alert: &Alert, sender: Sender, body: Bytes) -> Self {
+        // For the HTTP input, the sender's name is only an address, possibly that of a proxy. So
+        // this name identifies the alert only if the alert has no host name.
+        let uses_sender_name = sender.is_agent() || alert.hostname.is_empty();
+        let sender_name = if uses_sender_name { &*sender.name } else { "" };
+        let identity = alert.identity(sender.kind.name(), sender_name);
+
+        let pod = alert.own_or_target_pod().map(|(_, pod)| Text::from(pod));
+        let is_recovery =
+            sender.kind == SenderKind::Cluster && alert.text(COMPONENT_STATE_FIELD) == Some("ok");
+
+        Self {
+            rule: alert.rule.clone(),
+            priority: alert.priority,
+            hostname: alert.hostname.clone(),
+            sender,
+            resource: identity.resource,
+            pod: pod.unwrap_or_default(),
+            origin: identity.origin,
+            row: identity.row,
+            tactics: Tactics::of(alert.tactics()),
+            is_recovery,
+            fingerprint: identity.fingerprint,
+            spread_key: identity.spread_key,
+            targets: Arc::default(),
+            muted_by: None,
+            inhibitions: Arc::default(),
+            body,
+            processes: Bytes::new(),
         }
+    }
+
+    /// Returns the sender whose shares and rate limits the alert counts against.
+    pub(crate) fn originator(&self) -> Sender {
+        self.sender.originator(&self.hostname)
     }
 
     /// Decodes the original alert.
@@ -223,6 +243,10 @@ pub enum DecodeAlertError {
     #[error("failed to read stored alert")]
     Alert(#[from] ConvertError),
 }
+
+/// The output field in which an alert of the cluster says how its component is. With the value `ok`,
+/// the alert resolves the incident of the component that its field `origin.name` names.
+pub const COMPONENT_STATE_FIELD: &str = "component.state";
 
 /// Creates an alert of the cluster about itself, without host name and fields.
 pub fn internal_alert(rule: &str, priority: Priority, message: &str, now: UnixMillis) -> Alert {

@@ -141,15 +141,14 @@ pub struct Admission {
 /// Consecutive items from one source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
-    /// Source of the sequence numbers.
-    pub origin: Origin,
+    pub numbering: Numbering,
     /// The items in order.
     pub items: Vec<Item>,
 }
 
-/// Source of the sequence numbers of alerts.
+/// Where the sequence numbers of the alerts in a batch come from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Origin {
+pub enum Numbering {
     /// The spool of an agent. Retransmitted alerts are detected by their sequence.
     Spool {
         node: Text,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 
-use super::FailureReason;
+use super::{AlertOutcome, FailureReason};
 
 /// Limit for drop reasons with a counter of their own. Agents send the reasons, so their number
 /// must be bounded.
@@ -48,19 +48,16 @@ pub struct Counters {
     pub rate_limited: u64,
     /// Accepted alerts suppressed by a silence.
     pub silenced: u64,
-    /// Accepted alerts of acknowledged findings.
+    /// Accepted alerts of acknowledged incidents.
     pub acknowledged: u64,
     /// Accepted alerts suppressed by an inhibition rule.
     pub inhibited: u64,
     /// Accepted alerts whose routes a time interval muted.
     pub muted: u64,
-    /// Findings evicted before their deduplication window ended, because there were too many.
-    pub findings_evicted: u64,
-    /// Findings evicted from the list, because there were too many.
-    pub tracked_findings_evicted: u64,
-
-    /// Source alerts of inhibition rules evicted before their time, because there were too many.
-    pub inhibition_sources_evicted: u64,
+    /// Accepted alerts that were counted in an overflow incident, because their sender had no room.
+    pub overflowed: u64,
+    /// Source alerts of inhibition rules that inhibit nothing, because their sender had too many.
+    pub inhibition_sources_dropped: u64,
 
     /// Pairs of alert and receiver: each notified or rate-limited alert counts once for each of its
     /// receivers. The next six counters add up to this one.
@@ -72,21 +69,18 @@ pub struct Counters {
     /// Pairs of alert and receiver that went into a summary because too many notifications were
     /// pending.
     pub routed_overflowed: u64,
-    /// Pairs of alert and receiver that were added to a group.
+    /// Pairs of alert and receiver that waited for other findings of their conversation.
     pub routed_grouped: u64,
-    /// Pairs of alert and receiver whose group already had the finding within its repeat interval.
+    /// Pairs of alert and receiver whose finding was already waiting.
     pub routed_known: u64,
     /// Pairs of alert and receiver for which a member without quorum had already sent a
     /// notification.
     pub routed_without_quorum: u64,
-    /// Grouped pairs of alert and receiver that are part of a notification.
-    pub routed_gathered: u64,
-    /// Grouped pairs of alert and receiver that were removed before the group was sent.
+    /// Pairs of alert and receiver that have waited, also in a summary, and are now part of a
+    /// notification.
+    pub routed_sent_later: u64,
+    /// Pairs of alert and receiver that a silence or a resolution has cancelled while they waited.
     pub routed_cancelled: u64,
-    /// Findings sent in a notification of their own because there were too many groups.
-    pub group_limit_reached: u64,
-    /// Rate-limited pairs of alert and receiver whose summary has become a notification.
-    pub routed_summarised: u64,
 
     /// Notifications created: findings, groups and rate-limit summaries.
     pub notifications: u64,
@@ -102,8 +96,6 @@ pub struct Counters {
     pub dead_letters_evicted: u64,
     /// Pending notifications cancelled by a silence.
     pub cancelled: u64,
-    /// Alerts, groups and summaries merged into a pending notification about the same subject.
-    pub coalesced: u64,
     /// Delivery attempts.
     pub attempts: u64,
     /// Failed attempts that are retried later.
@@ -113,15 +105,27 @@ pub struct Counters {
     /// Claims and completions rejected because they arrived too late.
     pub stale: u64,
 
-    /// Accepted alerts of findings that were resolved as expected.
-    pub expected: u64,
-    /// Candidates that have become incidents.
+    /// Incidents that have needed a decision.
     pub incidents: u64,
-    /// Candidates ended, and incidents removed, before their time because there were too many.
-    pub incidents_evicted: u64,
+    /// Incidents that have expired without a decision.
+    pub incidents_expired: u64,
 }
 
 impl Counters {
+    pub(super) fn count_outcome(&mut self, outcome: &AlertOutcome) {
+        let counter = match outcome {
+            AlertOutcome::Notified { .. } => &mut self.notified,
+            AlertOutcome::Duplicate { .. } => &mut self.duplicates,
+            AlertOutcome::RateLimited => &mut self.rate_limited,
+            AlertOutcome::NoRoute => &mut self.no_route,
+            AlertOutcome::Acknowledged { .. } => &mut self.acknowledged,
+            AlertOutcome::Inhibited { .. } => &mut self.inhibited,
+            AlertOutcome::Silenced { .. } => &mut self.silenced,
+            AlertOutcome::Muted { .. } => &mut self.muted,
+        };
+        *counter += 1;
+    }
+
     /// Counts alerts that an agent skipped: as dropped, or as acked by a previous cluster.
     pub(super) fn count_skipped(&mut self, reason: &Text, count: u64) {
         if &**reason == ACKED_BY_PREVIOUS_CLUSTER {
@@ -139,14 +143,13 @@ impl Counters {
     }
 
     /// Accepted alerts that triggered no notification, by outcome.
-    pub fn suppressed(&self) -> [(&'static str, u64); 8] {
+    pub fn suppressed(&self) -> [(&'static str, u64); 7] {
         [
             ("duplicate", self.duplicates),
             ("rate_limited", self.rate_limited),
             ("no_route", self.no_route),
             ("silenced", self.silenced),
             ("acknowledged", self.acknowledged),
-            ("expected", self.expected),
             ("inhibited", self.inhibited),
             ("muted", self.muted),
         ]
@@ -168,7 +171,7 @@ impl Counters {
             ("rate_limited", self.routed_rate_limited),
             ("outbox_full", self.routed_overflowed),
             ("grouped", self.routed_grouped),
-            ("repeat_interval", self.routed_known),
+            ("already_waiting", self.routed_known),
             ("without_quorum", self.routed_without_quorum),
         ]
     }

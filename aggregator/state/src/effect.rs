@@ -31,7 +31,7 @@ pub struct Record {
     pub outcome: AlertOutcome,
     /// Number of alerts of the finding in its deduplication window, including this one.
     pub seen: u64,
-    /// The ID of the incident that the alert belongs to, or of a candidate that may become one.
+    /// The incident of the alert. A silenced alert has none.
     pub incident: Option<AlertId>,
 }
 
@@ -61,13 +61,14 @@ pub enum AlertOutcome {
         #[serde(rename = "duplicate_of", with = "as_text")]
         of: AlertId,
     },
-    /// The rule is above its rate limit. A rate-limit summary counts the alert.
+    /// The rule is above its rate limit, or the sender above its share of the state. A rate-limit
+    /// summary counts the alert.
     RateLimited,
     /// No route selects a receiver.
     NoRoute,
-    /// A person has acknowledged the finding.
+    /// A person has acknowledged the incident, and knows the finding.
     Acknowledged {
-        /// User who acknowledged it.
+        /// The assignee of the incident.
         by: Text,
     },
     /// An inhibition rule suppressed the alert.
@@ -88,11 +89,6 @@ pub enum AlertOutcome {
         /// Name of the time interval.
         by: Text,
     },
-    /// The finding was resolved as benign or as a false positive.
-    Expected {
-        /// User who resolved it.
-        by: Text,
-    },
 }
 
 impl AlertOutcome {
@@ -107,7 +103,6 @@ impl AlertOutcome {
             Self::Inhibited { .. } => "inhibited",
             Self::Silenced { .. } => "silenced",
             Self::Muted { .. } => "muted",
-            Self::Expected { .. } => "expected",
         }
     }
 }

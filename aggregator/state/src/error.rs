@@ -28,6 +28,9 @@ pub enum UserActionError {
     /// The object is not in the expected state, such as a user who was disabled during the login.
     #[error("the user has changed meanwhile")]
     Outdated,
+    /// An incident has findings that the author of a decision has not seen.
+    #[error("the incident has new findings since you read it; read it again before you resolve it")]
+    UnseenFindings,
     /// A password would separate the account from the person at the provider.
     #[error("the user logs in with single sign-on, and has no password here")]
     UsesOidc,

@@ -12,16 +12,16 @@
 //!   [`Effect`]s for this node: alerts for the history, and notifications to send.
 //! - A [`StoredAlert`] is an alert that the leader has parsed and routed with the [`Route`] tree.
 //!   Each accepted alert gets exactly one [`AlertOutcome`].
-//! - A [`TrackedFinding`] has all alerts with one fingerprint. An [`Incident`] has the findings of
-//!   one scope, such as a login or a workload; until it has two findings, it is only a *candidate*.
-//! - A [`Notification`] is what a receiver is sent.
-//!
-//! Priorities are ordered as in syslog, so `a < b` means that `a` is more severe than `b`.
+//! - An [`Incident`] has the alerts of one origin, such as a login or a workload, divided into
+//!   findings. It is the only thing that people decide about.
+//! - A *conversation* is what one receiver is told about one subject, and a [`Notification`] is one
+//!   message of it.
 //!
 //! # Where to start reading
 //!
-//! Begin with `command.rs` and `apply/mod.rs`. Then follow an alert through `apply/decide.rs`, and
-//! its notification through `apply/delivery.rs`. Only `apply/` changes several tables together; the
+//! Begin with `command.rs` and `apply/mod.rs`. Then follow an alert through `apply/decide.rs` into
+//! its incident (`triage/incident.rs`) and its conversations (`delivery/conversation.rs`), and its
+//! notification through `apply/delivery.rs`. Only `apply/` changes several tables together; the
 //! other folders define the tables. Read [`codec`] before you change a stored type.
 
 mod accounts;
@@ -42,6 +42,7 @@ mod keys;
 mod notification;
 mod policy;
 mod routing;
+mod spools;
 mod suppress;
 #[cfg(test)]
 mod tests;
@@ -53,20 +54,18 @@ pub use accounts::{
     Access, AccountChange, ApiToken, Authenticated, LoginMethod, OidcIdentity, PasswordHash,
     SecretHash, User,
 };
-use alert::PendingFinding;
 pub use alert::{
-    DecodeAlertError, Grouping, IncidentLabels, Inhibition, Sender, SenderKind, StoredAlert,
-    Target, decode_alert, internal_alert,
+    Audience, COMPONENT_STATE_FIELD, DecodeAlertError, Grouping, Inhibition, Sender, SenderKind,
+    StoredAlert, Target, decode_alert, internal_alert,
 };
 pub use apply::{
-    Attempt, Backlog, DIRECT_SPOOL, Deliveries, Explanation, LastError, LoggedNotification,
-    NewCluster, NotificationInfo, NotificationState, OpenClaim, State, direct_id, is_reserved,
-    member_spool,
+    Attempt, Backlog, Deliveries, Explanation, LastError, LoggedNotification, NewCluster,
+    NotificationInfo, NotificationState, OpenClaim, State, direct_id,
 };
 pub use audit::{AuditEntry, Author, AuthorKind, Change};
 pub use cluster::config::{ConfigVersion, ConfigVersions, NewConfig};
 pub use cluster::membership::{JoiningMember, Membership, MembershipChange, MembershipError};
-pub use command::{Admission, Applied, Batch, BatchReply, Command, Item, Origin, Reply};
+pub use command::{Admission, Applied, Batch, BatchReply, Command, Item, Numbering, Reply};
 pub use counters::Counters;
 pub use delivery::archives::{ArchiveAlert, ArchiveProgress, ArchivedBatch, Archives};
 pub use delivery::attempt::{AttemptResult, Completion, FailureReason, Owner};
@@ -82,7 +81,7 @@ pub use fleet::rule_bundles::{
     Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage,
 };
 pub use fleet::rule_sets::{RuleSet, RuleSets};
-pub use keys::{GroupKey, InhibitionKey};
+pub use keys::{GroupKey, InhibitionKey, MessageKey};
 pub use notification::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, LinkKey,
     Notification, NotificationEvent, NotificationId, RateLimitSummary,
@@ -90,15 +89,15 @@ pub use notification::{
 pub use policy::{PendingPolicy, PendingPolicyError, Policy};
 pub use routing::route::{GroupBy, InhibitRule, Route, RouteResult, Targets};
 pub use routing::time_interval::{Period, TimeInterval};
+pub use spools::{DIRECT_SPOOL, is_reserved, member_spool};
 pub use suppress::silences::{Matchers, Recurrence, Silence, SilenceState};
 pub use tiercel_alert::{Fingerprint, SpreadKey};
 pub use time::{UnixMillis, rfc3339};
-pub use triage::exceptions::{Exception, ExceptionChange, ExceptionField};
-pub use triage::findings::{
-    Acknowledgement, AlertCounts, Classification, Decision, FindingStatus, NewStatus, Resolution,
-    TrackedFinding,
+pub use triage::decision::{
+    Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident,
 };
-pub use triage::incidents::{Incident, IncidentFinding};
+pub use triage::exceptions::{Exception, ExceptionChange, ExceptionField};
+pub use triage::incident::{Incident, IncidentRule, Place};
 pub use triage::notes::{Note, NoteSubject};
 pub use triage::views::View;
 pub use user_action::UserAction;

@@ -5,11 +5,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Alert, Fingerprint, Priority, Text};
+use tiercel_alert::{Alert, Fingerprint, Priority, RowKey, Text};
 use tiercel_proto::AlertId;
 use uuid::Uuid;
 
-use super::{DecodeAlertError, GroupKey, Incident, Sender, StoredAlert, UnixMillis};
+use super::{
+    DecodeAlertError, Incident, IncidentEvent, IncidentStatus, MessageKey, Sender, StoredAlert,
+    UnixMillis,
+};
 
 /// Number of a notification, assigned in the order of creation and never reused.
 #[derive(
@@ -32,6 +35,8 @@ pub struct Notification {
     /// Globally unique ID, for receivers that detect duplicates; derived from the cluster ID and
     /// `id`.
     pub key: Uuid,
+    /// The message that the notification posts, continues or updates.
+    pub message: MessageKey,
     pub receiver: Text,
     pub created_at: UnixMillis,
     /// Number of the attempt, from 1. Differs between attempts.
@@ -45,10 +50,9 @@ pub struct Notification {
     pub event: NotificationEvent,
     /// The earlier message that this notification edits, as the receiver identified it.
     pub reference: Option<Text>,
-    /// The earlier message that this notification replies to, so that people notice it: the status
-    /// has changed, the priority is higher, or the finding was resolved or notified long ago.
+    /// The earlier message that this notification replies to, with further findings or a decision.
     pub thread: Option<Text>,
-    /// Signs links with which people acknowledge or silence the finding.
+    /// Signs links with which people acknowledge or silence the incident.
     pub link_key: Option<LinkKey>,
     /// Set for receivers that get incidents. Differs between attempts.
     pub incident: Option<IncidentThread>,
@@ -57,41 +61,69 @@ pub struct Notification {
     pub content: Content,
 }
 
-/// The thread that a notification belongs to.
+/// The thread about a row of the queue that a notification belongs to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct IncidentThread {
-    /// The incident as it is now. It may still be only a candidate.
-    pub record: Arc<Incident>,
-    /// Fingerprint of the finding whose message began the thread.
-    pub root: Fingerprint,
-    /// For a reply: priority and rule of the first message, as long as its finding is tracked.
-    pub subject: Option<(Priority, Text)>,
+    pub row: RowKey,
+    /// The incident of the most severe finding in the notification, as it is now.
+    pub incident: Arc<Incident>,
+    /// The number of incidents that the findings in the notification belong to.
+    pub incidents: usize,
     /// Whether the notification is a reply, which adds findings to the thread.
     pub is_reply: bool,
+    /// For a reply: the finding of the first message, if that message has only one.
+    pub first: Option<Finding>,
 }
 
 /// Why a notification is sent. All events except `Alert` update an earlier message.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotificationEvent {
     /// There are new alerts.
     #[default]
     Alert,
-    /// The finding is not acknowledged any more, or the number of its alerts has changed.
+    /// An incident of the message is open again, or the number of its alerts has changed.
     Open,
-    /// A person acknowledged the finding.
-    Acknowledged {
-        /// The person.
-        by: Text,
-        /// Comment of the person.
-        note: Text,
-    },
-    /// A person resolved the finding.
-    Resolved {
-        /// The person.
-        by: Text,
-        /// Comment of the person.
-        note: Text,
-    },
+    /// No incident of the message is open, and this person has acknowledged the last one.
+    Acknowledged { by: Text, note: Text },
+    /// All incidents of the message are resolved, the last one by this person.
+    Resolved { by: Text, note: Text },
+    /// No incident of the message is in the queue any more, and one has left it without a decision.
+    Expired,
+}
+
+impl NotificationEvent {
+    /// Returns the event that reports the status of an incident.
+    pub(crate) fn of(incident: &Incident) -> Self {
+        let (by, note) = match incident.last_status_change().map(|entry| &entry.event) {
+            Some(IncidentEvent::Decided { author, note, .. }) => (author.clone(), note.clone()),
+            Some(IncidentEvent::Recovered) => {
+                ("Tiercel".into(), "the component is healthy again".into())
+            }
+            Some(
+                IncidentEvent::Notified { .. }
+                | IncidentEvent::Reopened { .. }
+                | IncidentEvent::Expired,
+            )
+            | None => Default::default(),
+        };
+
+        match incident.status {
+            IncidentStatus::Open => Self::Open,
+            IncidentStatus::Acknowledged => Self::Acknowledged { by, note },
+            IncidentStatus::Expired => Self::Expired,
+            IncidentStatus::Resolved => Self::Resolved { by, note },
+        }
+    }
+
+    /// Returns the status that a message shows after this event.
+    pub fn status(&self) -> IncidentStatus {
+        match self {
+            Self::Alert | Self::Open => IncidentStatus::Open,
+            Self::Acknowledged { .. } => IncidentStatus::Acknowledged,
+            Self::Expired => IncidentStatus::Expired,
+            Self::Resolved { .. } => IncidentStatus::Resolved,
+        }
+    }
 }
 
 /// Secret of the cluster that signs links in notifications.
@@ -115,6 +147,7 @@ impl Notification {
     ) -> Result<Self, DecodeAlertError> {
         let finding = Finding {
             alert_id,
+            incident: None,
             fingerprint: alert.fingerprint,
             resource: alert.resource.clone(),
             received_at: now,
@@ -127,6 +160,7 @@ impl Notification {
         Ok(Self {
             id: NotificationId(0),
             key: Uuid::nil(),
+            message: MessageKey(alert.fingerprint.0),
             receiver,
             created_at: now,
             attempt: 1,
@@ -143,7 +177,7 @@ impl Notification {
     }
 
     /// Returns the time of the latest alert in the notification. That can be after its creation,
-    /// because later alerts are merged into a pending notification.
+    /// because a new watchdog replaces a pending one.
     pub fn renewed_at(&self) -> UnixMillis {
         let latest_at = match &self.content {
             Content::Finding(finding) => finding.received_at,
@@ -190,9 +224,6 @@ impl Content {
 /// Several findings in one notification.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FindingGroup {
-    /// Identifies the message. Notifications of a group with the same findings and priority share
-    /// this key, and so do their updates.
-    pub key: GroupKey,
     /// Labels shared by the findings, from `group_by` of the route.
     pub labels: Vec<(Text, Text)>,
     /// The most severe priority.
@@ -202,8 +233,8 @@ pub struct FindingGroup {
     /// Time of the last alert.
     pub until: UnixMillis,
     pub spreads: Vec<FindingSpread>,
-    /// The fingerprints of the findings in `spreads`.
-    pub fingerprints: Vec<Fingerprint>,
+    /// The incidents of the findings.
+    pub incidents: Vec<AlertId>,
     /// Number of further findings, which are not in `spreads`.
     pub omitted: u64,
 }
@@ -254,6 +285,8 @@ impl FindingGroup {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Finding {
     pub alert_id: AlertId,
+    /// The incident; `None` for what the cluster has not stored, such as the watchdog.
+    pub incident: Option<AlertId>,
     pub fingerprint: Fingerprint,
     /// Where it happened.
     pub resource: Text,
@@ -272,7 +305,7 @@ pub struct Finding {
 }
 
 /// Summary of the alerts of a rule above its rate limit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RateLimitSummary {
     pub rule: Text,
     /// The most severe priority.
@@ -289,13 +322,12 @@ pub struct RateLimitSummary {
     pub alerts_of_other_hosts: u64,
     /// IDs of the first alerts, to find them in the history.
     pub samples: Vec<AlertId>,
-    /// The commands and files of the samples. They are only set in a [`Notification`].
-    #[serde(skip)]
+    /// The commands and files of the samples.
     pub examples: Vec<String>,
 }
 
 /// Alerts of one host in a summary.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HostAlerts {
     /// Number of alerts.
     pub alerts: u64,

@@ -1,12 +1,12 @@
 //! Actions of users. Like all changes they reach the state through the log.
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Fingerprint, Text};
+use tiercel_alert::Text;
 use uuid::Uuid;
 
 use super::{
-    AccountChange, AgentTokenChange, BundleChange, Change, ExceptionChange, NewConfig,
-    NewRevocation, NewStatus, Note, NotificationId, RuleSet, Silence, View,
+    AccountChange, AgentTokenChange, BundleChange, Change, Decision, ExceptionChange, NewConfig,
+    NewRevocation, Note, NotificationId, RuleSet, SeenIncident, Silence, View,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,16 +18,13 @@ pub enum UserAction {
         /// ID of the silence.
         id: Uuid,
     },
-    /// Marks findings as silenced, because a new silence matches their latest alerts.
-    SilenceFindings {
-        silence: Uuid,
-        fingerprints: Vec<Fingerprint>,
-    },
-    /// Acknowledges, resolves or reopens findings.
-    SetStatus {
-        /// Fingerprints of the findings; unknown ones are ignored.
-        fingerprints: Vec<Fingerprint>,
-        status: NewStatus,
+    /// Acknowledges, resolves, reopens, assigns or comments on incidents.
+    Decide {
+        /// Incidents that no longer exist are ignored.
+        incidents: Vec<SeenIncident>,
+        decision: Decision,
+        /// What the author says about the decision, for the log of each incident.
+        note: Text,
     },
     AddNote(Note),
     /// Removes a view of the author.

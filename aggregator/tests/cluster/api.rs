@@ -167,8 +167,8 @@ fn changes_need_a_permission_and_have_the_name_of_the_sender() {
         for (path, body) in [
             ("/api/v2/silences", &silence),
             (
-                "/api/v1/findings/status",
-                &json!({"fingerprints": ["a"], "status": "acknowledged"}),
+                "/api/v1/incidents/decisions",
+                &json!({"incidents": [{"id": "0-0-1-1"}], "action": "acknowledge"}),
             ),
             (
                 "/api/v1/cluster/members",
@@ -304,26 +304,26 @@ fn findings_and_streams_continue_on_another_member() {
             "{open}"
         );
 
-        // A finding that is resolved on one follower is resolved on the other, and in the stream.
-        let fingerprint = &open["findings"][0]["fingerprint"];
-        let status = json!({"fingerprints": [fingerprint], "status": "resolved", "classification": "benign", "note": "backup"});
+        // An incident that is resolved on one follower is resolved on the other, and in the stream.
+        let incident = &open["findings"][0]["incident"]["id"];
+        let status = json!({"incidents": [{"id": incident}], "action": "resolve", "classification": "benign", "note": "backup"});
         let set = analyst
-            .post(format!("{one}/api/v1/findings/status"))
+            .post(format!("{one}/api/v1/incidents/decisions"))
             .json(&status)
             .send()
             .await
             .unwrap();
         assert_eq!(set.status(), StatusCode::OK);
-        let resolved = get(&other, "/api/v1/findings?status=resolved").await;
+        let resolved = get(&other, "/api/v1/incidents?status=resolved").await;
         assert_eq!(
-            (&resolved["total"], &resolved["findings"][0]["owner"]),
+            (&resolved["total"], &resolved["incidents"][0]["assignee"]),
             (&json!(1), &json!("ada"))
         );
 
         // `next_event` waits for an event of this type, and also returns the last event ID.
         let id = loop {
-            let (finding, id) = next_event(&mut stream, "finding").await;
-            if finding["status"] == "resolved" {
+            let (incident, id) = next_event(&mut stream, "incident").await;
+            if incident["status"] == "resolved" {
                 break id;
             }
         };

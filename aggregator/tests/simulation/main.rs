@@ -431,13 +431,9 @@ async fn run_simulation(seed: u64) -> (Summary, Faults) {
     simulation.power_on().await;
     simulation.wait_until_idle().await;
 
-    // Advance the clock so that waiting groups are sent. One round is not enough: when a finding
-    // moves from a pending reply into a new thread, the other findings of that reply start to wait
-    // again.
-    for ahead in [LAST_GROUPS, 2 * LAST_GROUPS] {
-        tiercel_interpose::set_wall_clock_ahead(ahead);
-        simulation.wait_until_idle().await;
-    }
+    // Advance the clock so that waiting findings are sent.
+    tiercel_interpose::set_wall_clock_ahead(LAST_GROUPS);
+    simulation.wait_until_idle().await;
     (simulation.check(), faults)
 }
 

@@ -5,11 +5,10 @@
 //! counters of the state are not used.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use tiercel_alert::{Alert, Priority, Text};
 use tiercel_state::{
-    AlertOutcome, Content, NewStatus, Notification, NotificationId, Record, Silence, UnixMillis,
+    AlertOutcome, Content, Decision, Notification, NotificationId, Record, Silence, UnixMillis,
     UserAction,
 };
 
@@ -105,7 +104,10 @@ impl NotificationChecker {
 
         // The summaries must also count all rate-limited alerts.
         for receiver in receivers {
-            violations.extend(self.find_uncounted(by_subject.values().flatten(), receiver));
+            let alerts = by_subject
+                .values()
+                .flat_map(|alerts| first_of_windows(alerts));
+            violations.extend(self.find_uncounted(alerts, receiver));
         }
         violations
     }
@@ -133,32 +135,27 @@ impl NotificationChecker {
                     .ok_or_else(|| "no person silenced it".to_owned())
             }
             AlertOutcome::Acknowledged { .. } => {
-                let last_at = earlier
-                    .last()
-                    .map_or(UnixMillis(0), |accepted| accepted.record.received_at);
-
-                // The simulated people write the subject into the note. An acknowledgement ends
-                // after its idle timeout, and does not cover an alert more severe than all earlier
-                // ones.
-                let is_acknowledged = self.actions.values().any(|(set_at, action)| {
-                    matches!(action, UserAction::SetStatus { status: NewStatus::Acknowledged { note, idle_timeout_ms }, .. }
-                        if **note == subject.to_string()
-                            && *set_at <= now
-                            && now < last_at.max(*set_at).plus_ms(*idle_timeout_ms))
-                });
-
-                // A smaller priority is more severe.
-                let is_escalation = earlier.iter().all(|it| it.alert.priority > alert.priority);
-                (is_acknowledged && !is_escalation)
+                // An acknowledgement covers only what its incident had at that time, with that
+                // priority.
+                let is_known = |at: UnixMillis| {
+                    earlier.iter().any(|known| {
+                        known.record.received_at <= at
+                            && known.record.incident == record.incident
+                            && known.alert.priority.is_at_least(alert.priority)
+                    })
+                };
+                self.decisions_about(subject, record)
+                    .any(|(at, decision)| {
+                        *decision == Decision::Acknowledge && at <= now && is_known(at)
+                    })
                     .then_some(())
                     .ok_or_else(|| "no person acknowledged it".to_owned())
             }
 
             // Nothing that the simulation configures or does can cause these outcomes.
-            AlertOutcome::Inhibited { .. }
-            | AlertOutcome::Muted { .. }
-            | AlertOutcome::Expected { .. }
-            | AlertOutcome::NoRoute => Err("no rule says so".to_owned()),
+            AlertOutcome::Inhibited { .. } | AlertOutcome::Muted { .. } | AlertOutcome::NoRoute => {
+                Err("no rule says so".to_owned())
+            }
 
             // Each of `receivers` to which the routes lead must have learnt about the subject.
             AlertOutcome::Notified { .. }
@@ -215,15 +212,36 @@ impl NotificationChecker {
             || self
                 .silences_of(alert)
                 .any(|(_, silence)| now < silence.ends_at)
-            || self.is_resolved_for(receiver, subject, now)
+            || self.is_resolved_for(receiver, subject, record)
     }
 
-    /// Returns whether a person resolved the subject after the alert arrived, so that no
-    /// notification is needed. This applies only to the receiver with incidents.
-    fn is_resolved_for(&self, receiver: &str, subject: &Subject, received_at: UnixMillis) -> bool {
-        receiver == RECEIVER_WITH_THREADS && self.actions.values().any(|(at, action)| {
-            matches!(action, UserAction::SetStatus { status: NewStatus::Resolved { note, .. }, .. }
-                    if *at >= received_at && **note == subject.to_string())
+    /// Returns whether a person resolved the incident after the alert arrived, so that no
+    /// notification is needed. This applies only to the receiver with threads.
+    fn is_resolved_for(&self, receiver: &str, subject: &Subject, record: &Record) -> bool {
+        receiver == RECEIVER_WITH_THREADS
+            && self.decisions_about(subject, record).any(|(at, decision)| {
+                matches!(decision, Decision::Resolve(_)) && at >= record.received_at
+            })
+    }
+
+    /// Returns the decisions about the incident of an alert, with their times. A decision counts only
+    /// if its author has meant the origin of that alert, which the note says.
+    fn decisions_about(
+        &self,
+        subject: &Subject,
+        record: &Record,
+    ) -> impl Iterator<Item = (UnixMillis, &Decision)> {
+        self.actions.values().filter_map(move |(at, action)| {
+            let UserAction::Decide {
+                incidents,
+                decision,
+                note,
+            } = action
+            else {
+                return None;
+            };
+            let is_about_it = incidents.iter().any(|it| Some(it.id) == record.incident);
+            (is_about_it && **note == *subject.origin()).then_some((*at, decision))
         })
     }
 
@@ -241,10 +259,7 @@ impl NotificationChecker {
         let mut uncounted: BTreeMap<&str, i64> = BTreeMap::new();
 
         // Add up the rate-limited alerts that the receiver has no other way to know about.
-        // Summaries count only the first alert of each deduplication window, for which `seen` is 1.
-        for AcceptedAlert { record, alert } in
-            alerts.filter(|it| it.record.seen == 1 && it.is_rate_limited(receiver))
-        {
+        for AcceptedAlert { record, alert } in alerts.filter(|it| it.is_rate_limited(receiver)) {
             let is_silenced = self
                 .silences_of(alert)
                 .any(|(_, silence)| record.received_at < silence.ends_at);
@@ -252,8 +267,7 @@ impl NotificationChecker {
             // receiver has the finding in a thread.
             let is_in_thread = receiver == RECEIVER_WITH_THREADS
                 && received().any(|content| Subject::of(alert).is_in(content, alert.priority));
-            let is_resolved =
-                self.is_resolved_for(receiver, &Subject::of(alert), record.received_at);
+            let is_resolved = self.is_resolved_for(receiver, &Subject::of(alert), record);
             *uncounted.entry(&record.alert.hostname).or_default() +=
                 i64::from(!is_silenced && !is_in_thread && !is_resolved);
         }
@@ -304,6 +318,18 @@ impl Subject {
         }
     }
 
+    /// Returns the origin. In the simulation, each resource is one origin.
+    pub(super) fn origin(&self) -> &str {
+        &self.resource
+    }
+
+    /// Returns whether a notification names the resource, perhaps with a further node of its workload.
+    fn is_named_by(&self, resource: &str) -> bool {
+        let workload = resource.split_once(" on ").map(|(name, _)| name);
+        resource == self.resource
+            || (self.resource.contains('/') && workload == Some(&self.resource))
+    }
+
     /// Whether the content names the subject, with at least this priority.
     fn is_in(&self, content: &Content, priority: Priority) -> bool {
         let has_command =
@@ -311,13 +337,16 @@ impl Subject {
         match content {
             Content::Finding(finding) => {
                 finding.alert.rule == self.rule
-                    && *finding.resource == *self.resource
+                    && self.is_named_by(&finding.resource)
                     && has_command(&finding.alert)
                     && finding.alert.priority <= priority
             }
             Content::Group(group) => group.spreads.iter().any(|spread| {
                 spread.rule == self.rule
-                    && spread.resources.contains_key(&*self.resource)
+                    && spread
+                        .resources
+                        .keys()
+                        .any(|resource| self.is_named_by(resource))
                     && spread
                         .example
                         .as_ref()
@@ -329,15 +358,23 @@ impl Subject {
     }
 }
 
-impl fmt::Display for Subject {
-    /// Simulated people put this text into their notes, so the checker can find the subject.
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            formatter,
-            "{} on {}: {}",
-            self.rule, self.resource, self.command
-        )
-    }
+/// Returns the alerts of one subject without those that follow a reported one within the
+/// deduplication window. These may be duplicates for some receivers, whatever their outcome is.
+fn first_of_windows<'a>(
+    alerts: &'a [AcceptedAlert<'a>],
+) -> impl Iterator<Item = &'a AcceptedAlert<'a>> {
+    let mut reported_at: Option<UnixMillis> = None;
+    alerts.iter().filter(move |AcceptedAlert { record, .. }| {
+        let is_first =
+            reported_at.is_none_or(|at| record.received_at.since_ms(at) >= POLICY.dedup_window_ms);
+        if matches!(
+            record.outcome,
+            AlertOutcome::Notified { .. } | AlertOutcome::RateLimited
+        ) {
+            reported_at = Some(record.received_at);
+        }
+        is_first
+    })
 }
 
 impl AcceptedAlert<'_> {
@@ -358,7 +395,6 @@ impl AcceptedAlert<'_> {
                 | AlertOutcome::Acknowledged { .. }
                 | AlertOutcome::Inhibited { .. }
                 | AlertOutcome::Muted { .. }
-                | AlertOutcome::Expected { .. }
                 | AlertOutcome::Silenced { .. } => false,
             }
     }

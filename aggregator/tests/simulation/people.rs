@@ -1,4 +1,4 @@
-//! Simulated people, who silence alerts and acknowledge or resolve findings that a receiver was
+//! Simulated people, who silence alerts and acknowledge or resolve incidents that a receiver was
 //! notified about.
 
 use std::time::Instant;
@@ -7,8 +7,8 @@ use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_state::{
-    Author, AuthorKind, Classification, Finding, Matchers, NewStatus, Silence, UnixMillis,
-    UserAction,
+    Author, AuthorKind, Classification, Decision, Finding, Matchers, SeenIncident, Silence,
+    UnixMillis, UserAction,
 };
 use uuid::Uuid;
 
@@ -21,7 +21,7 @@ use super::up_to;
 /// Longest time between two actions.
 const PAUSE_MS_MAX: u64 = 3_000;
 
-/// Longest duration of a silence, and idle timeout of an acknowledgement.
+/// Longest duration of a silence.
 const DURATION_MS_MAX: u64 = 10_000;
 
 /// Acts until this time.
@@ -65,29 +65,22 @@ pub(super) fn silence(now: UnixMillis, rules: u64) -> UserAction {
     })
 }
 
-fn resolve(finding: &Finding) -> UserAction {
-    let note = Subject::of(&finding.alert).to_string().into();
-    let status = NewStatus::Resolved {
-        classification: Classification::TruePositive,
-        note,
-    };
-    UserAction::SetStatus {
-        fingerprints: vec![finding.fingerprint],
-        status,
-    }
+pub(super) fn resolve(finding: &Finding) -> UserAction {
+    decide(finding, Decision::Resolve(Classification::TruePositive))
 }
 
 pub(super) fn acknowledge(finding: &Finding) -> UserAction {
-    // The subject of a pod is its whole workload, even if the notification names the node of one
-    // replica.
-    let note = Subject::of(&finding.alert).to_string().into();
-    let idle_timeout_ms = rand::rng().random_range(1..=DURATION_MS_MAX);
-    let status = NewStatus::Acknowledged {
-        note,
-        idle_timeout_ms,
-    };
-    UserAction::SetStatus {
-        fingerprints: vec![finding.fingerprint],
-        status,
+    decide(finding, Decision::Acknowledge)
+}
+
+/// Decides about the incident of a finding. The note says what the person believes its origin to be.
+fn decide(finding: &Finding, decision: Decision) -> UserAction {
+    let seen = finding
+        .incident
+        .map(|id| SeenIncident { id, revision: None });
+    UserAction::Decide {
+        incidents: Vec::from_iter(seen),
+        decision,
+        note: Subject::of(&finding.alert).origin().into(),
     }
 }

@@ -7,20 +7,23 @@ use rand::seq::IteratorRandom as _;
 use tiercel_aggregator::ingest::Parser;
 use tiercel_state::{
     Admission, AttemptResult, Author, AuthorKind, Batch, Command, Completion, Content, Effect,
-    Item, Origin, Owner, Record, Sender, SenderKind, State, UnixMillis,
+    Item, Numbering, Owner, Record, Sender, SenderKind, State, UnixMillis,
 };
 
 use super::agent::random_alert;
 use super::node::POLICY;
 use super::notification_checker::NotificationChecker;
-use super::{BEGINNING, FIRST, SEEDS, SEEDS_DEFAULT, VERBOSE, number_from_env, people, route};
+use super::{
+    BEGINNING, FIRST, RECEIVER_WITH_THREADS, SEEDS, SEEDS_DEFAULT, VERBOSE, number_from_env,
+    people, route,
+};
 
 /// This test runs this many times as many seeds as the simulation of the whole cluster.
 const SEEDS_FACTOR: u64 = 20;
 const STEPS: u64 = 150;
 /// Few, so that silences often match.
 const RULES: u64 = 2;
-const RECEIVERS: [&str; 2] = ["pager", "chat"];
+const RECEIVERS: [&str; 3] = ["pager", "chat", RECEIVER_WITH_THREADS];
 const OWNER: Owner = Owner {
     term: 1,
     node: 1,
@@ -64,7 +67,7 @@ impl Triage {
                 .unwrap(),
         )];
         let batches = vec![Batch {
-            origin: Origin::Direct,
+            numbering: Numbering::Direct,
             items,
         }];
         self.apply(Command::Admit(Admission {
@@ -77,6 +80,7 @@ impl Triage {
     fn act(&mut self, step: u64, at: UnixMillis) {
         let action = match self.checker.contents().choose(&mut rand::rng()) {
             Some(Content::Finding(finding)) if rand::random() => people::acknowledge(finding),
+            Some(Content::Finding(finding)) if rand::random() => people::resolve(finding),
             Some(_) | None => people::silence(at, RULES),
         };
         self.checker.record_action(step, at, action.clone());
@@ -113,6 +117,7 @@ impl Triage {
                 AttemptResult::Retry {
                     due: at,
                     may_have_arrived: rand::random(),
+                    was_rejected: rand::rng().random_bool(0.1),
                     error: "down".into(),
                 }
             };

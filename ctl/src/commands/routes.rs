@@ -166,7 +166,6 @@ fn outcome(result: &RouteTest) -> String {
             ),
             None => "duplicate of -".to_owned(),
         },
-        OutcomeKind::Expected => "its finding is resolved as expected".to_owned(),
         OutcomeKind::Muted => "muted by a time interval".to_owned(),
         OutcomeKind::NoRoute => "no matching route".to_owned(),
         OutcomeKind::Unknown(other) => other.clone(),

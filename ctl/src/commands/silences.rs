@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::output::{Output, message, warn};
 use crate::table::Table;
 
-const SILENCES: &str = "/api/v2/silences";
+pub(super) const SILENCES: &str = "/api/v2/silences";
 
 /// Period of the preview.
 const PREVIEW_SINCE: &str = "24h";
@@ -117,20 +117,24 @@ fn new_silence(arguments: &SilenceArguments, now: SystemTime) -> anyhow::Result<
 
     let start = arguments.start.unwrap_or(now);
     let ends_at = arguments.until.or(start.checked_add(arguments.duration));
-    let ends_at = ends_at
-        .filter(|at| *at < SystemTime::UNIX_EPOCH + YEAR_10000)
-        .context("--duration is too long")?;
+    let ends_at = format_end(ends_at).context("--duration is too long")?;
 
     Ok(NewSilence {
         matchers: arguments.matchers.clone(),
         starts_at: arguments.start.map(time),
-        ends_at: time(ends_at),
+        ends_at,
         comment: arguments.comment.clone(),
         recurrence: arguments.every.map(|every| Recurrence {
             every: length(every),
             duration: length(arguments.duration),
         }),
     })
+}
+
+/// Formats the end of a silence. Returns `None` if it is too late to be expressed.
+pub(super) fn format_end(ends_at: Option<SystemTime>) -> Option<String> {
+    let ends_at = ends_at.filter(|at| *at < SystemTime::UNIX_EPOCH + YEAR_10000)?;
+    Some(humantime::format_rfc3339_millis(ends_at).to_string())
 }
 
 /// Lists silences.
@@ -183,8 +187,11 @@ fn preview_text(preview: &Preview) -> String {
         }
     }
 
-    if preview.open_findings > 0 {
-        text.push_str(&format!("; hides {} open findings", preview.open_findings));
+    if preview.open_incidents > 0 {
+        text.push_str(&format!(
+            "; {} open incidents have such alerts and stay open",
+            preview.open_incidents
+        ));
     }
     text
 }
@@ -234,13 +241,13 @@ mod tests {
     fn preview_counts_alerts_and_notifications() {
         let preview = from_value(json!({
             "alerts": 412, "notified": 12, "complete": false, "top_rules": [{"rule": "Read", "alerts": 400}],
-            "open_findings": 2, "resources": 9, "top_resources": [{"resource": "web-1", "alerts": 400}, {"resource": "shop/db", "alerts": 5}],
+            "open_incidents": 2, "resources": 9, "top_resources": [{"resource": "web-1", "alerts": 400}, {"resource": "shop/db", "alerts": 5}],
         }))
         .unwrap();
         assert_eq!(
             preview_text(&preview),
             "would have silenced at least 412 alerts in the last 24 h, 12 of which triggered a notification (Read: 400), \
-             on web-1, shop/db and 7 more; hides 2 open findings"
+             on web-1, shop/db and 7 more; 2 open incidents have such alerts and stay open"
         );
     }
 

@@ -38,7 +38,7 @@ pub const PROPERTIES: [Property; 13] = [
     property(
         "outcome",
         false,
-        "notified, duplicate, rate_limited, silenced, acknowledged, expected, inhibited, muted or no_route",
+        "notified, duplicate, rate_limited, silenced, acknowledged, inhibited, muted or no_route",
     ),
     property("notified", true, "receivers that were notified"),
     property("fingerprint", false, "ID of the finding"),
@@ -46,9 +46,9 @@ pub const PROPERTIES: [Property; 13] = [
     property(
         "status",
         false,
-        "status of the finding: open, acknowledged, silenced or resolved",
+        "status of the incident: open, acknowledged, resolved or expired",
     ),
-    property("owner", false, "who acknowledged or resolved the finding"),
+    property("assignee", false, "who is responsible for the incident"),
 ];
 
 /// Returns whether alerts of agents can have a field with this name.

@@ -3,12 +3,30 @@
 //! The names of Falco and of all other programs are read in the same way, so `evt.time`,
 //! `eventTime` and `event_time` are all times.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::LazyLock;
 
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxHashMap, FxHashSet};
+
+/// Limits for the names that a thread remembers. Senders choose the names, but the rules of a fleet
+/// use only a few hundred short ones.
+const REMEMBERED_NAMES_MAX: usize = 1_024;
+const REMEMBERED_NAME_BYTES_MAX: usize = 128;
+
+thread_local! {
+    static REMEMBERED: RefCell<FxHashMap<Box<str>, Rc<Analysis>>> = RefCell::default();
+}
 
 /// The words of a name in lower case, separated by dots.
 pub(super) struct FieldName(String);
+
+/// A name with its meanings. Finding them takes longer than all other work for a field.
+pub(super) struct Analysis {
+    pub(super) name: FieldName,
+    pub(super) meaning_of_number: Meaning,
+    pub(super) meaning_of_text: Meaning,
+}
 
 /// What a value is, as far as it matters for the identity of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +94,32 @@ static INSTANCE: Words = LazyLock::new(|| {
          container.ip container.labels evt.hostname fd.lip k8s.pod.labels",
     )
 });
+
+impl Analysis {
+    /// Analyses the name of a field, unless this thread remembers the result.
+    pub(super) fn of(key: &str) -> Rc<Self> {
+        if let Some(known) = REMEMBERED.with_borrow(|remembered| remembered.get(key).cloned()) {
+            return known;
+        }
+
+        let name = FieldName::new(key);
+        let analysis = Rc::new(Self {
+            meaning_of_number: name.meaning(true),
+            meaning_of_text: name.meaning(false),
+            name,
+        });
+
+        if key.len() <= REMEMBERED_NAME_BYTES_MAX {
+            REMEMBERED.with_borrow_mut(|remembered| {
+                if remembered.len() >= REMEMBERED_NAMES_MAX {
+                    remembered.clear();
+                }
+                remembered.insert(key.into(), analysis.clone());
+            });
+        }
+        analysis
+    }
+}
 
 impl FieldName {
     /// Splits a name at punctuation and at capital letters: `sourceIPAddress` becomes

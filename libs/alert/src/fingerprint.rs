@@ -13,14 +13,11 @@ use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::field_name::{FieldName, Meaning};
+use super::field_name::{Analysis, Meaning};
 use super::normalise::{normalise, without_times, words};
+use super::parts::Parts;
 use super::resource::without_random_suffix;
-use super::{Alert, FieldValue, LIST_DEPTH_MAX, Text};
-
-/// Version of the calculation. It is the seed of the hash, so that fingerprints of different
-/// versions do not collide.
-const FINGERPRINT_VERSION: u64 = 1;
+use super::{Alert, FieldValue, LIST_DEPTH_MAX, Origin, OriginKind, Text};
 
 /// First port that Linux assigns to clients (`net.ipv4.ip_local_port_range`).
 const CLIENT_PORT_MIN: u64 = 32_768;
@@ -56,9 +53,19 @@ impl std::str::FromStr for Fingerprint {
 #[serde(transparent)]
 pub struct SpreadKey(pub u128);
 
-/// What tells the finding of an alert apart from others.
+/// Identity of a row of the queue. Incidents are one row if their origins differ only in the host,
+/// and if they began with the same rule and program. Incidents of different workloads are one row
+/// only if they began with the same activity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct RowKey(pub u128);
+
+/// What tells the incident and the finding of an alert apart from others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
+    pub origin: Origin,
+    /// The row of an incident that begins with this alert.
+    pub row: RowKey,
     /// Where it happened: a Kubernetes workload, a container on a host, or a host.
     pub resource: Text,
     pub fingerprint: Fingerprint,
@@ -74,17 +81,21 @@ impl Alert {
     /// post an alert that looks like one from an agent.
     pub fn identity(&self, sender_kind: &str, sender: &str) -> Identity {
         let resource = self.resource(sender);
-        let is_connection =
-            |value: &FieldValue| texts(value).iter().any(|text| text.contains("->"));
+        let host = self.host(sender);
+        let workload = self.workload();
+        let origin_parts = self.origin_parts(sender_kind, &host, workload.as_deref());
+        let origin = origin_parts.to_origin(sender_kind);
+
         let mut description = Description {
             alert: self,
             is_in_pod: self.pod().is_some(),
-            is_connected: self.fields.iter().any(|(_, value)| is_connection(value)),
+            is_connected: self.fields.iter().any(|(_, value)| has_arrow(value)),
             activity: Parts::default(),
             place: Parts::default(),
         };
 
         description.place.push(&resource);
+        description.place.bytes.extend(origin.key.0.to_le_bytes());
         for text in [sender_kind, &self.source, &self.rule] {
             description.activity.push(text);
         }
@@ -92,7 +103,12 @@ impl Alert {
             let depth = 0;
             description.add(name, value, depth);
         }
-        description.add_unnamed_words();
+
+        // The message of an agent's rule consists of the fields and of words that never change.
+        let is_from_rule = sender_kind == "agent" && &*self.source == "syscall";
+        if !is_from_rule || self.fields.is_empty() {
+            description.add_unnamed_words();
+        }
 
         // The fingerprint covers what happened and where. The spread key covers only what happened.
         let Description {
@@ -102,7 +118,20 @@ impl Alert {
         } = description;
         let spread_key = activity.hash();
         place.bytes.extend(spread_key.to_le_bytes());
+
+        let row = if origin.kind == OriginKind::Workload {
+            spread_key
+        } else {
+            let program = self.first_text(&["proc.exepath", "proc.name"]);
+            let mut beginning = origin_parts.without_host(sender_kind);
+            beginning.push(&self.rule);
+            beginning.push(program.unwrap_or_default());
+            beginning.hash()
+        };
+
         Identity {
+            origin,
+            row: RowKey(row),
             resource: resource.into(),
             fingerprint: Fingerprint(place.hash()),
             spread_key: SpreadKey(spread_key),
@@ -128,9 +157,13 @@ impl Description<'_> {
     /// JSON objects are fields of their own, and `depth` is the number of lists and objects around
     /// the value.
     fn add(&mut self, key: &str, value: &FieldValue, depth: usize) {
-        let name = FieldName::new(key);
+        let analysis = Analysis::of(key);
+        let name = &analysis.name;
         let number = number(value);
-        let meaning = name.meaning(number.is_some());
+        let meaning = match number {
+            Some(_) => analysis.meaning_of_number,
+            None => analysis.meaning_of_text,
+        };
 
         // Fields that differ between repetitions of one finding are left out. A small event ID is
         // kept, because it names a kind of event and not one occurrence.
@@ -182,7 +215,7 @@ impl Description<'_> {
                 let items = FieldValue::from_json(&array, LIST_DEPTH_MAX);
                 self.add(key, &items, depth + 1);
             }
-            None => match text.split_once("->").filter(|(client, _)| is_word(client)) {
+            None => match ends_of_connection(text) {
                 Some((client, server)) => self.add_connection(client, server),
                 None => self.add_without_hostname(&essence(meaning, text)),
             },
@@ -192,9 +225,11 @@ impl Description<'_> {
     /// Adds a text without the name of the host, which many commands contain. The resource already
     /// tells the hosts apart.
     fn add_without_hostname(&mut self, text: &str) {
-        match &*self.alert.hostname {
-            "" => self.activity.push(text),
-            hostname => self.activity.push(&text.replace(hostname, "\0")),
+        let hostname = &*self.alert.hostname;
+        if !hostname.is_empty() && text.contains(hostname) {
+            self.activity.push(&text.replace(hostname, "\0"));
+        } else {
+            self.activity.push(text);
         }
     }
 
@@ -296,15 +331,24 @@ fn essence(meaning: Meaning, text: &str) -> Cow<'_, str> {
                 .map_or(image, |(name, _)| name)
                 .into()
         }
-        Meaning::Command => normalise(text).into(),
+        Meaning::Command => normalise(text),
         // A value that is a single word names an object. Its numbers and UUIDs are therefore kept,
         // and only times and random suffixes are removed.
         _ if text.bytes().all(|byte| byte.is_ascii_digit()) => text.into(),
         _ if is_word(text) => without_times(without_random_suffix(text).unwrap_or(text)),
         Meaning::Changing | Meaning::Instance | Meaning::Pod | Meaning::Port | Meaning::Other => {
-            normalise(text).into()
+            normalise(text)
         }
     }
+}
+
+/// Returns the client and the server if the text is a connection.
+fn ends_of_connection(text: &str) -> Option<(&str, &str)> {
+    // The search for a character is much faster than that for two, and it mostly fails.
+    if !text.contains('>') {
+        return None;
+    }
+    text.split_once("->").filter(|(client, _)| is_word(client))
 }
 
 fn is_word(text: &str) -> bool {
@@ -335,6 +379,14 @@ fn number(value: &FieldValue) -> Option<u64> {
     }
 }
 
+/// Whether a value, or an item of it, has the arrow that stands between the ends of a connection.
+fn has_arrow(value: &FieldValue) -> bool {
+    if let FieldValue::List(items) = value {
+        return items.iter().any(has_arrow);
+    }
+    matches!(value, FieldValue::Text(text) if text.contains("->"))
+}
+
 fn texts(value: &FieldValue) -> Vec<&str> {
     match value {
         FieldValue::Text(text) => vec![text],
@@ -356,25 +408,6 @@ fn is_private(address: &str) -> bool {
             address.is_unique_local() || address.is_loopback() || address.is_unicast_link_local()
         }
         Err(_) => false,
-    }
-}
-
-/// The input of a hash. Each part has a length, so that different lists of parts never have the
-/// same bytes.
-#[derive(Default)]
-struct Parts {
-    bytes: Vec<u8>,
-}
-
-impl Parts {
-    fn push(&mut self, text: &str) {
-        self.bytes.push(1);
-        self.bytes.extend((text.len() as u64).to_le_bytes());
-        self.bytes.extend(text.as_bytes());
-    }
-
-    fn hash(&self) -> u128 {
-        xxhash_rust::xxh3::xxh3_128_with_seed(&self.bytes, FINGERPRINT_VERSION)
     }
 }
 
@@ -587,12 +620,13 @@ mod tests {
         assert_eq!(first, second);
         assert_eq!(&*first.resource, "shop/web");
 
-        // If the alert names the workload, the names of the pods do not matter.
+        // If the alert names the workload, that is the resource. The origin still follows the names
+        // of the pods, so these are two incidents in one row.
         let owned = |name| pod(name).replace('}', r#","k8smeta.workload.name":"report-2"}"#);
         let [first, second] = identities(("node-1", &owned("one")), ("node-2", &owned("other")));
         assert_eq!(
-            (&*first.resource, first.fingerprint),
-            ("shop/report-2", second.fingerprint)
+            (&*first.resource, first.spread_key, first.row),
+            ("shop/report-2", second.spread_key, second.row)
         );
 
         // The same activity on two hosts is two findings. They have one spread key, which is the

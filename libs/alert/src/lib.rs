@@ -4,8 +4,8 @@
 //! [`FieldValue`] in this file; `json.rs` reads and writes an alert in the JSON format of Falco.
 //!
 //! The rest of the crate decides which alerts belong together. [`Alert::identity`] computes the
-//! [`Fingerprint`] that all alerts of a finding share, and [`Alert::scope`] computes the [`Scope`]
-//! that all alerts of an incident share.
+//! [`Origin`] that all alerts of an incident share, and the [`Fingerprint`] that all alerts of a
+//! finding share.
 
 mod activity;
 mod field_name;
@@ -13,8 +13,10 @@ mod fingerprint;
 mod json;
 pub mod lenient_json;
 mod normalise;
+mod origin;
+mod parts;
 mod resource;
-mod scope;
+mod tactics;
 mod token_bucket;
 
 use std::borrow::Cow;
@@ -22,9 +24,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use fingerprint::{Fingerprint, Identity, SpreadKey};
+pub use fingerprint::{Fingerprint, Identity, RowKey, SpreadKey};
 pub use json::{AlertParseError, JsonKeys, LIST_DEPTH_MAX};
-pub use scope::{Scope, ScopeKey, Tactics};
+pub use origin::{Origin, OriginKey, OriginKind};
+pub use tactics::Tactics;
 pub use token_bucket::TokenBucket;
 
 /// Text shared between the process table, events and alerts.
@@ -143,6 +146,22 @@ impl Priority {
                     .strip_prefix(' ')
             })
             .unwrap_or(output)
+    }
+
+    /// Returns whether this priority is as severe as `other`, or more severe.
+    pub fn is_at_least(self, other: Self) -> bool {
+        self <= other
+    }
+
+    /// Returns whether this priority is more severe than `other`.
+    pub fn is_above(self, other: Self) -> bool {
+        self < other
+    }
+
+    /// Returns the more severe of both priorities.
+    #[must_use]
+    pub fn most_severe(self, other: Self) -> Self {
+        self.min(other)
     }
 
     /// Returns the syslog severity.

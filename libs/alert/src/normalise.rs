@@ -7,13 +7,16 @@
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
-use regex::{Captures, Regex};
+use regex::Regex;
 
-use super::field_name::{FieldName, Meaning};
+use super::field_name::{Analysis, Meaning};
 use super::resource::without_random_suffix;
 
 /// Replaces a removed part.
 const REMOVED: &str = "*";
+
+/// The shortest match of [`TIMES`] has this many digits, as in `10:33:53`.
+const TIME_DIGITS_MIN: usize = 6;
 
 /// A date with or without a time, or a time with seconds.
 static TIMES: LazyLock<Regex> = LazyLock::new(|| {
@@ -79,6 +82,10 @@ fn is_delimiter(character: char) -> bool {
 
 /// Replaces dates and times with [`REMOVED`].
 pub(super) fn without_times(text: &str) -> Cow<'_, str> {
+    if text.bytes().filter(u8::is_ascii_digit).count() < TIME_DIGITS_MIN {
+        return text.into();
+    }
+
     let continues_number =
         |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_digit() || *byte == b':');
 
@@ -112,19 +119,16 @@ pub(super) fn without_times(text: &str) -> Cow<'_, str> {
 }
 
 /// Returns the text without the parts that change at every repetition.
-pub(super) fn normalise(text: &str) -> String {
-    // UUIDs, hashes and ports of clients are removed, unless the text around them shows that they
-    // name something.
-    let text = GENERATED.replace_all(text, |found: &Captures<'_>| {
-        let (before, after) = found.get(0).map_or(("", ""), |part| {
-            (&text[..part.start()], &text[part.end()..])
-        });
-        if is_name(before, &found[0], after) {
-            found[0].to_owned()
-        } else {
-            REMOVED.to_owned()
-        }
-    });
+pub(super) fn normalise(text: &str) -> Cow<'_, str> {
+    if is_plain(text) {
+        text.into()
+    } else {
+        without_changing_parts(text).into()
+    }
+}
+
+fn without_changing_parts(text: &str) -> String {
+    let text = without_generated(text);
     let text = without_times(&text);
 
     // Paths and numbers are examined word by word. Each piece is a word with its delimiter. A
@@ -148,6 +152,45 @@ pub(super) fn normalise(text: &str) -> String {
         }
     }
     normal
+}
+
+/// Whether a text has nothing that [`normalise`] could remove. Most values of fields are like this,
+/// and the test is much faster than the search.
+fn is_plain(text: &str) -> bool {
+    // All that is removed has a digit, a generated suffix after a hyphen, or the name of a temporary
+    // directory. The exception is a UUID that consists of letters and underscores.
+    const UUID_BYTES: usize = 36;
+    let has_mark = text
+        .bytes()
+        .any(|byte| byte.is_ascii_digit() || byte == b'-');
+    let may_be_temporary = || {
+        ["tmp", "temp", "shm"]
+            .iter()
+            .any(|name| text.contains(name))
+    };
+    !has_mark && text.len() < UUID_BYTES && !(text.contains('/') && may_be_temporary())
+}
+
+/// Removes UUIDs, hashes and ports of clients, unless the text around them shows that they name
+/// something.
+fn without_generated(text: &str) -> Cow<'_, str> {
+    let mut normal = String::new();
+    // The text has been copied or replaced up to this position.
+    let mut copied_up_to = 0;
+    for found in GENERATED.find_iter(text) {
+        if !is_name(&text[..found.start()], found.as_str(), &text[found.end()..]) {
+            normal.push_str(&text[copied_up_to..found.start()]);
+            normal.push_str(REMOVED);
+            copied_up_to = found.end();
+        }
+    }
+
+    let is_unchanged = copied_up_to == 0;
+    if is_unchanged {
+        text.into()
+    } else {
+        (normal + &text[copied_up_to..]).into()
+    }
 }
 
 /// Whether a match of [`GENERATED`] is a stable name that must be kept. That is true of a long word
@@ -177,7 +220,7 @@ fn is_meaningful_after(previous: &str) -> bool {
     let is_option = previous.starts_with('-')
         && previous.contains(|character: char| character.is_ascii_alphabetic());
     if is_option || previous.ends_with('=') {
-        return FieldName::new(previous).meaning(true) != Meaning::Changing;
+        return Analysis::of(previous).meaning_of_number != Meaning::Changing;
     }
 
     let program = previous.rsplit('/').next().unwrap_or_default();
@@ -202,7 +245,7 @@ fn names_identifier(before: &str) -> bool {
         .rsplit(|character: char| !character.is_alphanumeric())
         .next()
         .unwrap_or_default();
-    FieldName::new(name.strip_suffix('s').unwrap_or(name)).meaning(true) == Meaning::Identifier
+    Analysis::of(name.strip_suffix('s').unwrap_or(name)).meaning_of_number == Meaning::Identifier
 }
 
 /// Whether a value is the first label of a domain: `https://` is before it, and `.eu.example.org`
@@ -493,14 +536,22 @@ mod tests {
         fn processes_are_equal(left: u32, right: u32, name in "[a-z]{1,8}") {
             // After `su`, the number is a user.
             prop_assume!(!is_meaningful_after(&format!("/{name}")));
-            let text = |pid: u32| normalise(&format!("cat /proc/{pid}/{name} {pid}"));
+            let text = |pid: u32| normalise(&format!("cat /proc/{pid}/{name} {pid}")).into_owned();
             prop_assert_eq!(text(left), text(right));
         }
 
         #[test]
         fn different_words_stay_different(left in "[a-z]{1,8}", right in "[a-z]{1,8}", command in "[a-z]{1,8}") {
             prop_assume!(left != right);
-            prop_assert_ne!(normalise(&format!("{command} {left}")), normalise(&format!("{command} {right}")));
+            let [left, right] = [left, right].map(|word| format!("{command} {word}"));
+            prop_assert_ne!(normalise(&left), normalise(&right));
+        }
+
+        #[test]
+        fn plain_text_has_nothing_to_remove(text in "(tmp|temp|shm|proc|dev|self|[/._ :>=]|[a-fA-F]{1,8}){0,8}") {
+            if is_plain(&text) {
+                prop_assert_eq!(without_changing_parts(&text), text);
+            }
         }
     }
 }

@@ -381,13 +381,14 @@ impl<'a> Stage<'a> {
         let agents = load::FLOOD_AGENTS as u64;
         let alerts = missing.next_multiple_of(agents) + agents;
         let taken = self.flood(Mix::NewFindings, alerts, FILLING)?;
-        let evicted = metric_sum(
+        let overflowed = metric_sum(
             &self.cluster.metrics(0)?,
-            "tiercel_aggregator_findings_evicted_total",
+            "tiercel_aggregator_alerts_overflowed_total",
         );
-        let findings = known + taken.acked - evicted;
-        self.report
-            .note(&format!("{findings} findings stored, {evicted} evicted"));
+        let findings = known + taken.acked - overflowed;
+        self.report.note(&format!(
+            "{findings} findings stored, {overflowed} alerts above the shares"
+        ));
 
         self.snapshot()?;
 

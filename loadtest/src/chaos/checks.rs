@@ -283,10 +283,8 @@ impl Evidence {
             .accepted()
             .filter_map(|arrival| arrival.alert_id.as_deref())
             .collect();
-        // Two kinds of alerts legitimately have no notification of their own: those whose delivery
-        // is counted as failed, and those merged into a pending notification.
-        let excused = failed + number(&notifications["coalesced"]);
-        let missing = (expected.difference(&received).count() as u64).saturating_sub(excused);
+        // An alert legitimately has no notification only if its delivery is counted as failed.
+        let missing = (expected.difference(&received).count() as u64).saturating_sub(failed);
         note(missing, "missing notifications".to_owned());
         note(
             received.difference(&expected).count() as u64,

@@ -35,8 +35,7 @@ pub struct Alert {
     pub received_at: String,
     /// ID of the finding: alerts with the same fingerprint belong together.
     pub fingerprint: String,
-    /// ID of the incident that the alert belongs to. The incident exists only once it has had two
-    /// findings, one of them a warning or more severe.
+    /// ID of the incident that the alert belongs to. A silenced alert belongs to none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incident: Option<String>,
     /// Number of earlier alerts of the finding within the deduplication window.
@@ -96,9 +95,9 @@ pub enum Outcome {
     /// No route matches the alert.
     #[default]
     NoRoute,
-    /// The finding of the alert is acknowledged.
+    /// The incident of the alert is acknowledged.
     Acknowledged {
-        /// Who acknowledged the finding.
+        /// Who acknowledged the incident.
         #[serde(default)]
         by: String,
     },
@@ -120,11 +119,6 @@ pub enum Outcome {
         /// Name of the time interval.
         by: String,
     },
-    /// The finding of the alert was resolved as benign or as a false positive.
-    Expected {
-        /// Who resolved the finding.
-        by: String,
-    },
 }
 
 string_enum! {
@@ -138,7 +132,6 @@ string_enum! {
         Inhibited = "inhibited",
         Silenced = "silenced",
         Muted = "muted",
-        Expected = "expected",
     }
 }
 
@@ -181,7 +174,7 @@ pub struct RouteTest {
     pub other_routes: Vec<OtherRoute>,
     /// IDs of matching silences.
     pub silences: Vec<String>,
-    /// Who has acknowledged the finding.
+    /// Who has acknowledged the incident.
     pub acknowledged_by: Option<String>,
     /// ID of the alert that would inhibit this one.
     pub inhibited_by: Option<String>,

@@ -35,6 +35,7 @@ string_enum! {
         MethodNotAllowed = "method_not_allowed",
         Forbidden = "forbidden",
         Rejected = "rejected",
+        UnseenFindings = "unseen_findings",
         Unavailable = "unavailable",
         UnknownOutcome = "unknown_outcome",
         Internal = "internal",

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::findings::Finding;
+use crate::incidents::Incident;
 use crate::string_enum::string_enum;
 
 /// Proposed and accepted exceptions.
@@ -67,8 +67,8 @@ pub struct ExceptionPreview {
     pub alerts: u64,
     /// Number of findings that the prevented alerts belong to.
     pub findings: usize,
-    /// The first ten affected findings that are open, acknowledged or resolved as an attack.
-    pub conflicts: Vec<Finding>,
+    /// The ten most urgent incidents with a prevented alert that are not resolved as expected.
+    pub conflicts: Vec<Incident>,
     /// Why the exception cannot be proposed. Absent if it can.
     pub rejection: Option<String>,
 }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::alerts::{Alert, Priority};
 use crate::common::Empty;
+use crate::incidents::{Classification, Incident, IncidentStatus};
 use crate::string_enum::string_enum;
 
 /// One page of findings.
@@ -23,8 +24,9 @@ pub struct Findings {
     pub complete: bool,
 }
 
-/// All alerts with the same fingerprint. In the result of a search, the counts, times, hosts and
-/// the latest alert cover only the matching alerts.
+/// The alerts in the history that have the same fingerprint. The counts, times, hosts and the
+/// latest alert cover only the alerts that match the search. A finding has no status: its incident
+/// has.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Finding {
@@ -36,7 +38,7 @@ pub struct Finding {
     pub priority: Priority,
     /// Where the events happened: a Kubernetes workload, a container on a host, or a host.
     pub resource: String,
-    /// The first eight hosts with alerts of the finding.
+    /// The hosts with alerts of the finding: the first eight in alphabetical order.
     pub hostnames: Vec<String>,
     /// When the cluster accepted the first alert of the finding.
     pub first_seen: String,
@@ -46,80 +48,35 @@ pub struct Finding {
     pub alerts: u64,
     /// Number of alerts in each of the last 24 hours, ending with the current hour.
     pub trend: Vec<u32>,
-    /// The receivers of the latest notifications about the finding.
-    pub notified: Vec<String>,
-    /// Receivers whose notification about the finding is pending or has failed. Only the list of
-    /// findings fills this field.
-    pub undelivered: Vec<String>,
-    /// Status of the finding. A finding that is less severe than a warning has no status until
-    /// somebody sets one.
-    pub status: Option<FindingStatus>,
-    /// Who acknowledged or resolved the finding.
-    pub owner: Option<String>,
-    /// The note that the owner has added to the status.
-    pub note: String,
-    /// When the finding was acknowledged or resolved.
-    pub status_since: Option<String>,
-    /// When the acknowledgement expires, unless the finding gets more alerts.
-    pub acknowledged_until: Option<String>,
-    /// Number of alerts that the acknowledgement has suppressed.
-    pub suppressed_alerts: Option<u64>,
-    /// The verdict of the analyst, if the finding is resolved.
-    pub classification: Option<Classification>,
-    /// ID of the silence, if the finding is silenced.
+    /// The incident of the latest alert. Absent if that alert was silenced, or if its incident is
+    /// no longer kept.
+    pub incident: Option<FindingIncident>,
+    /// ID of the silence, if the latest alert was silenced.
     pub silence: Option<String>,
     /// A key of the process tree: findings with the same key belong to the same tree. Absent if the
     /// latest alert contains no processes.
     pub process_tree: Option<String>,
-    /// ID of the latest alert.
-    pub latest_id: String,
-    /// The latest alert, unless it is no longer in the history of this node.
+    /// The latest alert.
     pub latest: Option<Alert>,
 }
 
-string_enum! {
-    /// Status of a finding or an incident.
-    pub enum FindingStatus {
-        Open = "open",
-        Acknowledged = "acknowledged",
-        Silenced = "silenced",
-        Resolved = "resolved",
-    }
-}
-
-string_enum! {
-    /// The verdict of an analyst: an attack, a permitted activity, or a wrong rule.
-    pub enum Classification {
-        TruePositive = "true_positive",
-        Benign = "benign",
-        FalsePositive = "false_positive",
-    }
-}
-
-/// Changes the status of findings.
+/// The incident that a finding belongs to.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewStatus {
-    /// IDs of the findings, at most 1,000.
-    pub fingerprints: Vec<String>,
-    /// The new status of the findings.
-    pub status: TargetStatus,
-    /// The verdict about the findings. Required for `resolved`.
+#[serde(default)]
+pub struct FindingIncident {
+    /// ID of the incident.
+    pub id: String,
+    /// The origin as text, such as `www-2, service nginx`.
+    pub name: String,
+    /// Status of the incident. Absent if the incident needs no decision and has none, because all
+    /// its alerts are less severe than a warning.
+    pub status: Option<IncidentStatus>,
+    /// Who is responsible for the incident.
+    pub assignee: Option<String>,
+    /// The verdict, if a person has resolved the incident.
     pub classification: Option<Classification>,
-    /// Note for other operators.
-    #[serde(default)]
-    pub note: String,
-    /// An acknowledgement expires after the finding had no alerts for this time. Default: `1h`.
-    pub idle_timeout: Option<String>,
-}
-
-string_enum! {
-    /// A status that a person can set. To silence a finding, create a silence.
-    pub enum TargetStatus {
-        Open = "open",
-        Acknowledged = "acknowledged",
-        Resolved = "resolved",
-    }
+    /// Receivers whose notification about the incident is pending or has failed.
+    pub undelivered: Vec<String>,
 }
 
 /// An event of the stream. `event` and `data` are the fields of a server-sent event; `data` is
@@ -131,8 +88,8 @@ pub enum StreamEvent {
     Alert(Box<Alert>),
     /// Further alerts of a finding.
     Duplicate(Duplicates),
-    /// A finding that is new, or whose status or priority has changed. `latest` is absent.
-    Finding(Box<Finding>),
+    /// An incident that is new, or whose revision, status, assignee or log has changed.
+    Incident(Box<Incident>),
     /// A new note.
     Note(Note),
     /// The status of the cluster, at the beginning and after changes.
@@ -155,8 +112,8 @@ pub struct Duplicates {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StreamStatus {
-    /// Number of open findings.
-    pub open_findings: usize,
+    /// Number of open incidents.
+    pub open_incidents: usize,
     /// Number of offline agents.
     pub offline_agents: usize,
     /// Number of failed notifications that can be resent.
@@ -185,17 +142,15 @@ pub struct Note {
     pub author: String,
     /// What kind of subject the note is about.
     pub about: NoteSubjectKind,
-    /// Fingerprint of the finding, ID of the alert, or name of the host; empty for a note about the
-    /// shift.
+    /// ID of the alert, or name of the host; empty for a note about the shift.
     pub subject: String,
     /// Text of the note.
     pub text: String,
 }
 
 string_enum! {
-    /// What a note is about.
+    /// What a note is about. A note about an incident is a decision with the action `comment`.
     pub enum NoteSubjectKind {
-        Finding = "finding",
         Alert = "alert",
         Host = "host",
         Shift = "shift",
@@ -208,7 +163,7 @@ string_enum! {
 pub struct NewNote {
     /// What kind of subject the note is about.
     pub about: NoteSubjectKind,
-    /// Fingerprint of the finding, ID of the alert, or name of the host.
+    /// ID of the alert, or name of the host.
     #[serde(default)]
     pub subject: String,
     /// Text of the note.

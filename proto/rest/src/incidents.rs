@@ -1,15 +1,13 @@
-//! Incidents, and the queue of what needs a decision.
+//! Incidents: as an item of a list, and as a report.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::alerts::{Alert, Priority};
-use crate::findings::{Classification, FindingStatus, Note, TargetStatus};
 use crate::processes::ProcessTree;
 use crate::string_enum::string_enum;
 
-/// One page of incidents, sorted by priority, then by the number of tactics, then by the time of
-/// the latest alert.
+/// One page of incidents.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Incidents {
@@ -23,60 +21,118 @@ pub struct Incidents {
     pub complete: bool,
 }
 
-/// The findings of one login, service, container, workload or host that follow each other within an
-/// hour.
+/// The alerts of one origin, until a person resolves the incident or the origin has been quiet for
+/// an hour. For a user with a scope, the counts, times, rules and hosts cover only the alerts in
+/// that scope.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Incident {
-    /// ID of the incident, which is the ID of its first alert. The condition `incident = ID` finds
-    /// all of its alerts.
+    /// ID of the incident. The condition `incident = ID` finds all of its alerts.
     pub id: String,
-    /// Where the incident happened, such as `www-2, service nginx`.
+    /// Grows with each new finding. A decision names the revision that its author has seen.
+    pub revision: u64,
+    /// The origin as text, such as `www-2, service nginx`.
     pub name: String,
-    /// Highest priority among the findings of the incident.
+    /// Who or what is behind the alerts.
+    pub origin: Origin,
+    /// Key of the incident's row in the queue.
+    pub row: String,
+    /// Highest priority among the alerts.
     pub priority: Priority,
-    /// Status of the incident. It is `open` while any of its findings is open.
-    pub status: FindingStatus,
-    /// Who most recently acknowledged or resolved a finding of the incident.
-    pub owner: Option<String>,
-    /// When the cluster accepted the first alert of the incident.
+    /// Status of the incident.
+    pub status: IncidentStatus,
+    /// When the status last changed. Absent if the incident has always been open.
+    pub status_since: Option<String>,
+    /// Who is responsible for the incident.
+    pub assignee: Option<String>,
+    /// The verdict, if a person has resolved the incident.
+    pub classification: Option<Classification>,
+    /// When the cluster accepted the first alert.
     pub first_seen: String,
-    /// When the cluster accepted the latest alert of the incident.
+    /// When the cluster accepted the latest alert.
     pub last_seen: String,
-    /// Number of alerts of the incident. In the result of a search, only matching alerts count.
+    /// Number of alerts.
     pub alerts: u64,
+    /// Number of findings.
+    pub findings: u64,
     /// MITRE ATT&CK tactics, in the order of an attack.
     pub tactics: Vec<String>,
     /// The first hosts with alerts of the incident.
     pub hostnames: Vec<String>,
-    /// The 64 most severe findings of the incident, in the order of their first alerts.
-    pub findings: Vec<IncidentFinding>,
-    /// Whether the incident has more findings than `findings` lists.
-    pub has_more_findings: bool,
+    /// The rules, in the order of their first alerts.
+    pub rules: Vec<IncidentRule>,
 }
 
-/// A finding of an incident.
+string_enum! {
+    /// Status of an incident. An incident is `expired` if it had to leave the queue without a
+    /// decision, because its sender needed the room.
+    pub enum IncidentStatus {
+        Open = "open",
+        Acknowledged = "acknowledged",
+        Resolved = "resolved",
+        Expired = "expired",
+    }
+}
+
+string_enum! {
+    /// The verdict of an analyst: an attack, a permitted activity, or a wrong rule.
+    pub enum Classification {
+        TruePositive = "true_positive",
+        Benign = "benign",
+        FalsePositive = "false_positive",
+    }
+}
+
+/// Who or what is behind the alerts of an incident. Texts that do not apply to its kind are empty,
+/// and long texts are cut off.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct IncidentFinding {
-    /// ID of the finding.
-    pub fingerprint: String,
-    /// Name of the rule that matched.
-    pub rule: String,
-    /// Highest priority among the alerts of the finding.
+pub struct Origin {
+    /// What the origin is.
+    pub kind: OriginKind,
+    /// The host. Workloads and Kubernetes users have none.
+    pub host: String,
+    /// The user of a login or a scheduled job, or the Kubernetes user.
+    pub user: String,
+    /// The address from which a login came. Below tmux or screen, these are the addresses of all
+    /// open logins of the user, separated by `, `.
+    pub address: String,
+    /// The command of a job, the unit of a service, or the name of a workload, a container or a
+    /// component.
+    pub name: String,
+    /// The origin without its host, such as `login of carol from 192.0.2.7`. It is empty if the
+    /// origin is the host itself.
+    pub description: String,
+}
+
+string_enum! {
+    /// What an origin is. A `component` is a part of Tiercel. An `overflow` stands for the alerts
+    /// of a sender that has too many findings.
+    pub enum OriginKind {
+        Login = "login",
+        Job = "job",
+        Service = "service",
+        Workload = "workload",
+        Container = "container",
+        KubernetesUser = "kubernetes_user",
+        Host = "host",
+        Component = "component",
+        Overflow = "overflow",
+    }
+}
+
+/// The alerts of one rule in an incident.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct IncidentRule {
+    /// Name of the rule.
+    pub name: String,
+    /// Highest priority among the alerts.
     pub priority: Priority,
-    /// Status of the finding. A finding that is less severe than a warning has no status until
-    /// somebody sets one.
-    pub status: Option<FindingStatus>,
-}
-
-/// The findings that a decision about an incident has changed. They can include findings that
-/// arrived just before the decision.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct ChangedFindings {
-    /// The rule of each changed finding.
-    pub rules: Vec<String>,
+    /// Number of findings.
+    pub findings: u64,
+    /// Number of alerts.
+    pub alerts: u64,
 }
 
 /// An incident as a report.
@@ -85,29 +141,95 @@ pub struct ChangedFindings {
 pub struct IncidentDetails {
     /// The incident.
     pub incident: Incident,
-    /// A sentence about the process or user with which the incident began.
-    pub origin: String,
-    /// The first delivered notification of each receiver.
-    pub notified: Vec<Notified>,
+    /// Where the incident began, such as `apache2, CGI program lookup, as www-data`. It is empty if
+    /// the alerts do not say so.
+    pub entry_point: String,
+    /// What the rules of the incident advise to do, the most severe rule first.
+    pub advice: Vec<Advice>,
+    /// What has happened to the incident apart from its alerts, oldest first.
+    pub log: Vec<LogEntry>,
+    /// Incidents that may be part of the same activity. At most 50: first those that a login or an
+    /// address links, then those of the same row.
+    pub related: Vec<RelatedIncident>,
+    /// Number of related incidents, including those after the first 50.
+    pub related_total: usize,
     /// One entry for each finding, sorted by the time of its first event. Only the 200 most severe
     /// findings are included.
     pub timeline: Vec<TimelineEntry>,
     /// The processes in the alerts of the incident.
     pub tree: ProcessTree,
-    /// Notes about the incident and its findings, oldest first. Users with a scope get no notes.
-    pub notes: Vec<Note>,
     /// Why the timeline is incomplete. Absent if it is complete.
     pub missing: Option<String>,
 }
 
-/// A delivered notification.
+/// What the description of a rule says after `What to do:`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Notified {
-    /// Name of the receiver.
-    pub receiver: String,
-    /// When the receiver confirmed the notification.
+pub struct Advice {
+    /// Name of the rule.
+    pub rule: String,
+    /// The advice.
+    pub text: String,
+}
+
+/// An entry in the log of an incident.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct LogEntry {
+    /// When it happened.
     pub at: String,
+    /// What happened.
+    pub kind: LogEntryKind,
+    /// What happened as text, without the note, such as `ada resolved it as an attack`.
+    pub text: String,
+    /// Who made the decision. Absent if the entry is not a decision.
+    pub author: Option<String>,
+    /// The verdict, if the kind is `resolved`.
+    pub classification: Option<Classification>,
+    /// The note of the author. Users with a scope get only their own notes.
+    pub note: String,
+}
+
+string_enum! {
+    /// What an entry in the log of an incident records. `notified` is the first notification that
+    /// has reached a receiver. With `new_findings`, an acknowledged incident is open again. With
+    /// `recovered`, a component is healthy again.
+    pub enum LogEntryKind {
+        Notified = "notified",
+        Acknowledged = "acknowledged",
+        Resolved = "resolved",
+        Reopened = "reopened",
+        Assigned = "assigned",
+        Commented = "commented",
+        NewFindings = "new_findings",
+        Recovered = "recovered",
+        Expired = "expired",
+    }
+}
+
+/// An incident that may be part of the same activity as another one.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RelatedIncident {
+    /// The related incident.
+    pub incident: Incident,
+    /// How the two incidents are related.
+    pub relation: Relation,
+    /// The relation as text, such as `the login came from web-1 (192.0.2.7)`.
+    pub reason: String,
+}
+
+string_enum! {
+    /// How another incident is related to this one. `login_source`: the other incident is on the
+    /// node from which this login came. `login_target`: the other incident is a login that came
+    /// from the node of this one. `same_address`: both are logins from the same address.
+    /// `same_row`: both are the same activity in different places.
+    pub enum Relation {
+        LoginSource = "login_source",
+        LoginTarget = "login_target",
+        SameAddress = "same_address",
+        SameRow = "same_row",
+    }
 }
 
 /// The alerts of one finding within an incident.
@@ -124,8 +246,6 @@ pub struct TimelineEntry {
     pub activity: String,
     /// The user of the process, and also the login user if the two differ.
     pub user: Option<String>,
-    /// Status of the finding.
-    pub status: Option<FindingStatus>,
     /// Index of the process of the alert in `tree.processes`.
     pub process: Option<usize>,
 }
@@ -176,105 +296,4 @@ string_enum! {
         File = "file",
         Address = "address",
     }
-}
-
-/// Changes the status of the findings that an incident has now. Findings that are already resolved
-/// change only if the new status is `open`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct IncidentStatus {
-    /// The new status of the findings.
-    pub status: TargetStatus,
-    /// The verdict about the incident. Required for `resolved`.
-    pub classification: Option<Classification>,
-    /// Note for other operators.
-    #[serde(default)]
-    pub note: String,
-}
-
-/// The incidents and findings that need a decision, however old they are. The same activity on
-/// several resources is one row.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct Queue {
-    /// Open incidents.
-    pub incidents: QueueSection,
-    /// Open findings that do not belong to an incident.
-    pub findings: QueueSection,
-    /// Incidents and findings that somebody is working on.
-    pub acknowledged: QueueSection,
-    /// Whether the whole history was searched. A search is needed only for a condition, or for a
-    /// user with a scope.
-    pub complete: bool,
-}
-
-/// A part of the queue.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct QueueSection {
-    /// The first 50 rows, sorted like the list of incidents.
-    pub rows: Vec<QueueRow>,
-    /// Number of rows, including those after the first 50.
-    pub total: usize,
-    /// Number of the incidents or findings in all rows.
-    pub items: usize,
-}
-
-/// A row of the queue: incidents with the same findings, or a single finding, on one or several
-/// resources.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct QueueRow {
-    /// Identifies the row. The key changes only when the oldest item of the row changes.
-    pub key: String,
-    /// Whether the items of the row are incidents or findings.
-    pub kind: QueueRowKind,
-    /// Highest priority among the items of the row.
-    pub priority: Priority,
-    /// The rules, in the order of their first alerts.
-    pub rules: Vec<String>,
-    /// MITRE ATT&CK tactics of the incidents in the row.
-    pub tactics: Vec<String>,
-    /// Who has acknowledged the row.
-    pub owner: Option<String>,
-    /// When the cluster accepted the first alert.
-    pub first_seen: String,
-    /// When the cluster accepted the latest alert.
-    pub last_seen: String,
-    /// Number of alerts.
-    pub alerts: u64,
-    /// Receivers whose notification about the row is pending or has failed.
-    pub undelivered: Vec<String>,
-    /// The latest alert of the finding, or an example for a row of several incidents. Absent if the
-    /// alert is no longer in the history.
-    pub latest: Option<Alert>,
-    /// The incidents or findings, the latest first. At most 500.
-    pub items: Vec<QueueItem>,
-    /// Number of incidents or findings in the row, including those after the first 500.
-    pub total: usize,
-}
-
-string_enum! {
-    /// Whether a row of the queue consists of incidents or of findings.
-    pub enum QueueRowKind {
-        Incident = "incident",
-        Finding = "finding",
-    }
-}
-
-/// An incident or a finding in the queue.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct QueueItem {
-    /// ID of the incident, or of the latest alert of the finding.
-    pub id: String,
-    /// Where the incident or the finding happened.
-    pub name: String,
-    /// The findings of the item that are not resolved.
-    pub findings: Vec<IncidentFinding>,
-    /// Whether the item is an incident with more findings than `findings` lists. Those are only in
-    /// the history.
-    pub has_more_findings: bool,
-    /// When the cluster accepted the latest alert.
-    pub last_seen: String,
 }

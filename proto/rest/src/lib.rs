@@ -20,11 +20,13 @@ mod bundles;
 mod cluster;
 mod common;
 mod config;
+mod decisions;
 mod exceptions;
 mod findings;
 mod incidents;
 mod notifications;
 mod processes;
+mod queue;
 mod revocations;
 mod rules;
 mod search;
@@ -53,17 +55,21 @@ pub use cluster::{
 };
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse};
 pub use config::{Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig};
+pub use decisions::{
+    Decided, DecisionAction, NewDecision, NewSilenceProposal, ProposedSilence, SeenIncident,
+    SilenceProposal,
+};
 pub use exceptions::{
     Exception, ExceptionField, ExceptionOperator, ExceptionPreview, Exceptions, NewException,
 };
 pub use findings::{
-    Classification, Duplicates, Finding, FindingStatus, Findings, NewNote, NewStatus, NewView,
-    Note, NoteSubjectKind, Notes, StreamEvent, StreamStatus, TargetStatus, View, Views,
+    Duplicates, Finding, FindingIncident, Findings, NewNote, NewView, Note, NoteSubjectKind, Notes,
+    StreamEvent, StreamStatus, View, Views,
 };
 pub use incidents::{
-    Artifact, ArtifactKind, Artifacts, ChangedFindings, Incident, IncidentDetails, IncidentFinding,
-    IncidentStatus, Incidents, Notified, Queue, QueueItem, QueueRow, QueueRowKind, QueueSection,
-    TimelineEntry,
+    Advice, Artifact, ArtifactKind, Artifacts, Classification, Incident, IncidentDetails,
+    IncidentRule, IncidentStatus, Incidents, LogEntry, LogEntryKind, Origin, OriginKind,
+    RelatedIncident, Relation, TimelineEntry,
 };
 pub use notifications::{
     AlertNotification, AlertNotifications, Attempt, FailureReason, HeldDecision, HeldPolicy,
@@ -71,8 +77,9 @@ pub use notifications::{
     ReceiverTest, Receivers, Resend, ResendAlerts, Resent, Route, Routes, Step, StepKind,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
+pub use queue::{OmittedRows, Queue, QueueCounts, QueueIncident, QueueRow, QueueRule};
 pub use revocations::{CertificateRole, NewRevocation, Revocation, Revocations};
-pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules};
+pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules, Verdicts};
 pub use search::{
     Condition, ConditionCheck, ConditionError, ConditionErrorCode, Facet, FacetValue, Facets,
     Field, FieldArgument, FieldType, Fields, Histogram, MinimumPriority, PageQuery, SearchQuery,

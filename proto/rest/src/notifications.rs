@@ -92,7 +92,6 @@ string_enum! {
     pub enum StepKind {
         Silence = "silence",
         Acknowledgement = "acknowledgement",
-        Resolution = "resolution",
         Inhibition = "inhibition",
         TimeInterval = "time_interval",
         Duplicate = "duplicate",

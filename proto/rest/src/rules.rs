@@ -41,6 +41,21 @@ pub struct Rule {
     pub alerts: u64,
     /// When the latest alert of the rule was received.
     pub last_alert_at: Option<String>,
+    /// How the incidents with this rule were resolved, if their latest alert is at most 30 days
+    /// old.
+    pub verdicts: Verdicts,
+}
+
+/// Number of resolved incidents by their verdict.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Verdicts {
+    /// Number of attacks.
+    pub true_positive: usize,
+    /// Number of permitted activities.
+    pub benign: usize,
+    /// Number of incidents in which a rule was wrong.
+    pub false_positive: usize,
 }
 
 /// A rule with its definitions.

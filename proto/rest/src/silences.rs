@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::findings::Finding;
+use crate::incidents::Incident;
 use crate::search::Histogram;
 use crate::string_enum::string_enum;
 
@@ -127,10 +127,10 @@ pub struct Preview {
     pub resources: usize,
     /// Resources with the most alerts.
     pub top_resources: Vec<TopResource>,
-    /// Number of open findings that the silence would hide.
-    pub open_findings: usize,
-    /// The most severe of the open findings that the silence would hide.
-    pub top_findings: Vec<Finding>,
+    /// Number of open incidents with a matching alert. A silence leaves them in the queue.
+    pub open_incidents: usize,
+    /// The ten most urgent of these incidents.
+    pub top_incidents: Vec<Incident>,
     /// Whether the whole period was searched.
     pub complete: bool,
     /// Whether the matchers are specific. It is `false` if they would match nearly all alerts.

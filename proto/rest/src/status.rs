@@ -234,8 +234,6 @@ pub struct NotificationCounters {
     pub failed: BTreeMap<String, u64>,
     /// Notifications that a silence or acknowledgement cancelled.
     pub cancelled: u64,
-    /// Notifications that were merged into a pending one.
-    pub coalesced: u64,
     /// Failed notifications that were sent again.
     pub resent: u64,
     /// Pending notifications.

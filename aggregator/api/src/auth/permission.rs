@@ -14,7 +14,7 @@ pub(crate) enum Permission {
     ManageOwnAccount,
     /// Create and expire silences.
     Silence,
-    /// Acknowledge and resolve findings, and write notes.
+    /// Decide about incidents, and write notes.
     Acknowledge,
     /// Add alerts, as agents do.
     AddAlerts,

@@ -7,14 +7,13 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use ring::hmac;
 use serde_json::Value;
-use tiercel_alert::Fingerprint;
-use tiercel_notify::{GROUP_KEY_PREFIX, Notifier as _};
+use tiercel_notify::Notifier as _;
 use tiercel_rest as rest;
 use tiercel_state::{
-    Author, AuthorKind, Classification, GroupKey, NewStatus, UserAction, UserActionError,
+    Author, AuthorKind, Classification, Decision, IncidentStatus, SeenIncident, UserAction,
+    UserActionError,
 };
 
-use crate::resources::findings::{UNTIL_RESOLVED_MS, parse_fingerprint, unresolved};
 use crate::server::body::bounded_text;
 use crate::server::extract::{Json, Path, RawBody};
 use crate::{Api, ApiError};
@@ -22,7 +21,12 @@ use crate::{Api, ApiError};
 /// Signatures of the body such as `v1=0a1b...`, one for each secret in use, separated by commas.
 const SIGNATURE: &str = "x-pagerduty-signature";
 
-/// Acknowledges or resolves the findings of an incident. All other events are ignored.
+/// The note of the acknowledgement that takes the place of a resolution.
+const UNSEEN_NOTE: &str =
+    "resolved in PagerDuty, which had not been told about the newest findings";
+
+/// Acknowledges or resolves the incidents of a message, as far as PagerDuty was told about them.
+/// All other events are ignored.
 pub(crate) async fn report(
     State(api): State<Arc<Api>>,
     Path(receiver): Path<String>,
@@ -60,68 +64,88 @@ pub(crate) async fn report(
             .and_then(Value::as_str)
             .unwrap_or_default()
     };
-    let status = match text("/event/event_type") {
-        "incident.acknowledged" => NewStatus::Acknowledged {
-            note: "".into(),
-            idle_timeout_ms: UNTIL_RESOLVED_MS,
-        },
+    let decision = match text("/event/event_type") {
+        "incident.acknowledged" => Decision::Acknowledge,
         // PagerDuty has no classifications. A true positive is the safe choice, because it does not
         // suggest an exception from the rule.
-        "incident.resolved" => NewStatus::Resolved {
-            classification: Classification::TruePositive,
-            note: "".into(),
-        },
+        "incident.resolved" => Decision::Resolve(Classification::TruePositive),
         _ => return Ok(Json(rest::Empty {})),
     };
 
-    let fingerprints = findings_of(&api, &receiver, text("/event/data/incident_key"));
     // Only decisions of people count. Other events come from services, such as Tiercel itself.
-    if fingerprints.is_empty() || text("/event/agent/type") != "user_reference" {
+    if text("/event/agent/type") != "user_reference" {
         return Ok(Json(rest::Empty {}));
     }
-
     let author = Author::new(
         AuthorKind::PagerDuty,
         bounded_text("agent", text("/event/agent/summary").to_owned())?,
     );
-    let action = UserAction::SetStatus {
-        fingerprints,
-        status,
-    };
-    match api.view.apply_user_action(author, action).await? {
-        // The finding was removed meanwhile.
-        Err(UserActionError::Unknown) => {}
-        result => result?,
+
+    let incidents = unresolved_incidents(&api, &receiver, text("/event/data/incident_key"));
+    if !incidents.is_empty() {
+        decide(&api, author, incidents, decision).await?;
     }
     Ok(Json(rest::Empty {}))
 }
 
-/// Returns the findings that a PagerDuty incident is about. `incident_key` is either the key of a
-/// notification group, or the fingerprint of the finding that opened the incident.
-fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<Fingerprint> {
-    let group_key = incident_key.strip_prefix(GROUP_KEY_PREFIX);
-    let Some(Ok(Fingerprint(key))) = group_key.map(parse_fingerprint) else {
-        let Ok(root) = parse_fingerprint(incident_key) else {
-            return Vec::new();
-        };
-        let mut replies = Vec::new();
-        api.view
-            .read(&mut |state| replies.extend(state.replies_to(root, receiver)));
-        return [vec![root], unresolved(api, replies)].concat();
+/// Returns the incidents of the message with this key, at the revisions that the receiver was told.
+/// Resolved incidents are left out, so that PagerDuty does not replace the verdict of a person.
+fn unresolved_incidents(api: &Api, receiver: &str, incident_key: &str) -> Vec<SeenIncident> {
+    // The service in PagerDuty can also have incidents from other programs.
+    let Ok(key) = incident_key.parse() else {
+        return Vec::new();
     };
 
-    let mut fingerprints = Vec::new();
-    api.view
-        .read(&mut |state| fingerprints = state.findings_in_message(receiver, GroupKey(key)));
-    if fingerprints.is_empty() {
+    let mut is_known = false;
+    let mut incidents = Vec::new();
+    api.view.read(&mut |state| {
+        incidents = state.incidents_in_message(receiver, key);
+        is_known = !incidents.is_empty();
+        incidents.retain(|seen| {
+            let incident = state.incident(seen.id);
+            incident.is_some_and(|incident| incident.status != IncidentStatus::Resolved)
+        });
+    });
+
+    if !is_known {
         // This is only logged: an error response would make PagerDuty disable the subscription.
         tracing::warn!(
             receiver,
             incident_key,
-            "incident is too old, the status of its findings is not changed"
+            "message is too old, its incidents are not changed"
         );
     }
-    unresolved(api, fingerprints)
+    incidents
+}
+
+/// Applies the decision. A resolution becomes an acknowledgement if an incident has findings that
+/// the person could not see in PagerDuty.
+async fn decide(
+    api: &Api,
+    author: Author,
+    incidents: Vec<SeenIncident>,
+    decision: Decision,
+) -> Result<(), ApiError> {
+    let action = |decision, note: &str| UserAction::Decide {
+        incidents: incidents.clone(),
+        decision,
+        note: note.into(),
+    };
+
+    let mut result = api
+        .view
+        .apply_user_action(author.clone(), action(decision, ""))
+        .await?;
+    if result == Err(UserActionError::UnseenFindings) {
+        let acknowledge = action(Decision::Acknowledge, UNSEEN_NOTE);
+        result = api.view.apply_user_action(author, acknowledge).await?;
+    }
+
+    // The incidents may have been removed meanwhile.
+    if result == Err(UserActionError::Unknown) {
+        return Ok(());
+    }
+    Ok(result?)
 }
 
 fn is_signed(key: &hmac::Key, signatures: &str, body: &[u8]) -> bool {

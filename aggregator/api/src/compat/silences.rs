@@ -12,18 +12,17 @@ use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use tiercel_alert::Text;
 use tiercel_detection::search::matcher::Matcher;
-use tiercel_history::{FacetQuery, Query};
+use tiercel_history::{FacetQuery, Variant};
 use tiercel_rest as rest;
 use tiercel_state::{
-    FindingStatus, Matchers, Recurrence, Silence, SilenceState, UnixMillis, UserAction, rfc3339,
+    Incident, IncidentStatus, Matchers, Recurrence, Silence, SilenceState, UnixMillis, UserAction,
+    rfc3339,
 };
 use uuid::Uuid;
 
 use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
-use crate::resources::findings::{self, Entry, Order};
-use crate::resources::search;
-use crate::resources::to_rest;
+use crate::resources::{incidents, search, to_rest};
 use crate::server::body::{TEXT_BYTES_MAX, bounded_text};
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
@@ -32,10 +31,23 @@ use crate::{Api, ApiError};
 
 /// Limit for the matchers of a silence.
 const MATCHERS_MAX: usize = 32;
-/// Limit for the rules, resources and findings in a preview.
+/// Limit for the rules, resources and incidents in a preview.
 const PREVIEW_TOP_MAX: usize = 10;
-/// Limit for the findings that a preview counts: the cluster tracks no more.
-const PREVIEW_FINDINGS_MAX: usize = 100_000;
+/// Limit for the rules and the receivers that a preview counts.
+const PREVIEW_VALUES_MAX: usize = 100_000;
+/// The fields from which the resource of an alert is derived.
+const RESOURCE_FIELDS: [&str; 10] = [
+    "hostname",
+    "k8s.ns.name",
+    "k8smeta.ns.name",
+    "k8s.pod.name",
+    "k8smeta.pod.name",
+    "k8smeta.workload.name",
+    "k8smeta.deployment.name",
+    "container.name",
+    "container.image.repository",
+    "container.id",
+];
 /// The number of steps in the histogram of a preview: 96 steps of 15 minutes for 24 hours, and one
 /// more because the period begins and ends in the middle of a step.
 const PREVIEW_STEPS: u64 = 97;
@@ -159,9 +171,6 @@ pub(crate) async fn set(
         apply_user_action(&api, &principal, UserAction::ExpireSilence { id }).await?;
     }
 
-    // Findings that already exist are silenced at once, not only with their next alert.
-    findings::silence(&api, &principal.author, &silence).await;
-
     let id = silence.id;
     let until = rfc3339(silence.ends_at);
     tracing::info!(
@@ -191,7 +200,7 @@ pub(crate) async fn end(
 }
 
 /// Shows what a silence with these matchers would match: the alerts in the history, and the open
-/// findings among them.
+/// incidents that have such an alert.
 pub(crate) async fn preview(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -205,15 +214,15 @@ pub(crate) async fn preview(
     // Matchers are selective unless they match nearly all alerts.
     let selective = Matchers::new(matchers).are_selective();
 
-    // The alerts are counted by four fields. `notified` has the receivers that got an alert, and
-    // `fingerprint` leads to the findings and their resources.
+    let is_open = |incident: &Incident| incident.status == IncidentStatus::Open;
+    let mut open = incidents::find(&api, &principal, &query, is_open).await?;
+    incidents::sort_by_urgency(&mut open.incidents);
+
+    // The field `notified` has the receivers that got an alert.
     let until = search::end(&api, &query, now);
-    let fields = ["rule", "outcome", "notified", "fingerprint"]
-        .map(str::to_owned)
-        .into();
     let wanted = FacetQuery {
-        fields,
-        top: PREVIEW_FINDINGS_MAX,
+        fields: ["rule", "outcome", "notified"].map(str::to_owned).into(),
+        top: PREVIEW_VALUES_MAX,
         ..FacetQuery::default()
     };
     let with_baseline = false;
@@ -221,21 +230,14 @@ pub(crate) async fn preview(
         Ok((
             history.facets(query, &wanted)?,
             history.histogram(query, until, PREVIEW_STEPS, with_baseline)?,
+            history.variants(query, &RESOURCE_FIELDS)?,
         ))
     });
-    let (facets, histogram) = counted.await?;
+    let (facets, histogram, (places, are_places_complete)) = counted.await?;
 
-    let (mut top_resources, mut open) = affected(&api, &facets, now);
+    let mut top_resources = count_by_resource(&places);
     let resources = top_resources.len();
     top_resources.truncate(PREVIEW_TOP_MAX);
-
-    // The counts of a finding must not include alerts outside of the user's scope.
-    let visible = Query {
-        filter: principal.filter()?,
-        ..Query::default()
-    };
-    let (_, are_findings_complete) = findings::count_within(&api, &visible, &mut open).await?;
-    findings::sort_by(&mut open, Order::Priority);
 
     let top_rules = counts(&facets, "rule")
         .take(PREVIEW_TOP_MAX)
@@ -251,13 +253,14 @@ pub(crate) async fn preview(
         top_rules: top_rules.collect(),
         resources,
         top_resources,
-        open_findings: open.len(),
-        top_findings: open
+        open_incidents: open.incidents.len(),
+        top_incidents: open
+            .incidents
             .iter()
             .take(PREVIEW_TOP_MAX)
-            .map(|entry| findings::describe(entry, now))
+            .map(|incident| incidents::describe(incident))
             .collect(),
-        complete: facets.complete && histogram.complete && are_findings_complete,
+        complete: facets.complete && histogram.complete && are_places_complete && open.is_complete,
         histogram,
         selective,
         warnings,
@@ -273,35 +276,16 @@ fn counts(facets: &rest::Facets, field: &str) -> impl Iterator<Item = (String, u
         .map(|value| (value.value.clone(), value.alerts))
 }
 
-/// Returns the resources of the counted alerts, the one with the most alerts first, and the open
-/// findings among these alerts.
-fn affected(
-    api: &Api,
-    facets: &rest::Facets,
-    now: UnixMillis,
-) -> (Vec<rest::TopResource>, Vec<Entry>) {
+/// Returns the resources of the counted alerts, the one with the most alerts first.
+fn count_by_resource(places: &[Variant]) -> Vec<rest::TopResource> {
     let mut by_resource: BTreeMap<String, u64> = BTreeMap::new();
-    let mut open = Vec::new();
-    api.view.read(&mut |state| {
-        for (fingerprint, alerts) in counts(facets, "fingerprint") {
-            let Ok(fingerprint) = findings::parse_fingerprint(&fingerprint) else {
-                continue;
-            };
-            let Some(finding) = state.tracked_finding(fingerprint) else {
-                continue;
-            };
-            *by_resource.entry(finding.resource.to_string()).or_default() += alerts;
-
-            let status = state.status_of(finding, now);
-            if status == Some(FindingStatus::Open) {
-                open.push(Entry {
-                    fingerprint,
-                    finding: Arc::clone(finding),
-                    status,
-                });
-            }
-        }
-    });
+    for place in places {
+        // Matchers cannot test the sender, so a resource is named without it.
+        let identity = place.to_alert().identity("", "");
+        *by_resource
+            .entry(identity.resource.to_string())
+            .or_default() += place.alerts;
+    }
 
     let mut resources: Vec<_> = by_resource
         .into_iter()
@@ -309,7 +293,7 @@ fn affected(
         .collect();
     // The sort is stable, so resources with the same number of alerts stay in alphabetical order.
     resources.sort_by_key(|resource| Reverse(resource.alerts));
-    (resources, open)
+    resources
 }
 
 impl PostableSilence {

@@ -6,8 +6,8 @@ use futures::future::BoxFuture;
 use tiercel_alert::Text;
 use tiercel_raft::{Cluster, ClusterStatus, Health, ProposeError};
 use tiercel_state::{
-    AgentState, ArchiveProgress, Author, Backlog, Counters, FindingStatus, LastError, SilenceState,
-    State, StoredAlert, UnixMillis, UserAction, UserActionError,
+    AgentState, ArchiveProgress, Author, Backlog, Counters, IncidentStatus, LastError,
+    SilenceState, State, StoredAlert, UnixMillis, UserAction, UserActionError,
 };
 
 /// The cluster from the view of one node. Reads are local and never wait for other members.
@@ -51,12 +51,10 @@ pub struct ReplicatedCounters {
     pub backlogs: Vec<Backlog>,
     /// Number of silences in each state.
     pub silences: Vec<(SilenceState, usize)>,
-    /// Number of findings with each status.
-    pub findings: Vec<(FindingStatus, usize)>,
     /// Number of incidents with each status.
-    pub incidents: Vec<(FindingStatus, usize)>,
-    /// Number of notification groups.
-    pub groups: usize,
+    pub incidents: Vec<(IncidentStatus, usize)>,
+    /// Number of pairs of alert and receiver that wait for a notification.
+    pub waiting: u64,
     /// Number of failed notifications that can be resent.
     pub dead_letters: usize,
     /// Number of agents in each state.
@@ -90,9 +88,8 @@ impl ReplicatedCounters {
             imbalance: state.imbalance(),
             backlogs: state.backlogs(),
             silences: silences.into(),
-            findings: state.findings_by_status(now).into(),
-            incidents: state.incidents_by_status(now).into(),
-            groups: state.groups_len(),
+            incidents: state.incidents_by_status().into(),
+            waiting: state.waiting_len(),
             dead_letters: state.dead_letters_len(),
             agents: agents.into(),
             agents_rejected: state.agents().rejected(),

@@ -144,7 +144,6 @@ fn outcome(outcome: &AlertOutcome) -> rest::Outcome {
             author: author.to_string(),
         },
         AlertOutcome::Muted { by } => rest::Outcome::Muted { by: by.to_string() },
-        AlertOutcome::Expected { by } => rest::Outcome::Expected { by: by.to_string() },
     }
 }
 

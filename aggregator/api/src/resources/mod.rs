@@ -3,10 +3,12 @@
 pub(crate) mod alerts;
 pub(crate) mod audit;
 pub(crate) mod components;
-pub(crate) mod findings;
+pub(crate) mod fair_share;
 pub(crate) mod incidents;
 pub(crate) mod notes;
+pub(crate) mod origin_silences;
 pub(crate) mod position;
 pub(crate) mod process_tree;
+pub(crate) mod rule_sets;
 pub(crate) mod search;
 pub(crate) mod to_rest;

@@ -1,4 +1,4 @@
-//! Positions in the stream of alerts, changed findings and notes.
+//! Positions in the stream of alerts, changed incidents and notes.
 
 use std::fmt;
 
@@ -7,12 +7,12 @@ use tiercel_state::State;
 
 use crate::{Api, ApiError};
 
-/// How far a client has read the alerts, the changes of findings and the notes.
+/// How far a client has read the alerts, the changes of incidents and the notes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) alerts: Option<Cursor>,
-    /// Number of the last change of a finding.
-    pub(crate) finding_change: u64,
+    /// Number of the last change of an incident.
+    pub(crate) incident_change: u64,
     /// Number of the last note.
     pub(crate) note: u64,
 }
@@ -22,27 +22,27 @@ impl Position {
     pub(crate) fn current(api: &Api) -> Self {
         let mut position = Self {
             alerts: api.history.head(),
-            finding_change: 0,
+            incident_change: 0,
             note: 0,
         };
         api.view.read(&mut |state| {
-            position.finding_change = state.last_finding_change();
+            position.incident_change = state.last_incident_change();
             position.note = last_note(state);
         });
         position
     }
 
     /// Parses a position, which is the ID of a stream event or the `head` field of a list response.
-    /// If the text has only a position for alerts, findings and notes start at their current
+    /// If the text has only a position for alerts, incidents and notes start at their current
     /// position.
     pub(crate) fn parse(text: &str, api: &Api) -> Result<Self, ApiError> {
         let invalid = |error: &dyn fmt::Display| {
             ApiError::parameter("after", error, "`head` of an earlier response")
         };
 
-        // The full form is `ALERTS.FINDING_CHANGE.NOTE`, where the first part can be empty. The
-        // parts are the position in the history of alerts, and the numbers of the last change of a
-        // finding and of the last note.
+        // The full form is `ALERTS.INCIDENT_CHANGE.NOTE`, where the first part can be empty. The
+        // parts are the position in the history of alerts, and the numbers of the last change of an
+        // incident and of the last note.
         let mut parts = text.split('.');
         let alerts = parts
             .next()
@@ -51,7 +51,7 @@ impl Position {
             .transpose();
         let alerts = alerts.map_err(|error| invalid(&error))?;
 
-        let (Some(finding_change), Some(note)) = (parts.next(), parts.next()) else {
+        let (Some(incident_change), Some(note)) = (parts.next(), parts.next()) else {
             return Ok(Self {
                 alerts,
                 ..Self::current(api)
@@ -61,7 +61,7 @@ impl Position {
         let number = |text: &str| text.parse().map_err(|error| invalid(&error));
         Ok(Self {
             alerts,
-            finding_change: number(finding_change)?,
+            incident_change: number(incident_change)?,
             note: number(note)?,
         })
     }
@@ -73,7 +73,7 @@ impl fmt::Display for Position {
             .alerts
             .map(|cursor| cursor.to_string())
             .unwrap_or_default();
-        write!(formatter, "{alerts}.{}.{}", self.finding_change, self.note)
+        write!(formatter, "{alerts}.{}.{}", self.incident_change, self.note)
     }
 }
 

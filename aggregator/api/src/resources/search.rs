@@ -1,11 +1,10 @@
 //! Runs searches of the history.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tiercel_history::{Backend, FindingState, FindingStates, HistoryError, Query};
-use tiercel_state::{Decision, FindingStatus, UnixMillis};
+use tiercel_history::{Backend, HistoryError, IncidentState, IncidentStates, Query};
+use tiercel_state::UnixMillis;
 use tokio::task::spawn_blocking;
 
 use crate::{Api, ApiError};
@@ -23,25 +22,26 @@ impl Drop for Cancel {
     }
 }
 
-/// Adds the status and the owner of all findings to a query, if its conditions or the `counted`
-/// fields use `status` or `owner`. The history does not store these two fields.
-pub(crate) fn add_findings(api: &Api, query: &mut Query, counted: &[String]) {
+/// Adds the status and the assignee of all listed incidents to a query, if its conditions or the
+/// `counted` fields use `status` or `assignee`. The history does not store these two fields.
+pub(crate) fn add_incidents(api: &Api, query: &mut Query, counted: &[String]) {
     let is_needed =
         |name: &str| query.filter.tests(name) || counted.iter().any(|field| field == name);
-    if !is_needed("status") && !is_needed("owner") {
+    if !is_needed("status") && !is_needed("assignee") {
         return;
     }
 
-    let now = api.view.now();
-    let mut findings = FindingStates::new();
+    let mut incidents = IncidentStates::new();
     api.view.read(&mut |state| {
-        findings = HashMap::from_iter(state.tracked_findings().map(|(fingerprint, finding)| {
-            let owner = finding.decision.as_ref().map(Decision::owner).cloned();
-            let status = state.status_of(finding, now).map(FindingStatus::name);
-            (fingerprint.to_string(), FindingState { status, owner })
-        }));
+        for incident in state.incidents() {
+            let current = IncidentState {
+                status: incident.status.name(),
+                assignee: incident.assignee.clone(),
+            };
+            incidents.insert(incident.id.to_string(), current);
+        }
     });
-    query.filter.findings = Arc::new(findings);
+    query.filter.incidents = Arc::new(incidents);
 }
 
 /// Runs a search on a thread where blocking is permitted.
@@ -61,8 +61,8 @@ pub(crate) async fn run_in<T: Send + 'static>(
     mut query: Query,
     search: impl FnOnce(&dyn Backend, &Query) -> Result<T, HistoryError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    if query.filter.findings.is_empty() {
-        add_findings(api, &mut query, &[]);
+    if query.filter.incidents.is_empty() {
+        add_incidents(api, &mut query, &[]);
     }
 
     // Use a new cancellation flag: a cloned query shares the flag of an earlier search, which was

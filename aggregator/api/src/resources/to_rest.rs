@@ -1,9 +1,9 @@
 //! Converts the enums of the cluster to the enums of the REST API.
 
-use tiercel_alert::Priority;
+use tiercel_alert::{OriginKind, Priority};
 use tiercel_rest as rest;
 use tiercel_state::{
-    AgentState, AlertOutcome, AuthorKind, Classification, FailureReason, FindingStatus,
+    AgentState, AlertOutcome, AuthorKind, Classification, FailureReason, IncidentStatus,
     LoginMethod, NoteSubject, NotificationState, SenderKind, SilenceState,
 };
 use tiercel_tls::ClientRole;
@@ -23,12 +23,26 @@ pub(crate) fn priority(priority: Priority) -> rest::Priority {
     }
 }
 
-pub(crate) fn finding_status(status: FindingStatus) -> rest::FindingStatus {
+pub(crate) fn incident_status(status: IncidentStatus) -> rest::IncidentStatus {
     match status {
-        FindingStatus::Open => rest::FindingStatus::Open,
-        FindingStatus::Acknowledged => rest::FindingStatus::Acknowledged,
-        FindingStatus::Silenced => rest::FindingStatus::Silenced,
-        FindingStatus::Resolved => rest::FindingStatus::Resolved,
+        IncidentStatus::Open => rest::IncidentStatus::Open,
+        IncidentStatus::Acknowledged => rest::IncidentStatus::Acknowledged,
+        IncidentStatus::Resolved => rest::IncidentStatus::Resolved,
+        IncidentStatus::Expired => rest::IncidentStatus::Expired,
+    }
+}
+
+pub(crate) fn origin_kind(kind: OriginKind) -> rest::OriginKind {
+    match kind {
+        OriginKind::Login => rest::OriginKind::Login,
+        OriginKind::Job => rest::OriginKind::Job,
+        OriginKind::Service => rest::OriginKind::Service,
+        OriginKind::Workload => rest::OriginKind::Workload,
+        OriginKind::Container => rest::OriginKind::Container,
+        OriginKind::KubernetesUser => rest::OriginKind::KubernetesUser,
+        OriginKind::Host => rest::OriginKind::Host,
+        OriginKind::Component => rest::OriginKind::Component,
+        OriginKind::Overflow => rest::OriginKind::Overflow,
     }
 }
 
@@ -42,7 +56,6 @@ pub(crate) fn classification(classification: Classification) -> rest::Classifica
 
 pub(crate) fn note_subject(subject: &NoteSubject) -> rest::NoteSubjectKind {
     match subject {
-        NoteSubject::Finding(_) => rest::NoteSubjectKind::Finding,
         NoteSubject::Alert(_) => rest::NoteSubjectKind::Alert,
         NoteSubject::Host(_) => rest::NoteSubjectKind::Host,
         NoteSubject::Shift => rest::NoteSubjectKind::Shift,
@@ -59,7 +72,6 @@ pub(crate) fn outcome(outcome: &AlertOutcome) -> rest::OutcomeKind {
         AlertOutcome::Inhibited { .. } => rest::OutcomeKind::Inhibited,
         AlertOutcome::Silenced { .. } => rest::OutcomeKind::Silenced,
         AlertOutcome::Muted { .. } => rest::OutcomeKind::Muted,
-        AlertOutcome::Expected { .. } => rest::OutcomeKind::Expected,
     }
 }
 

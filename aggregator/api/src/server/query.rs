@@ -285,6 +285,13 @@ pub(crate) fn parse_duration(
     Ok(duration)
 }
 
+/// Parses the parameter `limit` of a list that has no pages.
+pub(crate) fn parse_limit_or(text: Option<&str>, default: usize) -> Result<usize, ApiError> {
+    let text = text.filter(|text| !text.is_empty());
+    let limit = text.map_or(Ok(default), parse_limit);
+    limit.map_err(|error| ApiError::parameter("limit", error, hint("limit")))
+}
+
 fn parse_limit(text: &str) -> Result<usize, String> {
     let limit = text
         .parse()

@@ -9,22 +9,10 @@ use rand::seq::IndexedRandom as _;
 use tiercel_detection::search::SearchCondition;
 use tiercel_detection::{LoadOptions, RuleFile};
 use tiercel_loadtest::day::{DayAlert, generate};
-use tiercel_state::{
-    Admission, AlertSink as _, AttemptResult, Batch, Completion, Content, Effect, Item,
-    Notification, NotificationEvent, Origin, Owner, Sender, SenderKind, UnixMillis, codec, rfc3339,
-};
+use tiercel_state::{Content, NotificationEvent, Sender, SenderKind, UnixMillis, rfc3339};
 
+use super::scenario::{Scenario, alert, each, items, text};
 use super::*;
-
-/// A server that has processed a day of alerts, and has delivered all notifications to the receiver
-/// `pager`.
-struct Day {
-    seed: u64,
-    server: TestServer,
-    alerts: Vec<DayAlert>,
-    notifications: Vec<Notification>,
-    client: Client,
-}
 
 /// Returns `TIERCEL_DAYS` consecutive seeds (default: 1), beginning with `TIERCEL_DAY_SEED`
 /// (default: random).
@@ -38,331 +26,233 @@ fn seeds() -> std::ops::Range<u64> {
     first..first + variable("TIERCEL_DAYS").unwrap_or(1)
 }
 
-impl Day {
-    fn new(seed: u64, count: usize) -> Self {
-        Self::of(seed, generate(seed, count, NOW.0))
-    }
+/// Generates a day with at least `count` alerts, and returns a server that has processed them at
+/// their own times, and the alerts.
+fn generated_day(seed: u64, count: usize) -> (Scenario, Vec<DayAlert>) {
+    let alerts = generate(seed, count, NOW.0);
+    let mut day = Scenario::new();
+    day.seed = seed;
 
-    /// Alerts of Falco about a shell in an image, each with rule, priority, host, command and file.
-    fn with(alerts: &[[&str; 5]]) -> Self {
-        let alerts = alerts.iter().map(|[rule, priority, host, command, file]| {
-            let fields = json!({
-                "proc.exepath": "/bin/sh", "container.image.repository": "nginx", "proc.cmdline": command, "fd.name": file,
-            });
-            let alert = json!({
-                "rule": rule, "priority": priority, "hostname": host, "source": "syscall", "output": rule,
-                "time": rfc3339(UnixMillis(NOW.0 - 1_000)), "output_fields": fields,
-            });
-            DayAlert { alert: tiercel_alert::Alert::from_falco_value(&alert).unwrap(), is_from_falco: true, attack: None }
-        });
-        Self::of(0, alerts.collect())
-    }
-
-    async fn fingerprints(&self, condition: &str) -> Vec<Value> {
-        self.list_alerts(&[("condition", condition)])
-            .await
-            .iter()
-            .map(|it| it["fingerprint"].clone())
-            .collect()
-    }
-
-    /// Returns why there can be no exception for the alerts that match.
-    async fn rejection(&self, condition: &str) -> Value {
-        let request = json!({"fingerprints": self.fingerprints(condition).await});
-        let (status, preview) = self.post("/exceptions/preview", request).await;
-        assert_eq!(status, StatusCode::OK, "{preview}");
-        preview["rejection"].clone()
-    }
-
-    /// Starts a server that has processed these alerts at their own times, and keeps the
-    /// notifications that they caused.
-    fn of(seed: u64, alerts: Vec<DayAlert>) -> Self {
-        let server = TestServer::with_alerts(0);
-
-        // All alerts go to the receiver `pager`, with one thread of messages for each incident.
-        let config = SharedConfig::from(Route {
-            incidents: true,
-            ..Route::root("pager".into(), Vec::new())
-        });
-        let mut state = server.cluster.state.lock().unwrap();
-        state.apply(Command::InitCluster {
-            cluster_id: uuid::Uuid::nil(),
-            format: codec::FORMAT,
-            link_key: LinkKey([0; 32]),
-        });
-
-        let mut notifications = Vec::new();
-
-        // Each alert is routed as by the leader, and gets a log entry of its own.
-        for (log_index, day_alert) in (1_u64..).zip(&alerts) {
-            let alert = &day_alert.alert;
-            let time_ns = alert.time.0;
-            let at = UnixMillis(time_ns / 1_000_000);
-            let kind = if day_alert.is_from_falco {
+    for (number, day_alert) in (1_usize..).zip(&alerts) {
+        let sender = Sender {
+            kind: if day_alert.is_from_falco {
                 SenderKind::HttpInput
             } else {
                 SenderKind::Agent
-            };
-            let stored = config
-                .route_alert(
-                    alert.into(),
-                    Sender {
-                        kind,
-                        name: alert.hostname.clone(),
-                    },
-                    at,
-                )
-                .unwrap();
-            let batches = vec![Batch {
-                origin: Origin::Direct,
-                items: vec![Item::Alert(stored)],
-            }];
+            },
+            name: day_alert.alert.hostname.clone(),
+        };
+        day.admit(&sender, std::slice::from_ref(&day_alert.alert));
 
-            // Timers that are due before this alert fire first.
-            while state.next_due() < at {
-                let at = state.next_due();
-                state.apply(Command::Tick { at });
-                deliver(&mut state, &mut notifications);
-            }
-
-            // The alert is admitted, and its record goes to the history.
-            let effects = state
-                .apply(Command::Admit(Admission {
-                    received_at: at,
-                    policy: config.policy,
-                    batches,
-                }))
-                .effects;
-            let records = effects.into_iter().filter_map(|effect| {
-                if let Effect::Record(record) = effect {
-                    Some(record)
-                } else {
-                    None
-                }
-            });
-            server.history.record(log_index, records.collect());
-
-            // Flush a block after every 400 alerts. Small blocks let a search stop early, because a
-            // search always reads at least one whole block.
-            if log_index.is_multiple_of(400) {
-                assert!(server.history.flush());
-            }
-            deliver(&mut state, &mut notifications);
-        }
-
-        // Time advances to the end of the day. An imbalance would mean that the counters of the
-        // state do not add up.
-        state.apply(Command::Tick { at: NOW });
-        deliver(&mut state, &mut notifications);
-        assert!(server.history.flush() && state.imbalance() == 0);
-        drop(state);
-        Self {
-            seed,
-            client: server.admin(),
-            server,
-            alerts,
-            notifications,
+        // Small blocks let a search stop early, because a search always reads a whole block.
+        if number.is_multiple_of(400) {
+            day.flush();
         }
     }
 
-    /// Makes further requests as an analyst with this scope.
-    fn use_scope(&mut self, scope: &str) {
-        let [_, (_, token)] = self.server.add_user_with(Access {
-            role: ClientRole::Analyst,
-            scope: scope.into(),
+    day.run_timers(NOW);
+    day.flush();
+    (day, alerts)
+}
+
+/// Returns a server with alerts of Falco about a shell in an image, each with rule, priority, host,
+/// command and file.
+fn with_shells(alerts: &[[&str; 5]]) -> Scenario {
+    let alerts = alerts.iter().map(|[rule, priority, host, command, file]| {
+        let fields = json!({
+            "proc.exepath": "/bin/sh", "container.image.repository": "nginx", "proc.cmdline": command, "fd.name": file,
         });
-        let headers = [(
-            reqwest::header::AUTHORIZATION,
-            format!("Bearer {token}").parse().unwrap(),
-        )]
-        .into_iter()
-        .collect();
-        let tls = ClientTls::anonymous(&self.server.folder.path().join("ca.pem")).unwrap();
-        self.client = Client::builder()
-            .tls_backend_preconfigured(tls.web_config())
-            .default_headers(headers)
-            .build()
-            .unwrap();
-    }
+        alert(1, host, priority, rule, &fields)
+    });
 
-    fn request(&self, method: Method, path: &str, query: &[(&str, &str)]) -> RequestBuilder {
-        let url =
-            reqwest::Url::parse_with_params(&format!("{}/api/v1{path}", self.server.url), query)
-                .unwrap();
-        self.client.request(method, url)
-    }
+    let mut scenario = Scenario::new();
+    scenario.post_from_falco(&Vec::from_iter(alerts));
+    scenario
+}
 
-    async fn get(&self, path: &str, query: &[(&str, &str)]) -> Value {
-        let (status, body) = answer(self.request(Method::GET, path, query)).await;
-        assert_eq!(
-            status,
-            StatusCode::OK,
-            "seed {}, {path} {query:?}: {body}",
-            self.seed
-        );
-        assert_ne!(
-            body["complete"], false,
-            "seed {}, {path} {query:?}",
-            self.seed
-        );
-        body
-    }
+/// Returns why there can be no exception for the alerts that match.
+async fn rejection(day: &Scenario, condition: &str) -> Value {
+    let alerts = day.list_alerts(&[("condition", condition)]).await;
+    let request = json!({"fingerprints": each(&alerts, "/fingerprint")});
+    let (status, preview) = day.post("/exceptions/preview", request).await;
+    assert_eq!(status, StatusCode::OK, "{preview}");
+    preview["rejection"].clone()
+}
 
-    async fn post(&self, path: &str, body: Value) -> (StatusCode, Value) {
-        answer(self.request(Method::POST, path, &[]).json(&body)).await
-    }
+/// Returns the first incident of each of the first three rows of the queue.
+async fn first_incidents(day: &Scenario) -> Vec<Value> {
+    let queue = day.get("/queue", &[]).await;
+    let rows = &items(&queue["rows"])[..3];
+    rows.iter().map(|row| row["incidents"][0].clone()).collect()
+}
 
-    /// Returns all alerts that a search lists.
-    async fn list_alerts(&self, query: &[(&str, &str)]) -> Vec<Value> {
-        let (mut alerts, mut cursor) = (Vec::new(), Some(String::new()));
-        while let Some(next) = cursor {
-            let page = self
-                .get(
-                    "/alerts",
-                    &[query, &[("limit", "300"), ("cursor", &next)]].concat(),
-                )
-                .await;
-            alerts.extend(items(&page["alerts"]).iter().cloned());
-            cursor = page["next_cursor"].as_str().map(str::to_owned);
-        }
+/// The part of an attack that has one origin.
+struct AttackOrigin {
+    attack: usize,
+    /// The field `origin.kind` of its alerts. Alerts of Falco have none.
+    kind: Option<&'static str>,
+    /// The beginning of the entry point of its incident.
+    entry_point: &'static str,
+    /// One message is sent at once for the first alert and for each rise in priority. All other
+    /// alerts share one reply.
+    messages_max: usize,
+}
+
+/// All origins of the four attacks. Only the first three have a critical alert.
+const ATTACK_ORIGINS: [AttackOrigin; 6] = [
+    AttackOrigin {
+        attack: 0,
+        kind: Some("service"),
+        entry_point: "apache2, CGI program lookup, as www-data",
+        messages_max: 2,
+    },
+    AttackOrigin {
+        attack: 1,
+        kind: Some("login"),
+        entry_point: "login of alice from 198.51.100.30, as root",
+        messages_max: 4,
+    },
+    AttackOrigin {
+        attack: 2,
+        kind: None,
+        entry_point: "sh, as app, in pod checkout-",
+        messages_max: 3,
+    },
+    AttackOrigin {
+        attack: 0,
+        kind: Some("login"),
+        entry_point: "login of deploy from 10.77.0.11, as root",
+        messages_max: 3,
+    },
+    AttackOrigin {
+        attack: 0,
+        kind: Some("job"),
+        entry_point: "scheduled job of www-data: curl ",
+        messages_max: 2,
+    },
+    AttackOrigin {
+        attack: 3,
+        kind: Some("login"),
+        entry_point: "login of deploy from 198.51.100.40, as root",
+        messages_max: 2,
+    },
+];
+
+impl AttackOrigin {
+    /// Returns the outputs of the alerts with this origin, in their order.
+    fn outputs<'a>(&self, alerts: &'a [DayAlert]) -> Vec<&'a str> {
         alerts
-    }
-
-    fn attack(&self, number: usize) -> impl Iterator<Item = &tiercel_alert::Alert> {
-        self.alerts
             .iter()
-            .filter(move |it| it.attack == Some(number))
-            .map(|it| &it.alert)
-    }
-
-    /// Returns the IDs of the incidents in the first three rows of the queue.
-    async fn first_incidents(&self) -> Vec<String> {
-        let queue = self.get("/queue", &[]).await;
-        items(&queue["incidents"]["rows"])[..3]
-            .iter()
-            .map(|row| text(&row["items"][0]["id"]).to_owned())
+            .filter(|it| it.attack == Some(self.attack))
+            .filter(|it| it.alert.text("origin.kind") == self.kind)
+            .map(|it| &*it.alert.output)
             .collect()
     }
 }
 
-/// Plays the part of the receiver `pager`: takes each due notification, adds it to `notifications`,
-/// and reports it as delivered.
-fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
-    let at = state.now();
-
-    // A notification must be claimed before it is sent. The owner of the claim is an arbitrary
-    // leader.
-    let owner = Owner {
-        term: 1,
-        node: 1,
-        run: 1,
-    };
-
-    let count_max = 1;
-    while let Some(id) = state.due(&"pager".into(), at, count_max).pop() {
-        state.apply(Command::Claim {
-            at,
-            owner,
-            valid_ms: 1,
-            ids: vec![id],
-        });
-        notifications.push(state.notification(id).unwrap().unwrap());
-
-        // With a reference, even an empty one, the message counts as one that can be updated.
-        let result = AttemptResult::Delivered {
-            reference: Some("".into()),
-        };
-        state.apply(Command::Complete {
-            at,
-            owner,
-            completions: vec![Completion {
-                id,
-                attempt: 1,
-                result,
-            }],
-        });
-    }
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().unwrap()
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap()
-}
-
-/// Generates a day of harmless alerts with three attacks among them. The attacks must be the
-/// incidents in the first three rows of the queue, which `first_incidents` returns.
+/// Generates a day of harmless alerts with four attacks among them.
 #[tokio::test]
-async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_three_messages() {
+async fn critical_attacks_are_the_first_rows_and_each_origin_is_one_story_with_few_messages() {
     for seed in seeds() {
         let alerts_min = 20_000;
-        let day = Day::new(seed, alerts_min);
-        let mut reports = Vec::new();
-        for id in day.first_incidents().await {
-            reports.push(day.get(&format!("/incidents/{id}"), &[]).await);
-        }
-
-        // The attacks are numbered, and `day.attack` returns the alerts of one. The report of each
-        // is recognised by a part of the sentence that describes its origin.
-        for (attack, origin) in [
-            (0, "Began in php-fpm8.2 (pid"),
-            (1, "as root, in a login of carol from 192.0.2.7."),
-            (2, "Began in sh as app."),
-        ] {
-            let report = reports
-                .iter()
-                .find(|it| text(&it["origin"]).contains(origin));
-            let report = report
-                .unwrap_or_else(|| panic!("seed {seed}: attack {attack} is not in {reports:#?}"));
-
-            // The timeline has exactly the alerts of the attack, in their order.
-            let shown = Vec::from_iter(
-                items(&report["timeline"])
-                    .iter()
-                    .map(|it| text(&it["alert"]["output"])),
-            );
-            assert_eq!(
-                shown,
-                Vec::from_iter(day.attack(attack).map(|it| &*it.output)),
-                "seed {seed}"
-            );
-
-            // One to three notifications mention an alert of the attack. A notification is about
-            // one finding, or about a group with an example for each of its parts.
-            let is_of_attack = |it: &tiercel_state::Finding| shown.contains(&&*it.alert.output);
-            let messages = day.notifications.iter().filter(|it| match &it.content {
-                Content::Finding(finding) => {
-                    it.event == NotificationEvent::Alert && is_of_attack(finding)
-                }
-                Content::Group(group) => group
-                    .spreads
-                    .iter()
-                    .filter_map(|spread| spread.example.as_ref())
-                    .any(is_of_attack),
-                Content::RateLimitSummary(_) => false,
-            });
-            let messages = messages.count();
-            assert!(
-                (1..=3).contains(&messages),
-                "seed {seed}: attack {attack} has {messages} messages"
-            );
-        }
-
-        // The queue counts all open incidents. The day also has more than 15 backups that cron has
-        // started. Each is an incident, but they must share a single row.
+        let (day, alerts) = generated_day(seed, alerts_min);
         let queue = day.get("/queue", &[]).await;
-        let open = day.get("/incidents", &[("status", "open")]).await;
-        assert_eq!(queue["incidents"]["items"], open["total"], "seed {seed}");
-        let backups = items(&queue["incidents"]["rows"])
-            .iter()
-            .filter(|row| text(&row["items"][0]["name"]).ends_with("service cron"));
+        let rows = items(&queue["rows"]);
+        let mut reports = Vec::new();
+        for row in rows {
+            reports.push(day.details(&row["incidents"][0]).await);
+        }
+
+        // Each origin of an attack has a row of its own, which is recognised by its entry point.
+        let mut positions = Vec::new();
+        let mut alerts_checked = 0;
+        for origin in &ATTACK_ORIGINS {
+            let context = format!("seed {seed}, {}", origin.entry_point);
+            let position = reports
+                .iter()
+                .position(|it| text(&it["entry_point"]).starts_with(origin.entry_point))
+                .unwrap_or_else(|| panic!("{context}: there is no such row in {rows:#?}"));
+            assert_eq!(rows[position]["total"], 1, "{context}");
+
+            let outputs = origin.outputs(&alerts);
+            check_story(&day, &reports[position], &outputs, &context).await;
+            let messages = count_messages(&day, &outputs);
+            assert!(
+                (1..=origin.messages_max).contains(&messages),
+                "{context}: {messages} messages"
+            );
+
+            positions.push(position);
+            alerts_checked += outputs.len();
+        }
+        let of_attacks = alerts.iter().filter(|it| it.attack.is_some());
+        assert_eq!(alerts_checked, of_attacks.count(), "seed {seed}");
+
+        // The origins with a critical alert are the first three rows. The others can be below
+        // harmless work that raises errors or critical alerts, but not below harmless warnings.
         assert!(
-            matches!(&*Vec::from_iter(backups), [row] if row["total"].as_u64() > Some(15)),
+            positions[..3].iter().all(|position| *position < 3),
+            "seed {seed}: {positions:?}"
+        );
+        let first_harmless_warning = (0..rows.len())
+            .find(|it| rows[*it]["priority"] == "Warning" && !positions.contains(it))
+            .unwrap();
+        assert!(
+            positions.iter().all(|it| *it < first_harmless_warning),
+            "seed {seed}: {positions:?}, {first_harmless_warning}"
+        );
+
+        // The queue counts all open incidents. The day also has a backup that cron has started on
+        // 24 hosts. Each run is an incident, but they must share a single row.
+        let open = day.get("/incidents", &[("status", "open")]).await;
+        assert_eq!(queue["open"]["incidents"], open["total"], "seed {seed}");
+        let backups = rows
+            .iter()
+            .filter(|row| text(&row["name"]).ends_with("/usr/local/sbin/backup-etc"));
+        assert!(
+            matches!(&*Vec::from_iter(backups), [row] if row["total"] == 24),
             "seed {seed}"
         );
     }
+}
+
+/// Checks that the incident of a report has exactly the alerts with these outputs, and that its
+/// timeline shows them in their order.
+async fn check_story(day: &Scenario, report: &Value, outputs: &[&str], context: &str) {
+    let condition = format!("incident = {}", text(&report["incident"]["id"]));
+    let alerts = day
+        .list_alerts(&[("condition", &condition), ("oldest_first", "true")])
+        .await;
+    assert_eq!(each(&alerts, "/output"), json!(outputs), "{context}");
+
+    // The timeline has one entry for each finding, which counts the alerts that repeat it.
+    let mut findings: Vec<(&Value, u64)> = Vec::new();
+    for fingerprint in alerts.iter().map(|it| &it["fingerprint"]) {
+        match findings.iter_mut().find(|(it, _)| *it == fingerprint) {
+            Some((_, count)) => *count += 1,
+            None => findings.push((fingerprint, 1)),
+        }
+    }
+    let shown = items(&report["timeline"])
+        .iter()
+        .map(|it| (&it["alert"]["fingerprint"], it["alerts"].as_u64().unwrap()));
+    assert_eq!(Vec::from_iter(shown), findings, "{context}");
+}
+
+/// Returns how many notifications mention an alert with one of these outputs. A notification is
+/// about one finding, or about a group with an example for each of its parts.
+fn count_messages(day: &Scenario, outputs: &[&str]) -> usize {
+    let is_meant = |it: &tiercel_state::Finding| outputs.contains(&&*it.alert.output);
+    let messages = day.notifications.iter().filter(|it| match &it.content {
+        Content::Finding(finding) => it.event == NotificationEvent::Alert && is_meant(finding),
+        Content::Group(group) => group
+            .spreads
+            .iter()
+            .filter_map(|spread| spread.example.as_ref())
+            .any(is_meant),
+        Content::RateLimitSummary(_) => false,
+    });
+    messages.count()
 }
 
 /// Runs random searches with random scopes. The `check_` functions assert that each count in a
@@ -388,7 +278,7 @@ async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
     ];
     for seed in seeds() {
         let alerts_min = 1_000;
-        let mut day = Day::new(seed, alerts_min);
+        let (mut day, generated) = generated_day(seed, alerts_min);
         let random = &mut StdRng::seed_from_u64(seed);
         for _ in 0..8 {
             let (scope, condition) = (
@@ -401,7 +291,7 @@ async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
             // are in nanoseconds.
             let mut ends = [(); 2].map(|()| {
                 rfc3339(UnixMillis(
-                    day.alerts.choose(random).unwrap().alert.time.0 / 1_000_000,
+                    generated.choose(random).unwrap().alert.time.0 / 1_000_000,
                 ))
             });
             ends.sort();
@@ -412,16 +302,17 @@ async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
             ];
             let context = format!("seed {seed}, scope `{scope}`, {search:?}");
             let alerts = day.list_alerts(&search).await;
-            check_lists(&day, &search, &alerts, &context).await;
+            check_findings(&day, &search, &alerts, &context).await;
+            check_incidents(&day, &search, &alerts, &context).await;
             check_charts(&day, &search, &alerts, &context).await;
             check_incident(&day, random, &context).await;
         }
     }
 }
 
-/// Checks the numbers of findings, incidents and the queue against `alerts`, which is what the same
+/// Checks the numbers of findings against `alerts`, which is what the same
 /// search lists, newest first.
-async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], context: &str) {
+async fn check_findings(day: &Scenario, search: &[(&str, &str)], alerts: &[Value], context: &str) {
     // The same search with `oldest_first` lists the same alerts in reverse.
     let oldest_first = day
         .list_alerts(&[search, &[("oldest_first", "true")]].concat())
@@ -442,13 +333,11 @@ async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], conte
         let expected = json!([
             own.len(),
             newest["id"],
-            newest["id"],
             newest["received_at"],
             oldest["received_at"]
         ]);
         let shown = json!([
             finding["alerts"],
-            finding["latest_id"],
             finding["latest"]["id"],
             finding["last_seen"],
             finding["first_seen"]
@@ -468,37 +357,54 @@ async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], conte
         BTreeSet::from_iter(alerts.iter().map(|it| text(&it["fingerprint"]))).len(),
         "{context}"
     );
+}
 
-    // Each incident counts only listed alerts.
-    for incident in items(&day.get("/incidents", &all).await["incidents"]) {
+/// Checks the list of incidents and the queue against `alerts`, which is what the same search
+/// lists. A search selects incidents, and each of them counts all of its alerts in the scope.
+async fn check_incidents(day: &Scenario, search: &[(&str, &str)], alerts: &[Value], context: &str) {
+    let in_scope = day.list_alerts(&[]).await;
+    let count =
+        |alerts: &[Value], id: &Value| alerts.iter().filter(|it| it["incident"] == *id).count();
+
+    let incidents = day.incidents(search).await;
+    for incident in &incidents {
         assert_eq!(
             incident["alerts"],
-            alerts
-                .iter()
-                .filter(|it| it["incident"] == incident["id"])
-                .count(),
+            count(&in_scope, &incident["id"]),
             "{context}"
         );
     }
 
-    // So does each row of the queue that has no incidents. Each item of such a row is one finding.
-    for row in items(&day.get("/queue", search).await["findings"]["rows"]) {
-        let is_in_row = |alert: &&Value| {
-            items(&row["items"])
-                .iter()
-                .any(|it| it["findings"][0]["fingerprint"] == alert["fingerprint"])
-        };
-        assert_eq!(
-            row["alerts"],
-            alerts.iter().filter(is_in_row).count(),
+    // Each incident with a matching warning is listed. With a condition, no incident without a
+    // matching alert is.
+    let ids = each(&incidents, "/id");
+    let is_minor =
+        |alert: &Value| ["Notice", "Informational", "Debug"].contains(&text(&alert["priority"]));
+    for warning in alerts.iter().filter(|alert| !is_minor(alert)) {
+        assert!(items(&ids).contains(&warning["incident"]), "{context}");
+    }
+    let (_, condition) = search[0];
+    if !condition.is_empty() {
+        assert!(
+            items(&ids).iter().all(|id| count(alerts, id) > 0),
             "{context}"
         );
+    }
+
+    // All incidents are open, so the queue has the same ones.
+    let queue = day.get("/queue", search).await;
+    assert_eq!(queue["open"]["incidents"], incidents.len(), "{context}");
+    for row in items(&queue["rows"]) {
+        let listed = items(&row["incidents"])
+            .iter()
+            .map(|it| count(&in_scope, &it["id"]));
+        assert_eq!(row["alerts"], listed.sum::<usize>(), "{context}");
     }
 }
 
 /// Checks the histogram and the facets against the alerts that searches list. `search` has the
 /// parameters `condition`, `since` and `until`, in this order, and `alerts` is its result.
-async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], context: &str) {
+async fn check_charts(day: &Scenario, search: &[(&str, &str)], alerts: &[Value], context: &str) {
     // The histogram has, for each priority, a list with the number of alerts in each step of time.
     // Each list adds up to the number of listed alerts with that priority.
     let histogram = day
@@ -553,7 +459,7 @@ async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], cont
 }
 
 /// Checks the numbers in the report of a random incident against the alerts that searches list.
-async fn check_incident(day: &Day, random: &mut StdRng, context: &str) {
+async fn check_incident(day: &Scenario, random: &mut StdRng, context: &str) {
     let incidents = day.get("/incidents", &[("limit", "5")]).await;
     let Some(id) = items(&incidents["incidents"])
         .choose(random)
@@ -623,29 +529,21 @@ async fn file_in_another_workload_of_the_same_node_is_not_only_here() {
 /// Checks that an artifact of an incident, here a file, is not new if another workload on the same
 /// node had it earlier. The alerts name their namespace and pod in these fields.
 async fn check_other_workload(namespace_field: &str, pod_field: &str) {
-    let alert = |(rule, pod, file, ago_ms): (&str, &str, &str, u64)| {
-        let alert = json!({
-            "rule": rule, "priority": "Warning", "hostname": "node-1", "source": "syscall", "output": rule,
-            "time": rfc3339(UnixMillis(NOW.0 - ago_ms)),
-            "output_fields": {namespace_field: "shop", pod_field: pod, "fd.name": file, "fs.path.written": file},
-        });
-        DayAlert {
-            alert: tiercel_alert::Alert::from_falco_value(&alert).unwrap(),
-            is_from_falco: true,
-            attack: None,
-        }
+    let in_pod = |(rule, pod, file, seconds_ago): (&str, &str, &str, u64)| {
+        let fields = json!({namespace_field: "shop", pod_field: pod, "fd.name": file, "fs.path.written": file});
+        alert(seconds_ago, "node-1", "Warning", rule, &fields)
     };
 
-    // Each alert has a rule, a pod, a file and an age in milliseconds. The pods `cart-0` and
+    // Each alert has a rule, a pod, a file and an age in seconds. The pods `cart-0` and
     // `cart-1` belong to the workload `cart`, whose incident is listed first. The workload `db` has
     // used the file `/x` before.
     let alerts = [
-        ("a", "db-0", "/x", 3_000),
-        ("a", "cart-0", "/x", 2_000),
-        ("b", "cart-1", "/y", 1_000),
+        ("a", "db-0", "/x", 3),
+        ("a", "cart-0", "/x", 2),
+        ("b", "cart-1", "/y", 1),
     ];
-    let unused_seed = 0;
-    let day = Day::of(unused_seed, alerts.map(alert).into());
+    let mut day = Scenario::new();
+    day.post_from_falco(&alerts.map(in_pod));
 
     let incidents = day.get("/incidents", &[]).await;
     let found = day
@@ -676,25 +574,28 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
 
 #[tokio::test]
 async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
-    // Even the smallest generated day has three attacks, which are the first three incidents of the
-    // queue. Only one of them is in the namespace `shop`. An admin reads their IDs, and all later
-    // requests come from an analyst whose scope is that namespace.
+    // Even the smallest generated day has three attacks with a critical alert, which are the first
+    // three incidents of the queue. Only one of them is in the namespace `shop`. An admin reads
+    // their IDs, and all later requests come from an analyst whose scope is that namespace.
     let alerts_min = 0;
-    let mut day = Day::new(seeds().start, alerts_min);
-    let ids = day.first_incidents().await;
+    let (mut day, _) = generated_day(seeds().start, alerts_min);
+    let incidents = first_incidents(&day).await;
     day.use_scope("k8s.ns.name = shop");
 
     // For each of the three incidents, all routes agree on whether the user can find it.
     let mut visible = 0;
-    for id in ids {
+    for incident in incidents {
+        let id = text(&incident["id"]);
         let (read_status, _) =
             answer(day.request(Method::GET, &format!("/incidents/{id}"), &[])).await;
+        let acknowledge = json!({"action": "acknowledge"});
         let (write_status, _) = day
-            .post(
-                &format!("/incidents/{id}/status"),
-                json!({"status": "acknowledged"}),
-            )
+            .try_decide(std::slice::from_ref(&incident), acknowledge)
             .await;
+        let (proposal_status, _) = day
+            .post("/incidents/silence-proposal", json!({"incidents": [id]}))
+            .await;
+        assert_eq!(proposal_status, read_status);
         for part in ["artifacts", "export"] {
             assert_eq!(
                 day.request(Method::GET, &format!("/incidents/{id}/{part}"), &[])
@@ -718,38 +619,12 @@ async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
     assert_eq!(
         json!([
             visible,
-            queue["incidents"]["total"],
-            queue["acknowledged"]["total"]
+            queue["open"]["rows"],
+            queue["acknowledged"]["rows"]
         ]),
         json!([1, 0, 1])
     );
-    assert_eq!(
-        queue["acknowledged"]["rows"][0]["items"][0]["name"],
-        "shop/checkout"
-    );
-}
-
-#[tokio::test]
-async fn user_with_a_scope_cannot_expect_a_finding_that_others_have_too() {
-    let mut day = Day::new(seeds().start, 1_000);
-    let of_probes = day
-        .get(
-            "/findings",
-            &[("condition", "proc.name = probe"), ("since", "2days")],
-        )
-        .await;
-    let finding = &of_probes["findings"][0];
-    let resolve = json!({"fingerprints": [finding["fingerprint"]], "status": "resolved", "classification": "benign"});
-    day.use_scope(&format!("hostname = {}", finding["hostnames"][0]));
-    assert_eq!(
-        day.post("/findings/status", resolve.clone()).await.0,
-        StatusCode::CONFLICT
-    );
-    day.use_scope("k8s.ns.name = kube-system");
-    assert_eq!(
-        day.post("/findings/status", resolve).await.0,
-        StatusCode::OK
-    );
+    assert_eq!(queue["rows"][0]["name"], "shop/checkout");
 }
 
 /// The analyst resolves everything but the attacks as expected, and proposes for each activity the
@@ -757,12 +632,12 @@ async fn user_with_a_scope_cannot_expect_a_finding_that_others_have_too() {
 #[tokio::test]
 async fn no_proposed_exception_matches_an_attack() {
     for seed in seeds() {
-        // The generated day has three attacks among harmless alerts. `attacks` gets the
+        // The generated day has four attacks among harmless alerts. `attacks` gets the
         // fingerprints of their findings.
         let alerts_min = 400;
-        let day = Day::new(seed, alerts_min);
+        let (day, generated) = generated_day(seed, alerts_min);
         let is_attack = |alert: &Value| {
-            day.alerts
+            generated
                 .iter()
                 .any(|it| it.attack.is_some() && *it.alert.output == *text(&alert["output"]))
         };
@@ -792,16 +667,18 @@ async fn no_proposed_exception_matches_an_attack() {
                 .insert(text(&alert["fingerprint"]));
         }
 
-        let benign = Vec::from_iter(activities.values().flatten());
-        let resolved = day.post(
-            "/findings/status",
-            json!({"fingerprints": benign, "status": "resolved", "classification": "benign"}),
-        );
-        assert_eq!(resolved.await.0, StatusCode::OK);
+        let of_attack = |incident: &Value| {
+            alerts
+                .iter()
+                .any(|it| it["incident"] == incident["id"] && is_attack(it))
+        };
+        let mut harmless = day.incidents(&[]).await;
+        harmless.retain(|incident| !of_attack(incident));
+        day.resolve(&harmless, "benign").await;
 
         // The narrowest exception tests all fields that the alerts of the activity have in common.
-        // The widest omits `optional_fields`. A proposal is rejected if it also matches a finding
-        // that is "not resolved as expected", which here is a finding of an attack.
+        // The widest omits `optional_fields`. A proposal is rejected if it also matches an incident
+        // that is "not resolved as expected", which here is an attack.
         let mut rejected = 0;
         for fingerprints in activities.values() {
             let optional_fields = [
@@ -827,18 +704,20 @@ async fn no_proposed_exception_matches_an_attack() {
         let exceptions = items(&exceptions["exceptions"]);
 
         // Each activity has two proposals, and most of them succeed. Some must be rejected, because
-        // administrators read /etc/shadow and edit files with the same programs as one attacker.
+        // administrators read /etc/shadow and edit files with the same programs as the attackers.
         assert!(
             exceptions.len() > activities.len() && rejected > 0,
             "seed {seed}: {} proposed, {rejected} rejected",
             exceptions.len()
         );
 
-        // No exception that was proposed successfully matches an alert of the three attacks.
+        // No exception that was proposed successfully matches an alert of the four attacks.
         for exception in exceptions {
             let condition = SearchCondition::parse(text(&exception["condition"])).unwrap();
-            let hidden = (0..3)
-                .flat_map(|number| day.attack(number))
+            let hidden = generated
+                .iter()
+                .filter(|it| it.attack.is_some())
+                .map(|it| &it.alert)
                 .find(|it| *it.rule == *text(&exception["rule"]) && condition.holds(it));
             assert_eq!(hidden, None, "seed {seed}: {exception}");
         }
@@ -847,7 +726,7 @@ async fn no_proposed_exception_matches_an_attack() {
 
 #[tokio::test]
 async fn image_or_top_directory_is_too_wide_for_an_exception() {
-    let day = Day::with(&[
+    let day = with_shells(&[
         ["shell", "Warning", "a", "sh -c kill -0 12", ""],
         ["shell", "Warning", "a", "sh -c kill -0 977", ""],
         ["etc", "Warning", "a", "sh hosts", "/etc/hosts"],
@@ -857,30 +736,25 @@ async fn image_or_top_directory_is_too_wide_for_an_exception() {
     ]);
     for wide in ["rule = shell", "rule = etc"] {
         assert!(
-            text(&day.rejection(wide).await).contains("that all alerts have in common"),
+            text(&rejection(&day, wide).await).contains("that all alerts have in common"),
             "{wide}"
         );
     }
-    assert_eq!(day.rejection("rule = log").await, Value::Null);
+    assert_eq!(rejection(&day, "rule = log").await, Value::Null);
 }
 
 #[tokio::test]
 async fn exception_must_not_match_a_notice_of_a_resolved_attack() {
-    let day = Day::with(&[
+    let day = with_shells(&[
         ["id", "Notice", "a", "sh -c id", ""],
         ["id", "Notice", "b", "sh -c id", ""],
         ["miner", "Critical", "b", "sh x", ""],
     ]);
-    let miner = day.fingerprints("rule = miner").await;
+    let miner = [day.incident("rule = miner").await];
     for (classification, is_rejected) in [("true_positive", true), ("benign", false)] {
-        let resolve =
-            json!({"fingerprints": miner, "status": "resolved", "classification": classification});
+        day.resolve(&miner, classification).await;
         assert_eq!(
-            day.post("/findings/status", resolve).await.0,
-            StatusCode::OK
-        );
-        assert_eq!(
-            day.rejection("hostname = a").await.is_string(),
+            rejection(&day, "hostname = a").await.is_string(),
             is_rejected,
             "{classification}"
         );
@@ -891,14 +765,14 @@ async fn exception_must_not_match_a_notice_of_a_resolved_attack() {
 /// `without` names fields that it must not test. `day.post` returns the status and the body of the
 /// response.
 #[tokio::test]
-async fn exception_needs_resolved_findings_and_is_a_rule_file() {
-    // On each generated day, the backup program `borg` reads /etc/shadow on several hosts.
+async fn exception_needs_resolved_incidents_and_is_a_rule_file() {
+    // On each generated day, the backup reads /etc/shadow with `tar` on 24 hosts.
     let alerts_min = 0;
-    let day = Day::new(seeds().start, alerts_min);
+    let (day, _) = generated_day(seeds().start, alerts_min);
     let findings = day
         .get(
             "/findings",
-            &[("condition", "proc.name = borg and fd.name = /etc/shadow")],
+            &[("condition", "proc.name = tar and fd.name = /etc/shadow")],
         )
         .await;
     let fingerprints = Vec::from_iter(
@@ -935,8 +809,8 @@ async fn exception_needs_resolved_findings_and_is_a_rule_file() {
         );
     }
 
-    // An exception for all findings passes the preview, but can be proposed only after they are
-    // resolved. Its reason tries to smuggle a rule into the rule file.
+    // An exception for all findings passes the preview, but can be proposed only after their
+    // incidents are resolved. Its reason tries to smuggle a rule into the rule file.
     let proposal = json!({"fingerprints": fingerprints, "reason": "backup\n- rule: x"});
     assert_eq!(
         day.post("/exceptions/preview", proposal.clone()).await.1["rejection"],
@@ -946,19 +820,19 @@ async fn exception_needs_resolved_findings_and_is_a_rule_file() {
         day.post("/exceptions", proposal.clone()).await.0,
         StatusCode::CONFLICT
     );
-    let resolve = |classification| json!({"fingerprints": fingerprints, "status": "resolved", "classification": classification});
-    day.post("/findings/status", resolve("benign")).await;
+    let backups = day.incidents(&[("condition", "proc.name = tar")]).await;
+    day.resolve(&backups, "benign").await;
     let (_, exception) = day.post("/exceptions", proposal).await;
     assert_eq!(
         exception["condition"],
-        r#"proc.exepath = "/usr/bin/borg" and fd.name = "/etc/shadow" and proc.pname = "sh" and user.name = "root""#
+        r#"proc.exepath = "/usr/bin/tar" and fd.name = "/etc/shadow" and proc.pname = "backup-etc" and user.name = "root" and user.loginname = "root""#
     );
 
-    // The exception can be accepted only while the findings are still resolved as benign.
+    // The exception can be accepted only while the incidents are still resolved as benign.
     let accept = format!("/exceptions/{}/accept", text(&exception["id"]));
-    day.post("/findings/status", resolve("true_positive")).await;
+    day.resolve(&backups, "true_positive").await;
     assert_eq!(day.post(&accept, json!({})).await.0, StatusCode::CONFLICT);
-    day.post("/findings/status", resolve("benign")).await;
+    day.resolve(&backups, "benign").await;
     assert_eq!(day.post(&accept, json!({})).await.0, StatusCode::OK);
 
     // The text of the exception loads after its rule, extends that rule, and adds no other.
@@ -971,5 +845,5 @@ async fn exception_needs_resolved_findings_and_is_a_rule_file() {
         text,
     });
     let (rules, _) = tiercel_detection::RuleSet::load(&files, &LoadOptions::default());
-    assert!(format!("{:?}", rules.rules()).contains("/usr/bin/borg") && rules.rules().len() == 1);
+    assert!(format!("{:?}", rules.rules()).contains("/usr/bin/tar") && rules.rules().len() == 1);
 }

@@ -1,6 +1,10 @@
 //! The API over real TLS, as operators, scripts and browsers use it.
 
 mod day;
+mod incidents;
+mod messages;
+mod origin_silences;
+mod scenario;
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -11,14 +15,13 @@ use expect_test::expect_file;
 use reqwest::{Client, Method, RequestBuilder, StatusCode};
 use serde_json::{Value, json};
 use tiercel_aggregator_config::{ApiProxy, CurrentConfig, SharedConfig};
-use tiercel_alert::{Fingerprint, Text};
+use tiercel_alert::Text;
 use tiercel_certs::{Ca, Request, SigningRequest, Validity, split_token};
-use tiercel_notify::{ActionLink, LinkAction};
 use tiercel_raft::ProposeError;
 use tiercel_state::{
     Access, AccountChange, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates,
-    ApiToken, AuditEntry, Author, AuthorKind, Command, LinkKey, LoginMethod, NotificationId,
-    Policy, Route, RuleSet, State, UserAction,
+    ApiToken, Author, AuthorKind, Command, LinkKey, LoginMethod, Policy, Route, RuleSet, State,
+    UserAction,
 };
 use tiercel_tls::{ClientRole, ClientTls, Credentials, PENDING_MAX, Role, TlsFiles};
 use tokio::net::TcpStream;
@@ -297,6 +300,7 @@ async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
         "received_at": "2026-11-23T10:33:20.003Z",
         "fingerprint": "0000000000000000000000000000feed",
         "sender": {"kind": "agent", "name": "web-1"},
+        "incident": testing::alert_id(1).to_string(),
         "duplicates": 0,
         "outcome": {"kind": "notified", "receivers": ["audit"]},
     });
@@ -951,233 +955,6 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
     );
 }
 
-/// A notification can have signed links that acknowledge a finding or silence a rule. The test
-/// signs one link of each kind with the key of the cluster, and uses it without credentials.
-#[tokio::test]
-async fn links_in_notifications_need_a_confirmation_and_no_login() {
-    let server = TestServer::with_alerts(0);
-    let key = LinkKey([7; 32]);
-    let init = Command::InitCluster {
-        cluster_id: uuid::Uuid::from_u128(1),
-        format: tiercel_state::codec::FORMAT,
-        link_key: key.clone(),
-    };
-    server.cluster.state.lock().unwrap().apply(init);
-
-    // Describes all acknowledgements and silences, which is what links can change.
-    let decisions = |state: &State| {
-        let findings = state.tracked_findings();
-        let acknowledgements = findings.filter_map(|(_, finding)| {
-            let acknowledgement = finding.acknowledgement(testing::NOW)?;
-            Some(format!(
-                "{} by {}: {}",
-                finding.rule, acknowledgement.owner, acknowledgement.note
-            ))
-        });
-        acknowledgements
-            .chain(state.silences().map(|silence| silence.matchers.to_string()))
-            .collect::<Vec<_>>()
-    };
-
-    // `admit(1)` adds one alert to the state. It creates a finding with the fingerprint `feed` and
-    // the rule "Read sensitive file". The link finds it by the fingerprint. The rule and the
-    // resource in the link are only shown on the page, so the test can put HTML there.
-    server.cluster.admit(1);
-    let acknowledge = LinkAction::Acknowledge {
-        fingerprint: Fingerprint(0xfeed),
-        rule: "<b>shell".into(),
-        resource: "web".into(),
-    };
-    let silence = LinkAction::Silence {
-        rule: "shell".into(),
-        hostname: "web-1".into(),
-    };
-
-    for action in [acknowledge, silence] {
-        let (receiver, notification) = ("chat".into(), NotificationId(17));
-        let link = ActionLink {
-            receiver,
-            notification,
-            expires_at: testing::NOW.plus_ms(1),
-            action,
-        };
-        let url = format!("{}/actions/{}", server.url, link.sign(&key));
-
-        // Opening the link shows only a form, in which the HTML in the rule's name is escaped.
-        let before = decisions(&server.cluster.state.lock().unwrap());
-        let page = server.anonymous().get(&url).send().await.unwrap();
-        let policy = page.headers()["content-security-policy"]
-            .to_str()
-            .unwrap()
-            .to_owned();
-        assert!(
-            policy.contains("form-action 'self'") && !policy.contains("unsafe"),
-            "{policy}"
-        );
-        let page = page.text().await.unwrap();
-        assert!(
-            page.contains("<form method=\"post\">") && !page.contains("<b>shell"),
-            "{page}"
-        );
-        assert_eq!(
-            decisions(&server.cluster.state.lock().unwrap()),
-            before,
-            "GET changes nothing"
-        );
-
-        // Submitting the form needs no login, but a link with a changed signature is rejected.
-        let answer = server
-            .anonymous()
-            .post(&url)
-            .header("content-type", "application/x-www-form-urlencoded")
-            .body("note=Ada")
-            .send()
-            .await
-            .unwrap();
-        assert_eq!(answer.status(), StatusCode::OK);
-        let forged = server
-            .anonymous()
-            .post(format!("{url}A"))
-            .header("content-type", "application/x-www-form-urlencoded")
-            .body("note=Ada")
-            .send()
-            .await
-            .unwrap();
-        assert_eq!(forged.status(), StatusCode::FORBIDDEN);
-    }
-
-    // Both actions have taken effect, once each. The author of the acknowledgement names the
-    // notification with the link, and its note is the text from the form.
-    let state = server.cluster.state.lock().unwrap();
-    let expected = [
-        "Read sensitive file by link in notification 17 to chat: Ada",
-        "rule = \"shell\", hostname = \"web-1\"",
-    ];
-    assert_eq!(decisions(&state), expected);
-    assert_eq!(state.audit_log().count(), 2);
-}
-
-/// Events from the paging service acknowledge and resolve a finding, which the audit log shows. The
-/// signatures of the bodies were computed with Python's `hmac`, from the webhook secret of the test
-/// server.
-#[tokio::test]
-async fn finding_has_the_status_of_its_incident_in_pagerduty() {
-    let server = TestServer::with_alerts(0);
-
-    // One alert creates the finding with the fingerprint `feed`, which the events name as their
-    // `incident_key`.
-    server.cluster.admit(1);
-    let post = async |body: &str, signatures: String| {
-        let request = server.anonymous().post(format!(
-            "{}/api/v1/receivers/pagerduty/incidents",
-            server.url
-        ));
-        let request = request
-            .header("content-type", "application/json")
-            .header("x-pagerduty-signature", signatures);
-        request.body(body.to_owned()).send().await.unwrap().status()
-    };
-
-    // Each case has the event, the signature of its body, and the expected action in the audit log.
-    for (event, signature, expected) in [
-        (
-            "acknowledged",
-            "acd60cc84c4dde81e94187a6b60bf7906c98afc768a2e673e220ae1f98392abc",
-            "acknowledge findings",
-        ),
-        (
-            "resolved",
-            "ef5fff4854f2892b20d4ffa1d73c3a43694dd9164eec31c08b50863f28a4cb91",
-            "resolve findings",
-        ),
-    ] {
-        let body = r#"{"event":{"id":"01","event_type":"incident.EVENT","resource_type":"incident","agent":{"id":"P1","summary":"Ada Lovelace","type":"user_reference"},"client":{"name":"PagerDuty"},"data":{"id":"P2","type":"incident","incident_key":"0000000000000000000000000000feed"}}}"#;
-        let body = body.replace("EVENT", event);
-        let wrong = "0".repeat(64);
-
-        // A wrong signature and a changed body are rejected. One right signature among several
-        // suffices.
-        assert_eq!(
-            post(&body, format!("v1={wrong}")).await,
-            StatusCode::FORBIDDEN
-        );
-        assert_eq!(
-            post(&format!("{body} "), format!("v1={signature}")).await,
-            StatusCode::FORBIDDEN
-        );
-        assert_eq!(
-            post(&body, format!("v1={wrong},v1={signature}")).await,
-            StatusCode::OK
-        );
-
-        let state = server.cluster.state.lock().unwrap();
-        let by_ada = |entry: &&AuditEntry| entry.author.to_string() == "Ada Lovelace (PagerDuty)";
-        assert!(
-            state
-                .audit_log()
-                .filter(by_ada)
-                .any(|entry| &*entry.change.action == expected),
-            "{expected}"
-        );
-    }
-}
-
-#[tokio::test]
-async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
-    let server = TestServer::with_alerts(0);
-
-    // The cluster gets the key with which the test signs a link, as it would be in a notification.
-    let key = LinkKey([7; 32]);
-    let init = Command::InitCluster {
-        cluster_id: uuid::Uuid::from_u128(1),
-        format: tiercel_state::codec::FORMAT,
-        link_key: key.clone(),
-    };
-    server.cluster.state.lock().unwrap().apply(init);
-
-    // One alert creates a finding with the fingerprint `feed`. The link also names the fingerprint
-    // `dead`, which no finding has.
-    server.cluster.admit(1);
-    let action = LinkAction::AcknowledgeGroup {
-        fingerprints: vec![Fingerprint(0xfeed), Fingerprint(0xdead)],
-    };
-    let link = ActionLink {
-        receiver: "chat".into(),
-        notification: NotificationId(1),
-        expires_at: NOW.plus_ms(1),
-        action,
-    };
-
-    // Confirms the link, and returns the status of the finding afterwards.
-    let click = async || {
-        let request =
-            server
-                .anonymous()
-                .post(format!("{}/actions/{}", server.url, link.sign(&key)));
-        request
-            .header("content-type", "application/x-www-form-urlencoded")
-            .body("note=")
-            .send()
-            .await
-            .unwrap();
-        server.get("/api/v1/findings").await.1["findings"][0]["status"].take()
-    };
-
-    assert_eq!(click().await, "acknowledged");
-
-    // Once the finding is resolved, the link no longer changes it.
-    let resolve =
-        json!({"fingerprints": ["feed"], "status": "resolved", "classification": "benign"});
-    server
-        .admin()
-        .post(format!("{}/api/v1/findings/status", server.url))
-        .json(&resolve)
-        .send()
-        .await
-        .unwrap();
-    assert_eq!(click().await, "resolved");
-}
-
 #[tokio::test]
 async fn invalid_silences_are_rejected() {
     let server = TestServer::with_alerts(0);
@@ -1248,72 +1025,10 @@ async fn invalid_silences_are_rejected() {
     );
 }
 
-/// The history and the state have one alert, whose finding has the fingerprint `feed`. The clock of
-/// the fake cluster is fixed at 10:33:54. `set` returns the HTTP status of a change, and `list` the
-/// acknowledged findings.
-#[tokio::test]
-async fn finding_is_acknowledged_until_it_is_reopened() {
-    let server = TestServer::with_alerts(1);
-    server.cluster.admit(1);
-    let set = async |fingerprint: &str, status: &str, idle_timeout: &str| {
-        let status = json!({"fingerprints": [fingerprint], "status": status, "note": "looking", "idle_timeout": idle_timeout});
-        answer(
-            server
-                .admin()
-                .post(format!("{}/api/v1/findings/status", server.url))
-                .json(&status),
-        )
-        .await
-        .0
-    };
-    let list =
-        async || server.get("/api/v1/findings?status=acknowledged").await.1["findings"].take();
-
-    // The finding `feed` exists, and `dead` does not. A request for both changes neither.
-    let partly_unknown = json!({"fingerprints": ["feed", "dead"], "status": "acknowledged"});
-    let request = server
-        .admin()
-        .post(format!("{}/api/v1/findings/status", server.url))
-        .json(&partly_unknown);
-    assert_eq!(
-        (answer(request).await.0, list().await),
-        (StatusCode::NOT_FOUND, json!([]))
-    );
-
-    // The acknowledgement has its owner and note, and ends after the idle timeout of two hours.
-    assert_eq!(set("feed", "acknowledged", "2h").await, StatusCode::OK);
-    let expected = json!({
-        "fingerprint": "0000000000000000000000000000feed", "rule": "Read sensitive file", "resource": "web-1", "owner": "admin",
-        "note": "looking", "status_since": "2026-11-23T10:33:54.000Z", "acknowledged_until": "2026-11-23T12:33:54.000Z",
-        "suppressed_alerts": 0,
-    });
-    let findings = list().await;
-    expected
-        .as_object()
-        .unwrap()
-        .iter()
-        .for_each(|(key, value)| assert_eq!(findings[0][key], *value, "{key}"));
-
-    // An unknown finding and an invalid timeout are rejected.
-    assert_eq!(
-        set("dead", "acknowledged", "2h").await,
-        StatusCode::NOT_FOUND
-    );
-    assert_eq!(
-        set("feed", "acknowledged", "soon").await,
-        StatusCode::BAD_REQUEST
-    );
-
-    // Reopening ends the acknowledgement, and works only once.
-    assert_eq!(set("feed", "open", "2h").await, StatusCode::OK);
-    assert_eq!(list().await, json!([]));
-    assert_eq!(set("feed", "open", "2h").await, StatusCode::NOT_FOUND);
-}
-
 /// The history has three alerts, and `admit` adds the same three to the state. They arrived at
 /// 10:33:20, and have the fingerprint `feed`. `count` returns the number of findings of a search.
 #[tokio::test]
-async fn findings_are_searched_and_change_their_status() {
+async fn findings_are_searched_and_show_the_status_of_their_incident() {
     let server = TestServer::with_alerts(3);
     server.cluster.admit(3);
     let count = async |query: &str| {
@@ -1322,7 +1037,7 @@ async fn findings_are_searched_and_change_their_status() {
         page["total"].as_u64().unwrap()
     };
 
-    // The three alerts, with PIDs 1 to 3, form one open finding.
+    // The three alerts, with PIDs 1 to 3, form one finding of an open incident.
     let (_, page) = server.get("/api/v1/findings?status=open").await;
     let finding = &page["findings"][0];
     assert_eq!(
@@ -1354,56 +1069,35 @@ async fn findings_are_searched_and_change_their_status() {
         (0, 1)
     );
 
-    // A silence that matches one of the alerts silences the finding.
-    let body = json!({"matchers": ["proc.pid = 2"], "endsAt": "2999-01-01T00:00:00Z"});
-    let silence = server
+    // The finding follows the decision about its incident.
+    let id = testing::alert_id(1).to_string();
+    let resolve =
+        json!({"incidents": [{"id": id}], "action": "resolve", "classification": "benign"});
+    let request = server
         .admin()
-        .post(format!("{}/api/v2/silences", server.url))
-        .json(&body);
-    assert_eq!(answer(silence).await.0, StatusCode::OK);
+        .post(format!("{}/api/v1/incidents/decisions", server.url));
+    assert_eq!(answer(request.json(&resolve)).await.0, StatusCode::OK);
     assert_eq!(
-        (count("status=open").await, count("status=silenced").await),
+        (
+            count("status=open").await,
+            count("status=open,resolved").await
+        ),
         (0, 1)
     );
 
-    // A user can resolve the finding with a classification, but cannot set the status `silenced`.
-    let set = async |status: Value| {
-        let mut body = json!({"fingerprints": ["0000000000000000000000000000feed"]});
-        body.as_object_mut()
-            .unwrap()
-            .extend(status.as_object().unwrap().clone());
-        answer(
-            server
-                .admin()
-                .post(format!("{}/api/v1/findings/status", server.url))
-                .json(&body),
-        )
-        .await
-        .0
-    };
+    let (_, page) = server.get("/api/v1/findings").await;
     assert_eq!(
-        set(json!({"status": "resolved"})).await,
-        StatusCode::BAD_REQUEST,
-        "without a classification"
-    );
-    assert_eq!(
-        set(json!({"status": "silenced"})).await,
-        StatusCode::BAD_REQUEST
-    );
-    assert_eq!(
-        set(json!({"status": "resolved", "classification": "benign", "note": "test"})).await,
-        StatusCode::OK
-    );
-    let (_, page) = server.get("/api/v1/findings?status=resolved").await;
-    assert_eq!(
-        (&page["findings"][0]["owner"], &page["findings"][0]["note"]),
-        (&json!("admin"), &json!("test"))
+        page["findings"][0]["incident"],
+        json!({
+            "id": id, "name": "shop/web", "status": "resolved", "assignee": "admin", "classification": "benign",
+            "undelivered": ["audit"],
+        })
     );
 
-    // Searches for alerts see the owner and the status of the alert's finding. The condition is
-    // `owner = admin and proc.pid = 2`.
+    // Searches for alerts see the assignee and the status of the alert's incident. The condition is
+    // `assignee = admin and proc.pid = 2`.
     let (_, facets) = server
-        .get("/api/v1/facets?field=status&condition=owner%20=%20admin%20and%20proc.pid%20=%202")
+        .get("/api/v1/facets?field=status&condition=assignee%20=%20admin%20and%20proc.pid%20=%202")
         .await;
     assert_eq!(
         (
@@ -1412,7 +1106,6 @@ async fn findings_are_searched_and_change_their_status() {
         ),
         (&json!(1), &json!("resolved"))
     );
-    assert_eq!(set(json!({"status": "open"})).await, StatusCode::OK);
 }
 
 #[tokio::test]
@@ -1427,7 +1120,7 @@ async fn alert_shows_who_was_notified() {
         .await;
     assert_eq!(status, StatusCode::OK, "{shown}");
     assert_eq!(
-        shown["steps"][7],
+        shown["steps"][6],
         json!({"kind": "route", "decided": true, "by": "audit", "id": null})
     );
     assert_eq!(
@@ -1838,7 +1531,7 @@ async fn agents_that_want_attention_come_first() {
 fn rule_set(sha256: &str, rules: &[(&str, usize, &str)]) -> RuleSet {
     let describe = |(name, line, condition): &(&str, usize, &str)| {
         json!({
-            "info": {"name": name, "condition": condition, "priority": "Warning", "output": "o", "description": "d",
+            "info": {"name": name, "condition": condition, "priority": "Warning", "output": "o", "description": format!("Bad. What to do: check\n {name}. Then relax."),
                 "enabled": true, "source": "syscall", "tags": ["T1"], "capture": false},
             "details": {"macros": ["outer"], "condition_compiled": "evt.type = open"},
             "position": {"file": "r.yaml", "line": line},
@@ -1948,8 +1641,8 @@ async fn rules_show_how_agents_differ() {
 }
 
 /// The history and the state have the same 12 alerts, with the PIDs 1 to 12. They are warnings of
-/// the rule "Read sensitive file" on `web-1`, were sent to the receiver `audit`, and form one open
-/// finding.
+/// the rule "Read sensitive file" in the workload `shop/web`, were sent to the receiver `audit`,
+/// and form one open incident.
 #[tokio::test]
 async fn preview_counts_what_matchers_would_have_held_back() {
     let server = TestServer::with_alerts(12);
@@ -1962,7 +1655,7 @@ async fn preview_counts_what_matchers_would_have_held_back() {
 
     // These two parts are checked separately. Taking them leaves `null` in the preview. The
     // histogram divides the 24 hours into steps of 15 minutes.
-    let (histogram, findings) = (preview["histogram"].take(), preview["top_findings"].take());
+    let (histogram, incidents) = (preview["histogram"].take(), preview["top_incidents"].take());
     let counts = histogram["alerts"]["Warning"]
         .as_array()
         .unwrap()
@@ -1973,16 +1666,16 @@ async fn preview_counts_what_matchers_would_have_held_back() {
         (2, &json!(900_000))
     );
     assert_eq!(
-        (&findings[0]["resource"], &findings[0]["status"]),
-        (&json!("web-1"), &json!("open"))
+        (&incidents[0]["name"], &incidents[0]["status"]),
+        (&json!("shop/web"), &json!("open"))
     );
     assert_eq!(
         preview,
         json!({
             "alerts": 2, "notified": 2, "receivers": {"audit": 2}, "histogram": null,
             "rules": 1, "top_rules": [{"rule": "Read sensitive file", "alerts": 2}],
-            "resources": 1, "top_resources": [{"resource": "web-1", "alerts": 2}],
-            "open_findings": 1, "top_findings": null, "complete": true, "selective": true, "warnings": [],
+            "resources": 1, "top_resources": [{"resource": "shop/web", "alerts": 2}],
+            "open_incidents": 1, "top_incidents": null, "complete": true, "selective": true, "warnings": [],
         })
     );
 
@@ -2311,7 +2004,7 @@ async fn missing_permission_is_named_with_the_role_that_has_it() {
     let server = TestServer::with_alerts(0);
     let request = server
         .client(ClientRole::Viewer)
-        .post(format!("{}/api/v1/findings/status", server.url))
+        .post(format!("{}/api/v1/incidents/decisions", server.url))
         .json(&json!({}));
     let (status, error) = answer(request).await;
     assert_eq!(status, StatusCode::FORBIDDEN);

@@ -1,7 +1,11 @@
 //! `/actions/TOKEN`: the page behind the signed links in notifications. It needs no login, because
 //! the link is the permission. GET changes nothing, since mail and chat programs open links to
 //! check them.
+//!
+//! The page lists what the link will change, and its form posts that list back. So the confirmation
+//! does not reach what has arrived after the page was shown.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -20,17 +24,25 @@ use tiercel_alert::Text;
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_history::Filter;
 use tiercel_notify::{ActionLink, LinkAction, LinkError, escape_html};
-use tiercel_state::{Author, AuthorKind, Matchers, NewStatus, Silence, UserAction};
+use tiercel_proto::AlertId;
+use tiercel_state::{
+    Author, AuthorKind, Decision, Incident, IncidentStatus, Matchers, SeenIncident, Silence,
+    UserAction,
+};
 use uuid::Uuid;
 
-use crate::resources::findings::UNTIL_RESOLVED_MS;
-use crate::resources::{findings, incidents};
+use crate::resources::incidents::{self, DECIDED_MAX};
+use crate::resources::origin_silences::{self, Hosts};
 use crate::server::body::bounded_text;
 use crate::server::extract::{Path, RawBody};
+use crate::server::query;
 use crate::{Api, ApiError};
 
 /// How long a link silences a rule.
 const SILENCE_DURATION: Duration = Duration::from_secs(2 * 3_600);
+
+/// Limit for the incidents that the page names. It counts the others.
+const NAMED_MAX: usize = 20;
 
 const PAGE: &str = include_str!("action.html");
 
@@ -58,6 +70,17 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
 struct Confirmation {
     #[serde(default)]
     note: String,
+    /// What the page has shown, as [`Target::seen`] writes it. A script that posts without it acts
+    /// on whatever is there.
+    seen: Option<String>,
+}
+
+/// What a link would change now.
+enum Target {
+    /// The incidents to acknowledge, the most urgent first.
+    Incidents(Vec<Arc<Incident>>),
+    /// The matchers of each silence to create.
+    Silences(Vec<Matchers>),
 }
 
 /// Returns the routes of the page.
@@ -67,16 +90,18 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
 
 /// Shows what the link does, and asks for a confirmation.
 async fn show(State(api): State<Arc<Api>>, Path(token): Path<String>) -> Response {
-    match verify(&api, &token) {
-        Ok(link) => {
-            let (button, description) = describe(&link.action);
-            let form = format!(
-                "<form method=\"post\"><label>Your name or a comment \
-                 <input name=\"note\" maxlength=\"200\"></label><button>{button}</button></form>"
-            );
-            page(StatusCode::OK, &description, &form)
-        }
-        Err(error) => page(StatusCode::FORBIDDEN, &error.to_string(), ""),
+    let link = match verify(&api, &token) {
+        Ok(link) => link,
+        Err(error) => return page(StatusCode::FORBIDDEN, &error.to_string(), ""),
+    };
+
+    match Target::of(&api, &link.action).await {
+        Ok(target) => page(StatusCode::OK, target.explanation(), &target.form()),
+        Err(error) => page(
+            error.status_code(),
+            &format!("Nothing can be changed: {error}."),
+            "",
+        ),
     }
 }
 
@@ -90,7 +115,7 @@ async fn apply(
         Ok(link) => link,
         Err(error) => return page(StatusCode::FORBIDDEN, &error.to_string(), ""),
     };
-    let Ok(Confirmation { note }) = serde_urlencoded::from_bytes(&form) else {
+    let Ok(confirmation) = serde_urlencoded::from_bytes(&form) else {
         return page(
             StatusCode::BAD_REQUEST,
             "Nothing was changed: the form is invalid.",
@@ -98,11 +123,11 @@ async fn apply(
         );
     };
 
-    match commit(&api, &link, note).await {
-        Ok(()) => page(StatusCode::OK, "Done. You can close this page.", ""),
+    match commit(&api, &link, confirmation).await {
+        Ok(result) => page(StatusCode::OK, result, ""),
         Err(error) => {
             let status = error.status_code();
-            page(status, &format!("Nothing was changed: {error}"), "")
+            page(status, &format!("Nothing was changed: {error}."), "")
         }
     }
 }
@@ -113,118 +138,275 @@ fn verify(api: &Api, token: &str) -> Result<ActionLink, LinkError> {
     ActionLink::verify(token, &key.ok_or(LinkError::Invalid)?, api.view.now())
 }
 
-/// Carries out the action of a link in a notification, with the note of the user who confirmed it.
-async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), ApiError> {
-    let note: Text = bounded_text("note", note)?.into();
-    let status = NewStatus::Acknowledged {
-        note: note.clone(),
-        idle_timeout_ms: UNTIL_RESOLVED_MS,
-    };
-
-    let action = match link.action.clone() {
-        LinkAction::Acknowledge { fingerprint, .. } => UserAction::SetStatus {
-            fingerprints: vec![fingerprint],
-            status,
-        },
-        LinkAction::AcknowledgeGroup { fingerprints } => UserAction::SetStatus {
-            fingerprints: findings::unresolved(api, fingerprints),
-            status,
-        },
-        LinkAction::AcknowledgeIncident { id, root, .. } => {
-            // An incident with only one finding is removed when it ends. Its first finding, `root`,
-            // is then acknowledged alone.
-            let fingerprints = match incidents::get(api, id) {
-                Some(incident) => {
-                    incidents::fingerprints(api, &incident, Filter::default()).await?
-                }
-                None => vec![root],
-            };
-            UserAction::SetStatus {
-                fingerprints: findings::unresolved(api, fingerprints),
-                status,
-            }
-        }
-        LinkAction::Silence { rule, hostname } => {
-            // An empty host name gets no matcher, so the rule is silenced on all hosts.
-            let mut matchers = Vec::new();
-            for (name, value) in [("rule", rule), ("hostname", hostname)] {
-                if !value.is_empty() {
-                    let matcher = Matcher::of_parts(name, "=", &value)
-                        .map_err(|error| ApiError::parameter("rule", error, "a valid matcher"))?;
-                    matchers.push(matcher);
-                }
-            }
-
-            let now = api.view.now();
-            UserAction::SetSilence(Silence {
-                id: Uuid::new_v4(),
-                matchers: Matchers::new(matchers),
-                starts_at: now,
-                ends_at: now.plus(SILENCE_DURATION),
-                author: Text::default(),
-                comment: note,
-                updated_at: now,
-                alerts: 0,
-                recurrence: None,
-            })
-        }
-    };
-
+/// Carries out the action of a link, and returns the text for the page with the result.
+async fn commit(
+    api: &Api,
+    link: &ActionLink,
+    confirmation: Confirmation,
+) -> Result<&'static str, ApiError> {
+    let note: Text = bounded_text("note", confirmation.note)?.into();
     let author = Author::new(
         AuthorKind::Link,
         format!("in notification {} to {}", link.notification, link.receiver),
     );
-    api.view
-        .apply_user_action(author.clone(), action.clone())
-        .await??;
 
-    // Findings that already exist are silenced at once, not only with their next alert.
-    if let UserAction::SetSilence(silence) = &action {
-        findings::silence(api, &author, silence).await;
+    api.operations.catch_up().await?;
+    let target = Target::of(api, &link.action).await?;
+    let current = target.seen();
+    let seen = confirmation.seen.unwrap_or_else(|| current.clone());
+
+    let mut result = "Done. You can close this page.";
+    match &target {
+        Target::Incidents(incidents) => {
+            acknowledge(api, &author, incidents, &seen, note).await?;
+            if seen != current {
+                result = "Done. Something has changed since you opened the page, and what is new \
+                          remains open. Open the link again to see it.";
+            }
+        }
+        Target::Silences(_) if seen != current => {
+            return Err(rejected("the incident has changed; open the link again"));
+        }
+        Target::Silences(silences) => {
+            for matchers in silences {
+                silence(api, &author, matchers.clone(), note.clone()).await?;
+            }
+        }
     }
 
-    let (button, _) = describe(&link.action);
-    tracing::info!(%author, action = button, "link in a notification was used");
-    Ok(())
+    tracing::info!(%author, action = target.button(), "link in a notification was used");
+    Ok(result)
 }
 
-/// Returns the text of the button and a description, for the page on which a user confirms the
-/// action of a link.
-fn describe(action: &LinkAction) -> (&'static str, String) {
-    let acknowledge = |subject: String| {
-        let meaning = "you are working on it. Repetitions are not notified until it is \
-                       resolved; new findings are";
-        ("Acknowledge", format!("Acknowledge {subject}: {meaning}."))
+/// Acknowledges those of the link's incidents that the page has shown, at the revisions that it has
+/// shown. The form cannot add other incidents.
+async fn acknowledge(
+    api: &Api,
+    author: &Author,
+    permitted: &[Arc<Incident>],
+    seen: &str,
+    note: Text,
+) -> Result<(), ApiError> {
+    let revisions: HashMap<AlertId, u64> = seen
+        .split(',')
+        .filter_map(|text| {
+            let (id, revision) = text.split_once('@')?;
+            Some((id.parse().ok()?, revision.parse().ok()?))
+        })
+        .collect();
+    let incidents: Vec<SeenIncident> = permitted
+        .iter()
+        .filter_map(|incident| {
+            Some(SeenIncident {
+                id: incident.id,
+                revision: Some(*revisions.get(&incident.id)?),
+            })
+        })
+        .collect();
+    if incidents.is_empty() {
+        return Err(rejected("the incidents have changed; open the link again"));
+    }
+
+    let action = UserAction::Decide {
+        incidents,
+        decision: Decision::Acknowledge,
+        note,
     };
-    match action {
-        LinkAction::Acknowledge { rule, resource, .. } => {
-            acknowledge(format!("\"{rule}\" on {resource}"))
+    Ok(api.view.apply_user_action(author.clone(), action).await??)
+}
+
+async fn silence(
+    api: &Api,
+    author: &Author,
+    matchers: Matchers,
+    comment: Text,
+) -> Result<(), ApiError> {
+    let now = api.view.now();
+    let action = UserAction::SetSilence(Silence {
+        id: Uuid::new_v4(),
+        matchers,
+        starts_at: now,
+        ends_at: now.plus(SILENCE_DURATION),
+        author: Text::default(),
+        comment,
+        updated_at: now,
+        alerts: 0,
+        recurrence: None,
+    });
+    Ok(api.view.apply_user_action(author.clone(), action).await??)
+}
+
+impl Target {
+    /// Finds out what the action of a link would change now. Fails if that is nothing.
+    async fn of(api: &Api, action: &LinkAction) -> Result<Self, ApiError> {
+        let mut waiting = match action {
+            LinkAction::Silence {
+                rule,
+                hostname,
+                incident,
+            } => {
+                return Ok(Self::Silences(
+                    silences(api, rule, hostname, *incident).await?,
+                ));
+            }
+            LinkAction::Acknowledge { incidents } => incidents
+                .iter()
+                .filter_map(|id| incidents::get(api, *id))
+                .filter(|incident| !incident.status.is_closed())
+                .collect(),
+            LinkAction::AcknowledgeRow { row, until } => incidents::select(api, |incident| {
+                incident.row == *row
+                    && incident.status == IncidentStatus::Open
+                    && incident.first_at <= *until
+            }),
+        };
+        if waiting.is_empty() {
+            return Err(rejected("no incident of this message is open any more"));
         }
-        LinkAction::AcknowledgeGroup { fingerprints } => acknowledge(format!(
-            "the {} findings of this message",
-            fingerprints.len()
-        )),
-        LinkAction::AcknowledgeIncident { name, .. } => {
-            acknowledge(format!("the incident in {name}"))
+
+        incidents::sort_by_urgency(&mut waiting);
+        waiting.truncate(DECIDED_MAX);
+        Ok(Self::Incidents(waiting))
+    }
+
+    fn button(&self) -> &'static str {
+        match self {
+            Self::Incidents(_) => "Acknowledge",
+            Self::Silences(_) => "Silence for 2 h",
         }
-        LinkAction::Silence { rule, hostname } => {
-            let hosts = if hostname.is_empty() {
-                "all hosts"
-            } else {
-                hostname
-            };
-            (
-                "Silence for 2 h",
-                format!("Silence \"{rule}\" on {hosts}: there are no notifications for 2 hours."),
-            )
+    }
+
+    fn explanation(&self) -> &'static str {
+        match self {
+            Self::Incidents(_) => {
+                "Acknowledge: you are working on what is listed here. Its repetitions notify \
+                 nobody, but a new finding does."
+            }
+            Self::Silences(_) => "Silence: for 2 hours, nobody is notified about these alerts.",
         }
+    }
+
+    /// Returns the HTML with the list of what will be changed, and the form that confirms it.
+    fn form(&self) -> String {
+        let lines = match self {
+            Self::Incidents(incidents) => describe_incidents(incidents),
+            Self::Silences(silences) => silences.iter().map(ToString::to_string).collect(),
+        };
+        let items: String = lines
+            .iter()
+            .map(|line| format!("<li>{}</li>", escape_html(line)))
+            .collect();
+
+        format!(
+            "<ul>{items}</ul><form method=\"post\">\
+             <input type=\"hidden\" name=\"seen\" value=\"{}\">\
+             <label>Your name or a comment <input name=\"note\" maxlength=\"200\"></label>\
+             <button>{}</button></form>",
+            self.seen(),
+            self.button()
+        )
+    }
+
+    /// Returns a text that identifies what the page shows: each incident as `ID@REVISION`, or a
+    /// hash of the matchers. The text needs no escapes in HTML.
+    fn seen(&self) -> String {
+        match self {
+            Self::Incidents(incidents) => {
+                let texts = incidents
+                    .iter()
+                    .map(|incident| format!("{}@{}", incident.id, incident.revision));
+                Vec::from_iter(texts).join(",")
+            }
+            Self::Silences(silences) => {
+                let text: String = silences
+                    .iter()
+                    .map(|matchers| format!("{matchers}\n"))
+                    .collect();
+                hex::encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()))
+            }
+        }
+    }
+}
+
+/// Returns the matchers of the silences for a rule on a host, or on all hosts if `hostname` is
+/// empty. With an incident, the silences are also limited to its origin.
+async fn silences(
+    api: &Api,
+    rule: &str,
+    hostname: &str,
+    incident: Option<AlertId>,
+) -> Result<Vec<Matchers>, ApiError> {
+    let equals = |field, value| {
+        Matcher::of_parts(field, "=", value)
+            .map_err(|error| ApiError::parameter(field, error, "a valid matcher"))
+    };
+    let on_host = if hostname.is_empty() {
+        None
+    } else {
+        Some(equals("hostname", hostname)?)
+    };
+
+    let mut silences = match incident {
+        None => vec![vec![equals("rule", rule)?]],
+        Some(id) => origin_matchers(api, id, &equals("rule", rule)?).await?,
+    };
+    for matchers in &mut silences {
+        matchers.extend(on_host.clone());
+    }
+    Ok(silences.into_iter().map(Matchers::new).collect())
+}
+
+/// Returns the matchers of the silences for one rule from the origin of an incident, on any host.
+async fn origin_matchers(
+    api: &Api,
+    id: AlertId,
+    rule: &Matcher,
+) -> Result<Vec<Vec<Matcher>>, ApiError> {
+    let incident = incidents::get(api, id).ok_or_else(|| incidents::not_found(id))?;
+    let of_rule = Filter {
+        conditions: query::conditions([rule])?,
+        ..Filter::default()
+    };
+
+    let proposal = origin_silences::propose(api, &[incident], of_rule, Hosts::All).await?;
+    if proposal.silences.is_empty() {
+        return Err(rejected(&proposal.omissions.join("; ")));
+    }
+    Ok(proposal
+        .silences
+        .into_iter()
+        .map(|silence| silence.matchers)
+        .collect())
+}
+
+/// Returns one line for each of the first incidents, with its origin and its rules.
+fn describe_incidents(incidents: &[Arc<Incident>]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for incident in incidents.iter().take(NAMED_MAX) {
+        let rules: Vec<&str> = incident.rules.iter().map(|rule| &*rule.name).collect();
+        lines.push(format!("{}: {}", incident.origin, rules.join(", ")));
+    }
+
+    if incidents.len() > NAMED_MAX {
+        lines.push(format!(
+            "and {} less urgent incidents",
+            incidents.len() - NAMED_MAX
+        ));
+    }
+    lines
+}
+
+fn rejected(message: &str) -> ApiError {
+    ApiError::Rejected {
+        message: message.to_owned(),
+        hint: "the web UI shows the incidents".to_owned(),
     }
 }
 
 fn page(status: StatusCode, text: &str, form: &str) -> Response {
-    let body = PAGE
-        .replace("{form}", form)
-        .replace("{text}", &escape_html(text));
+    // Both parts contain texts from alerts, so neither may be searched for a placeholder.
+    let content = format!("<p>{}</p>\n{form}", escape_html(text));
+    let body = PAGE.replace("{content}", &content);
     let policy = [(CONTENT_SECURITY_POLICY, POLICY.as_str())];
     (status, policy, Html(body)).into_response()
 }

@@ -3,24 +3,24 @@
 //!
 //! Users with a scope have no access, because the test has to see all alerts.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::State;
 use serde_json::json;
-use tiercel_alert::{Fingerprint, Priority};
+use tiercel_alert::Fingerprint;
 use tiercel_detection::search::{SearchCondition, quote};
-use tiercel_history::{FacetQuery, Filter, Query};
+use tiercel_history::{FacetQuery, Filter, IncidentCounts, Query};
 use tiercel_rest as rest;
 use tiercel_state::{
-    Exception, ExceptionChange, ExceptionField, FindingStatus, UnixMillis, UserAction, rfc3339,
+    Classification, Exception, ExceptionChange, ExceptionField, Incident, UnixMillis, UserAction,
+    rfc3339,
 };
 use uuid::Uuid;
 
 use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
-use crate::resources::findings::{self, Entry, Order, parse_fingerprint};
-use crate::resources::search;
+use crate::resources::{incidents, search};
 use crate::server::body::bounded_text;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
@@ -64,7 +64,7 @@ const FINDINGS_MAX: usize = 200;
 const VALUES_MAX: usize = 1_000;
 /// A field with a longer value is left out of the exception.
 const VALUE_BYTES_MAX: usize = 400;
-/// Limit for the conflicting findings that a preview shows.
+/// Limit for the conflicting incidents that a preview shows.
 const CONFLICTS_MAX: usize = 10;
 /// The number of hexadecimal digits in the ID of an exception.
 const ID_DIGITS: usize = 12;
@@ -97,7 +97,7 @@ pub(crate) async fn list(
     Ok(Json(rest::Exceptions { exceptions }))
 }
 
-/// Tests an exception, as if its findings were resolved as expected.
+/// Tests an exception, as if the incidents of its findings were resolved as expected.
 pub(crate) async fn preview(
     State(api): State<Arc<Api>>,
     Json(posted): Json<rest::NewException>,
@@ -108,8 +108,8 @@ pub(crate) async fn preview(
     Ok(Json(preview))
 }
 
-/// Proposes an exception for findings that are resolved as expected. Fails if the exception would
-/// also hide a possible attack in the history.
+/// Proposes an exception for findings whose incidents are resolved as expected. Fails if the
+/// exception would also hide a possible attack in the history.
 pub(crate) async fn propose(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -240,6 +240,17 @@ async fn derive(api: &Api, request: &rest::NewException) -> Result<Draft, ApiErr
     })
 }
 
+fn parse_fingerprint(text: &str) -> Result<Fingerprint, ApiError> {
+    text.parse().map_err(|_| {
+        let hint = "32 hexadecimal digits, as in GET /api/v1/findings";
+        ApiError::parameter(
+            "fingerprints",
+            format!("`{text}` is not a fingerprint"),
+            hint,
+        )
+    })
+}
+
 fn parse_fingerprints(texts: &[String]) -> Result<Vec<Fingerprint>, ApiError> {
     let fingerprints = texts
         .iter()
@@ -348,8 +359,8 @@ fn common_part(facet: &rest::Facet) -> Option<(&'static str, &str)> {
 }
 
 /// Searches the history for the alerts that the exception would hide, and rejects the exception if
-/// they could be part of an attack. `own` are the findings that the exception is for. Those of them
-/// that are not resolved yet are treated as expected activity.
+/// they could be part of an attack. `own` are the findings that the exception is for. They are
+/// treated as expected activity in incidents that have no verdict yet.
 async fn test(
     api: &Api,
     exception: &Exception,
@@ -372,22 +383,26 @@ async fn test(
     let condition = format!("rule = {} and {}", quote(&rule), exception.condition());
     let now = api.view.now();
     let query = query_of(&condition)?;
-    let (matched, is_complete) = search::run(api, query, move |history, query| {
-        history.findings(query, now)
+    let (findings, matched) = search::run(api, query, move |history, query| {
+        Ok((history.findings(query, now)?, history.incidents(query)?))
     })
     .await?;
+    let (findings, are_findings_complete) = findings;
+    let (matched, are_incidents_complete) = matched;
+    let is_complete = are_findings_complete && are_incidents_complete;
 
-    // A conflict is a matched finding that matters and is not resolved as expected. Findings of
-    // undecided incidents and of confirmed attacks are suspected, and matter at any priority.
-    let suspected = suspected_findings(api, now);
-    let mut conflicts = findings::select(api, |fingerprint, _| matched.contains_key(&fingerprint));
-    conflicts.retain(|entry| is_conflict(entry, own, &suspected));
-    findings::sort_by(&mut conflicts, Order::Priority);
+    // Each alert of a listed incident matters, even a notice.
+    let own: BTreeSet<Fingerprint> = own.iter().copied().collect();
+    let mut conflicts = incidents::select(api, |incident| {
+        let counts = matched.get(&incident.id);
+        counts.is_some_and(|counts| is_conflict(incident, counts, &own))
+    });
+    incidents::sort_by_urgency(&mut conflicts);
 
     let rejection = match conflicts.first() {
         Some(worst) => Some(format!(
-            "it also matches a finding on {} that is not resolved as expected ({} in all)",
-            worst.finding.resource,
+            "it also matches an incident that is not resolved as expected: {} ({} in all)",
+            worst.origin,
             conflicts.len()
         )),
         None if !is_complete => Some("a part of the history could not be searched".to_owned()),
@@ -397,12 +412,12 @@ async fn test(
         rule,
         fields: Vec::new(),
         condition,
-        alerts: matched.values().map(|counts| counts.alerts).sum(),
-        findings: matched.len(),
+        alerts: findings.values().map(|counts| counts.alerts).sum(),
+        findings: findings.len(),
         conflicts: conflicts
             .iter()
             .take(CONFLICTS_MAX)
-            .map(|entry| findings::describe(entry, now))
+            .map(|incident| incidents::describe(incident))
             .collect(),
         rejection,
     })
@@ -417,36 +432,17 @@ fn tests_one_of(exception: &Exception, names: &[&str]) -> bool {
     })
 }
 
-/// Returns the findings of all incidents that still need a decision or contain a confirmed attack.
-fn suspected_findings(api: &Api, now: UnixMillis) -> HashSet<Fingerprint> {
-    let mut suspected = HashSet::new();
-    api.view.read(&mut |state| {
-        for incident in state.incidents() {
-            let status = state.status_of_incident(&incident.findings, now);
-            let is_waiting = matches!(status, FindingStatus::Open | FindingStatus::Acknowledged);
-            let has_attack = incident
-                .findings
-                .iter()
-                .filter_map(|listed| state.tracked_finding(listed.fingerprint))
-                .any(|finding| finding.is_resolved_as_attack());
-            if is_waiting || has_attack {
-                suspected.extend(incident.findings.iter().map(|listed| listed.fingerprint));
-            }
-        }
-    });
-    suspected
-}
-
-/// Returns whether an exception must not hide this finding: the finding matters, and nobody has
-/// resolved it as expected.
-fn is_conflict(entry: &Entry, own: &[Fingerprint], suspected: &HashSet<Fingerprint>) -> bool {
-    let finding = &entry.finding;
-    let matters = finding.priority <= Priority::Warning
-        || finding.decision.is_some()
-        || suspected.contains(&entry.fingerprint);
-    let is_assumed_expected =
-        own.contains(&entry.fingerprint) && entry.status != Some(FindingStatus::Resolved);
-    matters && finding.expectation().is_none() && !is_assumed_expected
+/// Returns whether an exception must not hide these alerts of an incident: the incident is an
+/// attack, or it has no verdict and the alerts include findings that the exception is not for.
+fn is_conflict(incident: &Incident, hidden: &IncidentCounts, own: &BTreeSet<Fingerprint>) -> bool {
+    match incident.classification {
+        Some(Classification::TruePositive) => true,
+        Some(Classification::Benign | Classification::FalsePositive) => false,
+        None => hidden
+            .rules
+            .values()
+            .any(|rule| !rule.findings.is_subset(own)),
+    }
 }
 
 fn query_of(condition: &str) -> Result<Query, ApiError> {

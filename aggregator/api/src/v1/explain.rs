@@ -133,7 +133,7 @@ pub(crate) async fn posted(
     let text = Value::Object(body).to_string();
 
     // The alert must be within the user's scope, because the response shows who has acknowledged
-    // its finding.
+    // its incident.
     if let Some(scope) = principal.scope()?
         && !Alert::from_falco_json(&text).is_ok_and(|alert| scope.holds(&alert))
     {
@@ -213,7 +213,7 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest
         acknowledged_by: explanation
             .acknowledged
             .as_ref()
-            .and_then(|finding| Some(finding.acknowledgement(now)?.owner.to_string())),
+            .and_then(|incident| incident.assignee.as_deref().map(str::to_owned)),
         inhibited_by: explanation.inhibited_by.map(|id| id.to_string()),
         duplicate,
     }))

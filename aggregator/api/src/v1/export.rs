@@ -19,7 +19,7 @@ use tiercel_raft::wall_clock;
 
 use crate::auth::Principal;
 use crate::resources::alerts::{alert_map, columns, columns_json};
-use crate::resources::search::{self, add_findings};
+use crate::resources::search::{self, add_incidents};
 use crate::server::assets::accepts_gzip;
 use crate::server::endpoint::{Describe, Operation};
 use crate::server::extract::UrlQuery;
@@ -81,9 +81,9 @@ pub(crate) async fn export(
         ..query
     };
 
-    // The history does not store the status and the owner of findings. If the conditions test
+    // The history does not store the status and the assignee of incidents. If the conditions test
     // them, they are added to the query once, for all pages.
-    add_findings(&api, &mut query, &[]);
+    add_incidents(&api, &mut query, &[]);
 
     let format = parameters.format.unwrap_or_default();
     let is_compressed = accepts_gzip(&request);

@@ -1,4 +1,5 @@
-//! `/api/v1/notes`: notes about findings, alerts, hosts and the shift.
+//! `/api/v1/notes`: notes about alerts, hosts and the shift. A note about an incident is a
+//! decision, and is kept in the log of that incident.
 
 use std::sync::Arc;
 
@@ -10,7 +11,6 @@ use tiercel_state::{Note, NoteSubject, UnixMillis, UserAction};
 
 use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
-use crate::resources::findings::parse_fingerprint;
 use crate::resources::notes::describe;
 use crate::server::body::bounded_text;
 use crate::server::consistency::Consistency;
@@ -24,9 +24,9 @@ const NOTES_MAX: usize = 500;
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ListQuery {
     /// Only notes about this kind of subject.
-    #[schemars(extend("enum" = ["finding", "alert", "host", "shift"]))]
+    #[schemars(extend("enum" = ["alert", "host", "shift"]))]
     about: Option<String>,
-    /// Fingerprint, ID or name.
+    /// ID of the alert, or name of the host.
     subject: Option<String>,
 }
 
@@ -70,7 +70,6 @@ pub(crate) async fn add(
     let text = bounded_text("text", text)?.into();
 
     let subject = match about {
-        rest::NoteSubjectKind::Finding => NoteSubject::Finding(parse_fingerprint(&subject)?),
         rest::NoteSubjectKind::Alert => {
             let id = subject.parse();
             NoteSubject::Alert(
@@ -83,7 +82,7 @@ pub(crate) async fn add(
             return Err(ApiError::parameter(
                 "about",
                 format!("`{about}` is unknown"),
-                "finding, alert, host or shift",
+                "alert, host or shift",
             ));
         }
     };

@@ -123,10 +123,9 @@ pub(crate) async fn about(
 /// Returns the steps that an alert has passed, in the order of their evaluation. The last step is
 /// the one that decided the outcome.
 fn steps(outcome: &AlertOutcome) -> Vec<Step> {
-    const KINDS: [StepKind; 8] = [
+    const KINDS: [StepKind; 7] = [
         StepKind::Silence,
         StepKind::Acknowledgement,
-        StepKind::Resolution,
         StepKind::Inhibition,
         StepKind::TimeInterval,
         StepKind::Duplicate,
@@ -140,7 +139,6 @@ fn steps(outcome: &AlertOutcome) -> Vec<Step> {
             (StepKind::Silence, author.to_string(), Some(by.to_string()))
         }
         AlertOutcome::Acknowledged { by } => (StepKind::Acknowledgement, by.to_string(), None),
-        AlertOutcome::Expected { by } => (StepKind::Resolution, by.to_string(), None),
         AlertOutcome::Inhibited { by } => {
             (StepKind::Inhibition, String::new(), Some(by.to_string()))
         }

@@ -60,7 +60,7 @@ pub(crate) async fn tree(
         // An alert lists only its nearest ancestors, so deeply nested processes may share none. Add
         // the alerts of the same incident that have the same tree ID.
         let query = Query {
-            filter: incidents::with_id(principal.filter()?, id),
+            filter: incidents::with_ids(principal.filter()?, [id]),
             ..query
         };
         let others = search::run(&api, query, |history, query| history.query(query)).await?;

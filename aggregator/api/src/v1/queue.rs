@@ -1,349 +1,418 @@
-//! `/api/v1/queue`: the incidents and findings that need a decision, whatever their age.
+//! `/api/v1/queue`: the incidents that need a decision, whatever their age.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use axum::extract::State;
-use rustc_hash::{FxHashMap, FxHashSet};
-use tiercel_alert::{Fingerprint, Priority, Tactics};
-use tiercel_history::HistoryAlert;
+use rustc_hash::FxHashMap;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tiercel_alert::{Alert, OriginKind, Priority, RowKey, Tactics};
+use tiercel_history::Filter;
+use tiercel_proto::AlertId;
+use tiercel_proto::error::Chain;
 use tiercel_rest as rest;
-use tiercel_state::FindingStatus::{self, Acknowledged, Open, Resolved};
-use tiercel_state::{Incident, UnixMillis, rfc3339};
+use tiercel_state::{Incident, IncidentStatus, Sender, UnixMillis, rfc3339};
 use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
-use crate::resources::findings::{self, Entry, Latest};
+use crate::resources::fair_share::shorten;
+use crate::resources::incidents::{self, Found, Urgency};
 use crate::resources::search::STOPPING;
-use crate::resources::{alerts, incidents, to_rest};
+use crate::resources::{alerts, to_rest};
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Limit for the rows of a section. A user decides about these rows before reading more.
-const ROWS_MAX: usize = 50;
-/// Limit for the items of a row. After a decision about these items, the row shows the next ones.
-const ITEMS_MAX: usize = 500;
+/// The default number of rows of each status. A user decides about these before reading more.
+const ROWS_DEFAULT: usize = 50;
+/// Limit for the incidents that all rows together list. It is enough for the same activity on 500
+/// nodes beside 100 other rows, and keeps the response small after a flood.
+const INCIDENTS_MAX: usize = 600;
+/// Each row may list this many incidents, even if the rows together then exceed their limit.
+const ROW_INCIDENTS_MIN: usize = 5;
 
-/// An incident, or a finding that is not part of an incident in the queue.
-struct Item<'a> {
-    incident: Option<&'a Incident>,
-    /// The findings of the incident, or the single finding. The list is never empty.
-    findings: Vec<&'a Entry>,
-    status: FindingStatus,
+/// Limits for what a row names. The page of an incident has the rest.
+const RULES_MAX: usize = 12;
+const FURTHER_RULES_MAX: usize = 3;
+const ASSIGNEES_MAX: usize = 5;
+/// Limit for the texts that senders choose. A row has no room for longer ones.
+const TEXT_BYTES_MAX: usize = 160;
+
+/// Limit for the senders whose omitted rows are counted in the response.
+const OMITTED_SENDERS_MAX: usize = 5;
+
+/// Parameters in addition to those of a search.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct QueueQuery {
+    /// Maximum number of open rows, and of acknowledged rows. Default: 50.
+    #[schemars(with = "Option<u32>", range(min = 1, max = 1000))]
+    limit: Option<String>,
+}
+
+/// Incidents with the same row key and status. A row is never empty.
+struct Row<'a> {
+    incidents: Vec<&'a Incident>,
     priority: Priority,
+    tactics: Tactics,
     last_at: UnixMillis,
 }
 
-impl<'a> Item<'a> {
-    fn first_finding(&self) -> &'a Entry {
-        self.findings[0]
-    }
-
-    fn first_at(&self) -> UnixMillis {
-        match self.incident {
-            Some(incident) => incident.first_at,
-            None => self.first_finding().finding.first_at,
-        }
-    }
-
-    fn alerts(&self) -> u64 {
-        match self.incident {
-            Some(incident) => incident.alerts,
-            None => self.first_finding().finding.alerts,
-        }
-    }
+/// One rule in all incidents of a row.
+struct RowRule<'a> {
+    name: &'a str,
+    priority: Priority,
+    incidents: usize,
 }
 
-/// Items with the same activity on different resources, the latest first. A row is never empty.
-type Row<'a> = Vec<Item<'a>>;
-
-/// Returns the queue. With search parameters, it has only the items with a matching alert.
+/// Returns the queue. With search parameters, it has only the incidents with a matching alert.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     principal: Principal,
     UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
+    UrlQuery(parameters): UrlQuery<QueueQuery>,
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::Queue>, ApiError> {
     consistency.wait(&api).await?;
-    let now = api.view.now();
-    let query = query::parse(pairs, &["consistency"], now, principal.scope()?)?;
 
-    let (incidents, are_incidents_complete) = incidents::within(&api, &query).await?;
-    let mut waiting: Vec<(Arc<Incident>, FindingStatus)> = Vec::new();
-    api.view.read(&mut |state| {
-        for incident in &incidents {
-            let status = state.status_of_incident(&incident.findings, now);
-            if matches!(status, Open | Acknowledged) {
-                waiting.push((Arc::clone(incident), status));
-            }
-        }
-    });
+    let query = query::parse(
+        pairs,
+        &["limit", "consistency"],
+        api.view.now(),
+        principal.scope()?,
+    )?;
+    let rows_max = query::parse_limit_or(parameters.limit.as_deref(), ROWS_DEFAULT)?;
 
-    // The queue has the open and acknowledged findings. It also needs the findings of the waiting
-    // incidents, whatever their own status is.
-    let in_incidents: FxHashSet<Fingerprint> = waiting
-        .iter()
-        .flat_map(|(incident, _)| &incident.findings)
-        .map(|finding| finding.fingerprint)
-        .collect();
-    let mut entries = findings::select(&api, |fingerprint, status| {
-        matches!(status, Some(Open | Acknowledged)) || in_incidents.contains(&fingerprint)
-    });
-    let (latest, are_findings_complete) =
-        findings::count_within(&api, &query, &mut entries).await?;
+    let is_waiting =
+        |incident: &Incident| incident.needs_decision() && !incident.status.is_closed();
+    let found = incidents::find(&api, &principal, &query, is_waiting).await?;
 
-    let complete = are_incidents_complete && are_findings_complete;
-    let queue = spawn_blocking(move || {
-        // An item is an incident or a single finding. Items with the same activity share a row.
-        let rows = rows(items(&waiting, &entries, &in_incidents));
-        describe_queue(&api, rows, &latest, complete)
-    });
+    let visible = principal.filter()?;
+    let queue = spawn_blocking(move || describe_queue(&api, &found, rows_max, &visible));
     Ok(Json(queue.await.map_err(|_| STOPPING)?))
 }
 
-/// Returns an item for each incident, and for each finding that is not in one of these incidents.
-/// `entries` are the findings that may be shown, so an incident without any of them is left out.
-/// `in_incidents` has the fingerprints of all findings of `incidents`.
-fn items<'a>(
-    incidents: &'a [(Arc<Incident>, FindingStatus)],
-    entries: &'a [Entry],
-    in_incidents: &FxHashSet<Fingerprint>,
-) -> Vec<Item<'a>> {
-    let by_fingerprint: FxHashMap<Fingerprint, &Entry> = entries
-        .iter()
-        .map(|entry| (entry.fingerprint, entry))
-        .collect();
-    let mut items = Vec::new();
+/// Arranges the incidents in rows, and reads an example for each row from the alerts that match
+/// `visible`. This function blocks.
+fn describe_queue(api: &Api, found: &Found, rows_max: usize, visible: &Filter) -> rest::Queue {
+    let open = rows(&found.incidents, IncidentStatus::Open);
+    let acknowledged = rows(&found.incidents, IncidentStatus::Acknowledged);
+    let open_counts = count(&open);
+    let acknowledged_counts = count(&acknowledged);
 
-    for (incident, status) in incidents {
-        let findings: Vec<&Entry> = incident
-            .findings
-            .iter()
-            .filter_map(|finding| by_fingerprint.get(&finding.fingerprint).copied())
-            .collect();
-        if !findings.is_empty() {
-            items.push(Item {
-                incident: Some(incident.as_ref()),
-                findings,
-                status: *status,
-                priority: incident.priority,
-                last_at: incident.last_at,
-            });
-        }
+    let mut shown = Vec::new();
+    let mut omitted = Vec::new();
+    for rows in [&open, &acknowledged] {
+        let shortened = shorten(rows.iter().collect(), rows_max, |row: &&Row<'_>| {
+            row.senders()
+        });
+        shown.extend(shortened.kept);
+        omitted.extend(shortened.omitted);
     }
 
-    for entry in entries {
-        if let Some(status) = entry.status
-            && !in_incidents.contains(&entry.fingerprint)
-        {
-            items.push(Item {
-                incident: None,
-                findings: vec![entry],
-                status,
-                priority: entry.finding.priority,
-                last_at: entry.finding.last_at,
-            });
-        }
+    let activities = read_activities(api, &shown, visible);
+    let undelivered = incidents::undelivered(api);
+    let incidents_max = incidents_per_row(&shown);
+    let rows = shown.iter().map(|row| rest::QueueRow {
+        activity: activities.get(&row.example()).cloned().unwrap_or_default(),
+        undelivered: row.undelivered(&undelivered),
+        ..row.describe(incidents_max)
+    });
+
+    rest::Queue {
+        rows: rows.collect(),
+        open: open_counts,
+        acknowledged: acknowledged_counts,
+        omitted: count_by_sender(&omitted),
+        complete: found.is_complete,
     }
-    items
 }
 
-/// Combines items with the same activity into rows. The rows are sorted by priority, then by the
-/// number of tactics, then by their latest alert. The number of alerts is ignored, because noise
-/// has the most alerts.
-fn rows(mut items: Vec<Item<'_>>) -> Vec<Row<'_>> {
-    items.sort_by_key(|item| (Reverse(item.last_at), item.first_finding().fingerprint));
-
-    let mut rows: FxHashMap<_, Row<'_>> = FxHashMap::default();
-    for item in items {
-        let activity: BTreeSet<_> = item
-            .findings
-            .iter()
-            .map(|entry| entry.finding.spread_key)
-            .collect();
-        let key = (item.status, item.incident.is_some(), activity);
-        rows.entry(key).or_default().push(item);
+/// Returns the rows of the incidents with this status, the most urgent first.
+fn rows(incidents: &[Arc<Incident>], status: IncidentStatus) -> Vec<Row<'_>> {
+    let mut by_key: FxHashMap<RowKey, Vec<&Incident>> = FxHashMap::default();
+    for incident in incidents
+        .iter()
+        .filter(|incident| incident.status == status)
+    {
+        by_key.entry(incident.row).or_default().push(incident);
     }
 
-    let mut rows: Vec<Row<'_>> = rows.into_values().collect();
+    let mut rows: Vec<Row<'_>> = by_key.into_values().map(Row::new).collect();
     rows.sort_by_cached_key(|row| {
-        (
-            priority(row),
-            Reverse(tactics(row).names().count()),
-            Reverse(row[0].last_at),
-            row[0].first_finding().fingerprint,
-        )
+        let urgency = Urgency::new(row.priority, row.tactics, row.last_at);
+        (urgency, row.first().id)
     });
     rows
 }
 
-/// Returns whether a row shows an alert as an example. A row with a single incident does not,
-/// because the name of the incident says enough.
-fn has_example(row: &Row<'_>) -> bool {
-    row.len() > 1 || row[0].incident.is_none()
+fn count(rows: &[Row<'_>]) -> rest::QueueCounts {
+    rest::QueueCounts {
+        rows: rows.len(),
+        incidents: rows.iter().map(|row| row.incidents.len()).sum(),
+    }
 }
 
-/// Returns the most severe priority in a row.
-fn priority(row: &Row<'_>) -> Priority {
-    row.iter()
-        .map(|item| item.priority)
-        .min()
-        .unwrap_or(Priority::Debug)
-}
+/// Returns the senders with the most of these rows. A row counts for the sender of its first
+/// incident.
+fn count_by_sender(rows: &[&Row<'_>]) -> Vec<rest::OmittedRows> {
+    let mut counts: BTreeMap<&Sender, usize> = BTreeMap::new();
+    for row in rows {
+        *counts.entry(&row.first().sender).or_default() += 1;
+    }
 
-fn tactics(row: &Row<'_>) -> Tactics {
-    row.iter()
-        .filter_map(|item| item.incident)
-        .fold(Tactics::default(), |all, incident| {
-            all.union(incident.tactics)
+    let mut counts = Vec::from_iter(counts);
+    counts.sort_by_key(|(_, rows)| Reverse(*rows));
+    counts
+        .into_iter()
+        .take(OMITTED_SENDERS_MAX)
+        .map(|(sender, rows)| rest::OmittedRows {
+            sender: alerts::sender(sender),
+            rows,
         })
-}
-
-/// Divides the rows into the sections of the queue, and reads their example alerts. This function
-/// blocks.
-fn describe_queue(api: &Api, rows: Vec<Row<'_>>, latest: &Latest, complete: bool) -> rest::Queue {
-    let (acknowledged, open): (Vec<_>, Vec<_>) = rows
-        .into_iter()
-        .partition(|row| row[0].status == Acknowledged);
-    let (open_incidents, open_findings): (Vec<_>, Vec<_>) =
-        open.into_iter().partition(|row| row[0].incident.is_some());
-
-    let example_findings = [&open_incidents, &open_findings, &acknowledged]
-        .into_iter()
-        .flat_map(|section| section.iter().take(ROWS_MAX))
-        .filter(|row| has_example(row))
-        .map(|row| row[0].first_finding());
-    let examples = findings::read_latest(api, example_findings, latest);
-    let undelivered = findings::undelivered(api);
-
-    rest::Queue {
-        incidents: describe_section(&open_incidents, &examples, &undelivered),
-        findings: describe_section(&open_findings, &examples, &undelivered),
-        acknowledged: describe_section(&acknowledged, &examples, &undelivered),
-        complete,
-    }
-}
-
-fn describe_section(
-    rows: &[Row<'_>],
-    examples: &HashMap<Fingerprint, HistoryAlert>,
-    undelivered: &HashMap<Fingerprint, BTreeSet<String>>,
-) -> rest::QueueSection {
-    let shown = rows.iter().take(ROWS_MAX);
-    rest::QueueSection {
-        rows: shown
-            .map(|row| describe_row(row, examples, undelivered))
-            .collect(),
-        total: rows.len(),
-        items: rows.iter().map(Vec::len).sum(),
-    }
-}
-
-/// Converts a row of the queue for the response. A row is a list of similar items, newest first.
-/// For each finding, `examples` has one alert, and `undelivered` has the receivers that still lack
-/// a notification.
-fn describe_row(
-    row: &Row<'_>,
-    examples: &HashMap<Fingerprint, HistoryAlert>,
-    undelivered: &HashMap<Fingerprint, BTreeSet<String>>,
-) -> rest::QueueRow {
-    let newest = &row[0];
-    let oldest = row
-        .iter()
-        .min_by_key(|item| (item.first_at(), item.first_finding().fingerprint))
-        .unwrap_or(newest);
-
-    // The key comes from the oldest item, so that it stays the same when the row gets new items.
-    let key = match oldest.incident {
-        Some(incident) => incident.id.to_string(),
-        None => oldest.first_finding().fingerprint.to_string(),
-    };
-    let kind = match newest.incident {
-        Some(_) => rest::QueueRowKind::Incident,
-        None => rest::QueueRowKind::Finding,
-    };
-
-    let entries = || row.iter().flat_map(|item| &item.findings);
-    let latest_decision = entries()
-        .filter_map(|entry| entry.finding.decision.as_ref())
-        .max_by_key(|decision| decision.since());
-    let receivers: BTreeSet<&String> = entries()
-        .filter_map(|entry| undelivered.get(&entry.fingerprint))
-        .flatten()
-        .collect();
-    let example = examples.get(&newest.first_finding().fingerprint);
-
-    rest::QueueRow {
-        key,
-        kind,
-        priority: to_rest::priority(priority(row)),
-        rules: distinct_rules(newest),
-        tactics: tactics(row).names().map(str::to_owned).collect(),
-        // Only an acknowledged row has an owner: the user who made the latest decision.
-        owner: latest_decision
-            .filter(|_| newest.status == Acknowledged)
-            .map(|decision| decision.owner().to_string()),
-        first_seen: rfc3339(oldest.first_at()),
-        last_seen: rfc3339(newest.last_at),
-        alerts: row.iter().map(|item| item.alerts()).sum(),
-        undelivered: receivers.into_iter().cloned().collect(),
-        latest: example.filter(|_| has_example(row)).map(alerts::describe),
-        items: row
-            .iter()
-            .take(ITEMS_MAX)
-            .map(|item| describe_item(item, examples))
-            .collect(),
-        total: row.len(),
-    }
-}
-
-/// Returns the rules of an item in the order of its findings, each rule once.
-fn distinct_rules(item: &Item<'_>) -> Vec<String> {
-    let mut seen = HashSet::new();
-    item.findings
-        .iter()
-        .map(|entry| entry.finding.rule.to_string())
-        .filter(|rule| seen.insert(rule.clone()))
         .collect()
 }
 
-/// Converts an item of the queue, which is an incident or a single finding, for the response. A
-/// single finding gets the ID of its alert in `examples`, or else of its latest alert.
-fn describe_item(
-    item: &Item<'_>,
-    examples: &HashMap<Fingerprint, HistoryAlert>,
-) -> rest::QueueItem {
-    let (id, name) = match item.incident {
-        Some(incident) => (incident.id, &incident.name),
-        None => {
-            let entry = item.first_finding();
-            let example = examples.get(&entry.fingerprint);
-            let id = example.map_or(entry.finding.latest, |alert| alert.alert_id);
-            (id, &entry.finding.resource)
-        }
+/// Returns how many incidents each row may list. What small rows do not need goes to large ones.
+fn incidents_per_row(rows: &[&Row<'_>]) -> usize {
+    let listed = |per_row: usize| -> usize {
+        let lengths = rows.iter().map(|row| row.incidents.len().min(per_row));
+        lengths.sum()
     };
+    (ROW_INCIDENTS_MIN..=INCIDENTS_MAX)
+        .take_while(|per_row| listed(*per_row) <= INCIDENTS_MAX)
+        .last()
+        .unwrap_or(ROW_INCIDENTS_MIN)
+}
 
-    let unresolved = item
-        .findings
-        .iter()
-        .filter(|entry| entry.status != Some(Resolved));
-    let findings = unresolved.map(|entry| rest::IncidentFinding {
-        fingerprint: entry.fingerprint.to_string(),
-        rule: entry.finding.rule.to_string(),
-        priority: to_rest::priority(entry.finding.priority),
-        status: entry.status.map(to_rest::finding_status),
-    });
-
-    rest::QueueItem {
-        id: id.to_string(),
-        name: name.to_string(),
-        findings: findings.collect(),
-        has_more_findings: item
-            .incident
-            .is_some_and(|incident| incident.has_more_findings),
-        last_seen: rfc3339(item.last_at),
+/// Returns what the example of each row has done, by the ID of that alert. The queue must work
+/// without the history, so an error is only logged. This function blocks.
+fn read_activities(api: &Api, rows: &[&Row<'_>], visible: &Filter) -> HashMap<AlertId, String> {
+    let ids: Vec<AlertId> = rows.iter().map(|row| row.example()).collect();
+    let mut examples = Vec::new();
+    if let Err(error) = api.find_alerts(&ids, visible, &mut examples) {
+        tracing::warn!(error = %Chain(&error), "failed to read the examples of the queue");
     }
+
+    examples
+        .iter()
+        .filter_map(|stored| {
+            let alert = Alert::from_falco_json(&stored.alert_json).ok()?;
+            Some((stored.alert_id, short(&alert.activity())))
+        })
+        .collect()
+}
+
+impl<'a> Row<'a> {
+    fn new(mut incidents: Vec<&'a Incident>) -> Self {
+        // An incident with more rules than the others of its row may be an attack among routine
+        // activity, so it comes first.
+        incidents.sort_by_key(|incident| {
+            let rules = Reverse(incident.rules.len());
+            (
+                incident.priority,
+                rules,
+                Reverse(incident.last_at),
+                incident.id,
+            )
+        });
+
+        let mut tactics = Tactics::default();
+        let mut last_at = UnixMillis::default();
+        for incident in &incidents {
+            tactics = tactics.union(incident.tactics);
+            last_at = last_at.max(incident.last_at);
+        }
+
+        Self {
+            priority: incidents[0].priority,
+            incidents,
+            tactics,
+            last_at,
+        }
+    }
+
+    fn first(&self) -> &'a Incident {
+        self.incidents[0]
+    }
+
+    fn senders(&self) -> impl Iterator<Item = &Sender> {
+        self.incidents.iter().flat_map(|incident| senders(incident))
+    }
+
+    /// Returns the alert that stands for the row: the first one of the first rule that needs a
+    /// decision.
+    fn example(&self) -> AlertId {
+        let incident = self.first();
+        let rule = incident
+            .rules
+            .iter()
+            .find(|rule| rule.priority.is_at_least(Priority::Warning));
+        rule.map_or(incident.id, |rule| rule.first_alert)
+    }
+
+    fn undelivered(&self, by_incident: &HashMap<AlertId, BTreeSet<String>>) -> Vec<String> {
+        let receivers: BTreeSet<&String> = self
+            .incidents
+            .iter()
+            .filter_map(|incident| by_incident.get(&incident.id))
+            .flatten()
+            .collect();
+        receivers.into_iter().cloned().collect()
+    }
+
+    /// Converts the row for the response, without its activity and its undelivered notifications.
+    fn describe(&self, incidents_max: usize) -> rest::QueueRow {
+        let all = || self.incidents.iter().copied();
+        let assignees: BTreeSet<&str> = all()
+            .filter_map(|incident| incident.assignee.as_deref())
+            .collect();
+        let first_at = all().map(|incident| incident.first_at).min();
+
+        let rules = self.rules();
+        let incidents_by_rule: FxHashMap<&str, usize> = rules
+            .iter()
+            .map(|rule| (rule.name, rule.incidents))
+            .collect();
+        let listed = shorten(all().collect(), incidents_max, |incident| senders(incident));
+        let listed = listed
+            .kept
+            .into_iter()
+            .map(|incident| self.describe_incident(incident, &incidents_by_rule));
+
+        rest::QueueRow {
+            key: incidents::format_row(self.first().row),
+            status: to_rest::incident_status(self.first().status),
+            name: self.name(),
+            priority: to_rest::priority(self.priority),
+            tactics: self.tactics.names().map(str::to_owned).collect(),
+            rules: describe_most_severe(&rules),
+            rules_total: rules.len(),
+            activity: String::new(),
+            assignees: assignees
+                .into_iter()
+                .take(ASSIGNEES_MAX)
+                .map(str::to_owned)
+                .collect(),
+            first_seen: rfc3339(first_at.unwrap_or_default()),
+            last_seen: rfc3339(self.last_at),
+            alerts: all().map(|incident| incident.alerts).sum(),
+            findings: all().map(Incident::findings_len).sum(),
+            undelivered: Vec::new(),
+            incidents: listed.collect(),
+            total: self.incidents.len(),
+        }
+    }
+
+    /// Returns the origin of the row, with the number of its places if there are several.
+    fn name(&self) -> String {
+        let origin = &self.first().origin;
+        let places: BTreeSet<&str> = self
+            .incidents
+            .iter()
+            .map(|incident| place(incident))
+            .collect();
+        let count = places.len();
+        let description = origin.describe();
+
+        if count == 1 {
+            origin.to_string()
+        } else if origin.kind == OriginKind::Workload {
+            format!("{count} workloads")
+        } else if description.is_empty() {
+            format!("{count} hosts")
+        } else {
+            format!("{count} hosts, {description}")
+        }
+    }
+
+    /// Returns the rules of the first incident in their order, followed by those that only other
+    /// incidents have.
+    fn rules(&self) -> Vec<RowRule<'a>> {
+        let mut rules = Vec::new();
+        let mut indexes: FxHashMap<&str, usize> = FxHashMap::default();
+        for rule in self.incidents.iter().flat_map(|incident| &incident.rules) {
+            let index = *indexes.entry(&rule.name).or_insert(rules.len());
+            if index == rules.len() {
+                rules.push(RowRule {
+                    name: &rule.name,
+                    priority: rule.priority,
+                    incidents: 0,
+                });
+            }
+
+            let known = &mut rules[index];
+            known.priority = known.priority.most_severe(rule.priority);
+            known.incidents += 1;
+        }
+        rules
+    }
+
+    fn describe_incident(
+        &self,
+        incident: &Incident,
+        incidents_by_rule: &FxHashMap<&str, usize>,
+    ) -> rest::QueueIncident {
+        let mut further_rules: Vec<&str> = incident
+            .rules
+            .iter()
+            .map(|rule| &*rule.name)
+            .filter(|name| incidents_by_rule[name] < self.incidents.len())
+            .collect();
+        further_rules.sort_by_key(|name| incidents_by_rule[name]);
+
+        rest::QueueIncident {
+            id: incident.id.to_string(),
+            revision: incident.revision,
+            place: short(place(incident)),
+            priority: to_rest::priority(incident.priority),
+            last_seen: rfc3339(incident.last_at),
+            further_rules: further_rules
+                .into_iter()
+                .take(FURTHER_RULES_MAX)
+                .map(short)
+                .collect(),
+        }
+    }
+}
+
+/// Returns the [`RULES_MAX`] most severe rules, and keeps their order.
+fn describe_most_severe(rules: &[RowRule<'_>]) -> Vec<rest::QueueRule> {
+    let mut indexes: Vec<usize> = (0..rules.len()).collect();
+    indexes.sort_by_key(|index| rules[*index].priority);
+    indexes.truncate(RULES_MAX);
+    indexes.sort_unstable();
+
+    indexes
+        .into_iter()
+        .map(|index| &rules[index])
+        .map(|rule| rest::QueueRule {
+            name: short(rule.name),
+            priority: to_rest::priority(rule.priority),
+            incidents: rule.incidents,
+        })
+        .collect()
+}
+
+/// Returns the senders that have begun a rule of the incident.
+fn senders(incident: &Incident) -> impl Iterator<Item = &Sender> {
+    incident.rules.iter().map(|rule| &rule.sender)
+}
+
+/// Returns what tells an incident apart from the others of its row.
+fn place(incident: &Incident) -> &str {
+    let origin = &incident.origin;
+    [&origin.host, &origin.name, &origin.user]
+        .into_iter()
+        .find(|text| !text.is_empty())
+        .map_or("", |text| text)
+}
+
+fn short(text: &str) -> String {
+    if text.len() <= TEXT_BYTES_MAX {
+        return text.to_owned();
+    }
+    format!("{}…", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)])
 }

@@ -1,27 +1,26 @@
 //! `/api/v1/rules`: the rules of the agents, and how they differ.
 
 use std::collections::BTreeMap;
-use std::io::{BufReader, Read as _};
 use std::sync::Arc;
 
 use axum::extract::State;
-use flate2::read::GzDecoder;
 use serde::Deserialize;
 use tiercel_alert::{Priority, Text};
 use tiercel_history::History;
 use tiercel_rest as rest;
-use tiercel_state::{AgentState, RuleSet, UnixMillis, rfc3339};
+use tiercel_state::{AgentState, Classification, Incident, RuleSet, UnixMillis, rfc3339};
 use tokio::task::spawn_blocking;
 
 use crate::resources::search::STOPPING;
+use crate::resources::{incidents, rule_sets};
 use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
-/// Limit for the decompressed description of a rule set. The default rules need 500 KiB.
-const DESCRIPTION_BYTES_MAX: u64 = 8 << 20;
-
 /// Limit for the agents that are listed for a definition.
 const AGENTS_MAX: usize = 100;
+
+/// The verdicts about a rule are counted for incidents whose latest alert is at most this old.
+const VERDICTS_MS: u64 = 30 * 24 * 3_600_000;
 
 /// A rule set as agents describe it.
 #[derive(Debug, Default, Deserialize)]
@@ -108,6 +107,8 @@ pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Rules
             }
         }
 
+        count_verdicts(&api, &mut rules);
+
         let mut rules: Vec<_> = rules.into_values().collect();
         rules.sort_by_key(|rule| Priority::from_name(rule.priority.as_str()));
         rest::Rules {
@@ -193,8 +194,7 @@ impl Fleet {
 
 impl UsedSet {
     fn parse(set: &RuleSet, agents: Vec<Text>) -> serde_json::Result<Self> {
-        let text = GzDecoder::new(&*set.description).take(DESCRIPTION_BYTES_MAX);
-        let Description { rules, macros } = serde_json::from_reader(BufReader::new(text))?;
+        let Description { rules, macros } = rule_sets::parse(set)?;
         Ok(Self {
             sha256: set.sha256.clone(),
             rules: rules
@@ -313,6 +313,29 @@ fn summary(name: &str, definitions: &[rest::RuleDefinition], alerts: &AlertCount
         definitions: definitions.len(),
         alerts,
         last_alert_at,
+        verdicts: rest::Verdicts::default(),
+    }
+}
+
+/// Counts for each rule how its recent incidents were resolved.
+fn count_verdicts(api: &Api, rules: &mut BTreeMap<&str, rest::Rule>) {
+    let now = api.view.now();
+    let is_recent = |incident: &Incident| now.since_ms(incident.last_at) <= VERDICTS_MS;
+
+    for incident in incidents::select(api, |incident| {
+        incident.classification.is_some() && is_recent(incident)
+    }) {
+        for rule in &incident.rules {
+            let Some(rest::Rule { verdicts, .. }) = rules.get_mut(&*rule.name) else {
+                continue;
+            };
+            match incident.classification {
+                Some(Classification::TruePositive) => verdicts.true_positive += 1,
+                Some(Classification::Benign) => verdicts.benign += 1,
+                Some(Classification::FalsePositive) => verdicts.false_positive += 1,
+                None => {}
+            }
+        }
     }
 }
 

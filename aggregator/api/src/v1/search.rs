@@ -10,7 +10,7 @@ use tiercel_raft::wall_clock;
 use tiercel_rest as rest;
 
 use crate::auth::Principal;
-use crate::resources::search::{add_findings, end, run};
+use crate::resources::search::{add_incidents, end, run};
 use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
@@ -110,7 +110,7 @@ pub(crate) async fn facets(
     let wanted = parse_facets(parameters)?;
 
     let counted: Vec<String> = wanted.fields.iter().chain(&wanted.by).cloned().collect();
-    add_findings(&api, &mut query, &counted);
+    add_incidents(&api, &mut query, &counted);
     let facets = run(&api, query, move |history, query| {
         history.facets(query, &wanted)
     })

@@ -181,12 +181,7 @@ fn counters_of(sums: &ReplicatedCounters, applied_index: Option<u64>) -> Counter
         ),
         rejected_batches: by_name(counters.rejected_batches()),
         routed: by_name(
-            [
-                ("total", counters.routed),
-                ("summarised", counters.routed_summarised),
-            ]
-            .into_iter()
-            .chain(counters.routed_by_outcome()),
+            std::iter::once(("total", counters.routed)).chain(counters.routed_by_outcome()),
         ),
         notifications: NotificationCounters {
             total: counters.notifications,
@@ -198,7 +193,6 @@ fn counters_of(sums: &ReplicatedCounters, applied_index: Option<u64>) -> Counter
                     .map(|(reason, count)| (reason.name(), *count)),
             ),
             cancelled: counters.cancelled,
-            coalesced: counters.coalesced,
             resent: counters.resent,
             pending: sums
                 .backlogs

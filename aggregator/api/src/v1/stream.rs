@@ -1,4 +1,4 @@
-//! `GET /api/v1/stream`: new alerts, changed findings and notes as server-sent events.
+//! `GET /api/v1/stream`: new alerts, changed incidents and notes as server-sent events.
 //!
 //! There are no queues: each stream has a position in the log, and reads what follows it from the
 //! history and the replicated state. So a slow client needs no memory, and every member can
@@ -19,12 +19,12 @@ use serde::Serialize;
 use tiercel_alert::Fingerprint;
 use tiercel_history::{HistoryAlert, Page, Query};
 use tiercel_rest as rest;
-use tiercel_state::{AgentState, AlertOutcome, FindingStatus};
+use tiercel_state::{AgentState, AlertOutcome, IncidentStatus};
 
 use crate::auth::Principal;
 use crate::resources::alerts::alert_json;
 use crate::resources::position::{Position, last_note};
-use crate::resources::{findings, notes, search};
+use crate::resources::{incidents, notes, search};
 use crate::server::endpoint::{Describe, Operation};
 use crate::server::extract::UrlQuery;
 use crate::server::query;
@@ -69,7 +69,7 @@ impl Describe for Result<Events, ApiError> {
     }
 }
 
-/// Sends events from `after`, or from now on. Parameters of a search select alerts; findings and
+/// Sends events from `after`, or from now on. Parameters of a search select alerts; incidents and
 /// notes are always sent, except to users with a scope.
 pub(crate) async fn stream(
     State(api): State<Arc<Api>>,
@@ -199,7 +199,7 @@ impl Reader {
             self.position.alerts = page.head.max(self.position.alerts);
         }
 
-        // Findings, notes and the status are about all alerts, so users with a scope get none.
+        // Incidents, notes and the status are about all alerts, so users with a scope get none.
         if !self.principal.access.scope.is_empty() {
             return Ok(batch);
         }
@@ -260,31 +260,22 @@ impl Reader {
         batch
     }
 
-    /// Adds changed findings and new notes. Returns false if there were too many changes.
+    /// Adds changed incidents and new notes. Returns false if there were too many changes.
     fn add_changes(&mut self, batch: &mut Batch) -> bool {
-        let now = self.api.view.now();
-
         // `changed` becomes `None` if the state no longer knows all changes since the position.
         let mut changed = Some(Vec::new());
         let mut notes = Vec::new();
         let position = &mut self.position;
 
         self.api.view.read(&mut |state| {
-            if state.last_finding_change() > position.finding_change {
-                // A finding can have changed several times, and the set keeps it once.
-                let fingerprints = state.findings_changed_after(position.finding_change);
-                let fingerprints = fingerprints.map(BTreeSet::from_iter);
-                let entry = |fingerprint: Fingerprint| {
-                    let finding = state.tracked_finding(fingerprint)?;
-                    Some(findings::Entry {
-                        fingerprint,
-                        finding: finding.clone(),
-                        status: state.status_of(finding, now),
-                    })
-                };
-                changed =
-                    fingerprints.map(|changed| changed.into_iter().filter_map(entry).collect());
-                position.finding_change = state.last_finding_change();
+            if state.last_incident_change() > position.incident_change {
+                // An incident can have changed several times, and the set keeps it once.
+                let ids = state.incidents_changed_after(position.incident_change);
+                changed = ids.map(|ids| {
+                    let ids = BTreeSet::from_iter(ids).into_iter();
+                    ids.filter_map(|id| state.incident(id).cloned()).collect()
+                });
+                position.incident_change = state.last_incident_change();
             }
 
             // New notes are collected from the newest backwards, and are sent in reverse below.
@@ -299,8 +290,8 @@ impl Reader {
         });
 
         let Some(changed) = changed else { return false };
-        for entry in &changed {
-            batch.add("finding", &findings::describe(entry, now));
+        for incident in &changed {
+            batch.add("incident", &incidents::describe(incident));
         }
         for note in notes.iter().rev() {
             batch.add("note", note);
@@ -336,16 +327,15 @@ fn add_alerts(alerts: Vec<HistoryAlert>, batch: &mut Batch) {
 }
 
 fn status(api: &Api) -> rest::StreamStatus {
-    let now = api.view.now();
     let mut status = rest::StreamStatus {
         has_leader: api.view.status().leader.is_some(),
         ..rest::StreamStatus::default()
     };
     api.view.read(&mut |state| {
-        let by_status = state.findings_by_status(now);
-        status.open_findings = by_status
+        let by_status = state.incidents_by_status();
+        status.open_incidents = by_status
             .iter()
-            .filter(|(status, _)| *status == FindingStatus::Open)
+            .filter(|(status, _)| *status == IncidentStatus::Open)
             .map(|(_, count)| count)
             .sum();
         status.offline_agents = state

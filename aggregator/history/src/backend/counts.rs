@@ -1,6 +1,6 @@
 //! Counts alerts over time and by value.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::{Fingerprint, Priority};
@@ -9,7 +9,7 @@ use tiercel_rest as rest;
 use tiercel_state::{UnixMillis, rfc3339};
 
 use super::{Backend, Resolution};
-use crate::block::columns::{Column, FINGERPRINT, FindingStates, Part, column_of};
+use crate::block::columns::{Column, IncidentStates, Part, column_of};
 use crate::{HistoryError, Query};
 
 /// Limit for the different values of all fields in one count: about 30 MB.
@@ -58,26 +58,7 @@ pub struct FacetQuery {
     pub top: usize,
 }
 
-/// Returns the fingerprints of matching alerts, and whether all alerts were searched.
-pub(super) fn fingerprints(
-    backend: &(impl Backend + ?Sized),
-    query: &Query,
-) -> Result<(HashSet<Fingerprint>, bool), HistoryError> {
-    let mut found = HashSet::new();
-    let stopped = backend.count(query, &[FINGERPRINT], None, &mut |part, rows| {
-        let column = part.column(FINGERPRINT);
-        let numbers: HashSet<u32> = rows
-            .iter()
-            .map(|row| column.numbers[*row as usize])
-            .collect();
-        for number in numbers {
-            found.extend(fingerprint(&column.values[number as usize]));
-        }
-    })?;
-    Ok((found, stopped.is_none()))
-}
-
-/// Parses a value of the column [`FINGERPRINT`].
+/// Parses a value of the column with the fingerprints.
 pub(super) fn fingerprint(value: &Option<Value<'_>>) -> Option<Fingerprint> {
     let Some(Value::Text(text)) = value else {
         return None;
@@ -225,7 +206,7 @@ pub(crate) fn facets(
         values_left: VALUES_MAX,
     };
     let stopped = backend.count(query, &columns, None, &mut |part, rows| {
-        counter.add(part, &rows, &query.filter.findings);
+        counter.add(part, &rows, &query.filter.incidents);
     })?;
 
     // The counts are incomplete if the backend stopped early, or if there were too many values.
@@ -260,14 +241,14 @@ struct FacetCounter<'a> {
 impl FacetCounter<'_> {
     /// Counts the alerts in these rows under their values of each wanted field. If the query has a
     /// field `by`, each count is also split by the values of that field.
-    fn add(&mut self, part: &Part, rows: &[u32], findings: &FindingStates) {
+    fn add(&mut self, part: &Part, rows: &[u32], incidents: &IncidentStates) {
         self.alerts += rows.iter().map(|row| part.alerts(*row)).sum::<u64>();
         let priorities = priorities(&part.column("priority"));
         let by_field = self.wanted.by.as_deref();
-        let by_column = by_field.map(|name| part.values_of(name, findings));
+        let by_column = by_field.map(|name| part.values_of(name, incidents));
 
         for (field, counts) in self.wanted.fields.iter().zip(&mut self.by_field) {
-            let column = part.values_of(field, findings);
+            let column = part.values_of(field, incidents);
 
             // Count by the indexes of the values first, so that each distinct pair (value, `by`
             // value) is converted to text only once.

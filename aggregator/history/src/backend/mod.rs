@@ -3,7 +3,7 @@
 pub(crate) mod counts;
 pub(crate) mod tallies;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::fmt::Debug;
 
 use tiercel_alert::Fingerprint;
@@ -12,7 +12,7 @@ use tiercel_rest as rest;
 use tiercel_state::UnixMillis;
 use tokio::sync::Semaphore;
 
-use self::tallies::{FindingCounts, IncidentCounts, Occurrences};
+use self::tallies::{FindingCounts, IncidentCounts, Occurrences, Variant};
 use super::block::columns::Part;
 use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
 
@@ -71,9 +71,14 @@ pub trait Backend: Debug + Send + Sync {
         visit: &mut Visit<'_>,
     ) -> Result<Option<String>, HistoryError>;
 
-    /// Returns the fingerprints of matching alerts, and whether all alerts were read.
-    fn fingerprints(&self, query: &Query) -> Result<(HashSet<Fingerprint>, bool), HistoryError> {
-        counts::fingerprints(self, query)
+    /// Counts the matching alerts by their combination of values in `fields`. Also returns whether
+    /// all alerts were read.
+    fn variants(
+        &self,
+        query: &Query,
+        fields: &[&str],
+    ) -> Result<(Vec<Variant>, bool), HistoryError> {
+        tallies::variants(self, query, fields)
     }
 
     /// Counts the matching alerts of each finding. Also returns whether all alerts were read.

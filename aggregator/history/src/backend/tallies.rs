@@ -1,21 +1,27 @@
-//! Counts alerts by finding, by incident, and by the things that occur in them.
+//! Counts alerts by finding, by incident, by their values, and by the things that occur in them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use rustc_hash::FxHashMap;
-use tiercel_alert::{Fingerprint, Priority, Scope, Tactics};
+use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Tactics, Text, Timestamp};
 use tiercel_detection::field::Value;
 use tiercel_proto::AlertId;
-use tiercel_state::{AlertCounts, UnixMillis};
+use tiercel_state::UnixMillis;
 
 use super::counts::{DAY_MS, HOUR_MS, fingerprint, priorities, texts};
 use super::{Backend, Resolution};
-use crate::block::columns::{Column, FINGERPRINT, INCIDENT, Part, TACTIC};
+use crate::block::columns::{Column, FINGERPRINT, INCIDENT, Part, TACTIC, column_of};
 use crate::{Cursor, HistoryError, Query};
 
-/// Limit for the findings or incidents in one count, which is incomplete beyond it. The limit is
-/// twice as many as the cluster tracks, and each takes a few hundred bytes.
+/// Limit for the findings, incidents or variants in one count, which is incomplete beyond it. Each
+/// takes a few hundred bytes.
 const COUNTED_MAX: usize = 200_000;
+
+/// Limit for the hosts in [`FindingCounts`].
+const HOSTNAMES_MAX: usize = 8;
+
+/// The number of hours in the trend of a finding.
+const TREND_HOURS: usize = 24;
 
 /// Limit for the hosts and for the workloads in [`Occurrences`].
 const PLACES_MAX: usize = 10_000;
@@ -33,21 +39,112 @@ const PLACE: [&str; 5] = [
 /// The matching alerts of one finding.
 #[derive(Debug, Clone)]
 pub struct FindingCounts {
-    pub counts: AlertCounts,
     pub alerts: u64,
     /// The most severe priority of the alerts.
     pub priority: Priority,
     pub oldest: Cursor,
     pub newest: Cursor,
+    /// The first eight hosts in alphabetical order.
+    pub hostnames: BTreeSet<String>,
+    /// The number of alerts in each of the last 24 hours, ending with the current hour.
+    pub trend: [u32; TREND_HOURS],
+}
+
+impl FindingCounts {
+    /// Adds alerts that were received in the hour of `at` to the trend.
+    fn add_to_trend(&mut self, alerts: u64, at: UnixMillis, now: UnixMillis) {
+        // The clock of the leader can be ahead, so later alerts count for the current hour.
+        let hours_ago = (now.0 / HOUR_MS).saturating_sub(at.0 / HOUR_MS);
+        let hours_ago = usize::try_from(hours_ago).unwrap_or(TREND_HOURS);
+
+        if let Some(count) = self.trend.iter_mut().nth_back(hours_ago) {
+            *count = count.saturating_add(u32::try_from(alerts).unwrap_or(u32::MAX));
+        }
+    }
+
+    fn add_hostname(&mut self, hostname: &str) {
+        let is_full = self.hostnames.len() >= HOSTNAMES_MAX;
+        let comes_last = self
+            .hostnames
+            .last()
+            .is_some_and(|last| **last <= *hostname);
+        if (is_full && comes_last) || self.hostnames.contains(hostname) {
+            return;
+        }
+
+        if is_full {
+            self.hostnames.pop_last();
+        }
+        self.hostnames.insert(hostname.to_owned());
+    }
 }
 
 /// The matching alerts of one incident.
 #[derive(Debug, Clone, Default)]
 pub struct IncidentCounts {
     pub occurrences: Occurrences,
-    /// The most severe priority of each finding.
-    pub findings: HashMap<Fingerprint, Priority>,
+    /// The alerts of each rule, by its name.
+    pub rules: BTreeMap<String, RuleCounts>,
     pub tactics: Tactics,
+}
+
+/// The matching alerts of one rule in an incident.
+#[derive(Debug, Clone)]
+pub struct RuleCounts {
+    pub alerts: u64,
+    /// The most severe priority of the alerts.
+    pub priority: Priority,
+    pub oldest: Cursor,
+    pub findings: BTreeSet<Fingerprint>,
+}
+
+/// The matching alerts that have the same values in the requested fields.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Variant {
+    /// The values by the names of their fields. Missing values may be left out.
+    values: BTreeMap<String, String>,
+    pub alerts: u64,
+}
+
+impl Variant {
+    /// Returns the variant of a single alert with these fields and values.
+    pub fn of<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+        let values = fields
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Self {
+            values: values.collect(),
+            alerts: 1,
+        }
+    }
+
+    /// Returns the value of a field. As for a matcher, a missing value is the empty text.
+    pub fn value(&self, field: &str) -> &str {
+        self.values.get(field).map_or("", String::as_str)
+    }
+
+    /// Returns an alert that has only the values of this variant, so that the workload or the
+    /// resource of the variant can be derived in the same way as for any alert.
+    pub fn to_alert(&self) -> Alert {
+        let fields = self.values.iter().map(|(name, value)| {
+            (
+                name.as_str().into(),
+                FieldValue::Text(value.as_str().into()),
+            )
+        });
+
+        Alert {
+            time: Timestamp::default(),
+            rule: self.value("rule").into(),
+            priority: Priority::Debug,
+            source: self.value("source").into(),
+            hostname: self.value("hostname").into(),
+            output: Text::default(),
+            fields: fields.collect(),
+            tags: [].into(),
+            processes: Vec::new(),
+        }
+    }
 }
 
 /// How often, when and where something has occurred.
@@ -135,19 +232,18 @@ pub(super) fn findings(
             let priority =
                 Priority::from_number(priorities[row as usize]).unwrap_or(Priority::Debug);
             let finding = found.entry(fingerprint).or_insert_with(|| FindingCounts {
-                counts: AlertCounts::new(newest.received_at, priority),
                 alerts: 0,
                 priority,
                 oldest,
                 newest,
+                hostnames: BTreeSet::new(),
+                trend: [0; TREND_HOURS],
             });
 
-            let times = [oldest.received_at, newest.received_at];
-            finding.counts.add(alerts, times, priority, host_of(row));
             finding.alerts += alerts;
-
-            // The smallest priority is the most severe one.
-            finding.priority = finding.priority.min(priority);
+            finding.add_to_trend(alerts, newest.received_at, now);
+            finding.add_hostname(host_of(row));
+            finding.priority = finding.priority.most_severe(priority);
             finding.oldest = finding.oldest.min(oldest);
             finding.newest = finding.newest.max(newest);
         }
@@ -167,13 +263,27 @@ pub(super) fn incidents(
     // `count` passes the matching rows of each part of the history. `by_row` converts each
     // different value of a column once, and returns a function from a row to its converted value.
     // The result of `count` is the reason why it stopped early, if it did.
-    let names = [INCIDENT, FINGERPRINT, "hostname", TACTIC, "priority"];
+    let names = [
+        INCIDENT,
+        FINGERPRINT,
+        "hostname",
+        TACTIC,
+        "priority",
+        "rule",
+    ];
     let stopped = backend.count(query, &names, None, &mut |part, rows| {
-        let [incidents, fingerprints, hosts, tactics, priority_column] =
-            names.map(|name| part.column(name));
+        let [
+            incidents,
+            fingerprints,
+            hosts,
+            tactics,
+            priority_column,
+            rules,
+        ] = names.map(|name| part.column(name));
         let priorities = priorities(&priority_column);
         let id_of = by_row(&incidents, &rows, |id| text(id).parse::<AlertId>().ok());
         let host_of = by_row(&hosts, &rows, text);
+        let rule_of = by_row(&rules, &rows, text);
         let tactics_of = by_row(&tactics, &rows, |names| {
             Tactics::of(texts(TACTIC, names).iter().map(String::as_str))
         });
@@ -193,20 +303,76 @@ pub(super) fn incidents(
             counts
                 .occurrences
                 .add(part.alerts(row), part.ends(row), host_of(row));
-            if let Some(fingerprint) = fingerprint_of(row) {
-                let priority =
-                    Priority::from_number(priorities[row as usize]).unwrap_or(Priority::Debug);
-
-                // The smallest priority is the most severe one.
-                let most_severe = counts.findings.entry(fingerprint).or_insert(priority);
-                *most_severe = priority.min(*most_severe);
-            }
             counts.tactics = counts.tactics.union(tactics_of(row));
+
+            let [oldest, _] = part.ends(row);
+            let priority =
+                Priority::from_number(priorities[row as usize]).unwrap_or(Priority::Debug);
+            if !counts.rules.contains_key(rule_of(row)) {
+                let rule = RuleCounts {
+                    alerts: 0,
+                    priority,
+                    oldest,
+                    findings: BTreeSet::new(),
+                };
+                counts.rules.insert(rule_of(row).to_owned(), rule);
+            }
+
+            let rule = counts
+                .rules
+                .get_mut(rule_of(row))
+                .expect("it was just added");
+            rule.alerts += part.alerts(row);
+            rule.priority = rule.priority.most_severe(priority);
+            rule.oldest = rule.oldest.min(oldest);
+            rule.findings.extend(fingerprint_of(row));
         }
     })?;
 
     let is_complete = stopped.is_none() && found.len() < COUNTED_MAX;
     Ok((found.into_iter().collect(), is_complete))
+}
+
+/// Counts the matching alerts by their combination of values in `fields`, and returns the sorted
+/// combinations. Also returns whether all alerts were counted.
+pub(super) fn variants(
+    backend: &(impl Backend + ?Sized),
+    query: &Query,
+    fields: &[&str],
+) -> Result<(Vec<Variant>, bool), HistoryError> {
+    let mut found: BTreeMap<BTreeMap<String, String>, u64> = BTreeMap::new();
+
+    let names: Vec<&str> = fields.iter().map(|field| column_of(field)).collect();
+    let stopped = backend.count(query, &names, None, &mut |part, rows| {
+        let columns: Vec<Column<'_>> = names.iter().map(|name| part.column(name)).collect();
+
+        // The rows are counted by the indexes of their values first, so that each combination is
+        // converted to text only once.
+        let mut by_indexes: FxHashMap<Vec<u32>, u64> = FxHashMap::default();
+        for row in rows {
+            let indexes = columns.iter().map(|column| column.numbers[row as usize]);
+            *by_indexes.entry(indexes.collect()).or_default() += part.alerts(row);
+        }
+
+        for (indexes, alerts) in by_indexes {
+            let mut values = BTreeMap::new();
+            for ((field, column), index) in fields.iter().zip(&columns).zip(indexes) {
+                let value = texts(field, &column.values[index as usize]).join(", ");
+                if !value.is_empty() {
+                    values.insert((*field).to_owned(), value);
+                }
+            }
+            if found.len() < COUNTED_MAX || found.contains_key(&values) {
+                *found.entry(values).or_default() += alerts;
+            }
+        }
+    })?;
+
+    let is_complete = stopped.is_none() && found.len() < COUNTED_MAX;
+    let variants = found
+        .into_iter()
+        .map(|(values, alerts)| Variant { values, alerts });
+    Ok((variants.collect(), is_complete))
 }
 
 /// Counts how often, when and where each *thing* occurs in the matching alerts, and returns whether
@@ -225,18 +391,20 @@ pub(super) fn occurrences(
         let columns = PLACE.map(|name| part.column(name));
         for ((thing, place), tally) in tally_things(part, &rows, fields, thing_of, &columns) {
             // A place has, for each column of `PLACE`, the index of a value in that column.
-            let [hostname, namespace, meta_namespace, pod, meta_pod] =
-                std::array::from_fn(|at| text(&columns[at].values[place[at] as usize]));
-            let occurrences = found.entry(thing).or_default();
-            occurrences.add(tally.alerts, [tally.oldest, tally.newest], hostname);
+            let values = columns
+                .iter()
+                .zip(place)
+                .map(|(column, index)| text(&column.values[index as usize]));
+            let place = Variant::of(PLACE.into_iter().zip(values));
 
-            // Namespace and pod each have two fields: our own, and that of the plugin `k8smeta` of
-            // Falco.
-            if let Some(namespace) = first_known([namespace, meta_namespace])
-                && let Some(pod) = first_known([pod, meta_pod])
-                && occurrences.workloads.len() < PLACES_MAX
-            {
-                occurrences.workloads.insert(Scope::of_pod(namespace, pod));
+            let occurrences = found.entry(thing).or_default();
+            occurrences.add(
+                tally.alerts,
+                [tally.oldest, tally.newest],
+                place.value("hostname"),
+            );
+            if occurrences.workloads.len() < PLACES_MAX {
+                occurrences.workloads.extend(place.to_alert().workload());
             }
         }
     })?;
@@ -320,9 +488,4 @@ fn tally_things(
         earlier_fields.push(things);
     }
     tallies
-}
-
-/// Returns the first name that is not missing. Falco writes `<NA>` for a missing value.
-fn first_known(names: [&str; 2]) -> Option<&str> {
-    names.into_iter().find(|name| !["", "<NA>"].contains(name))
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
+use tiercel_proto::AlertId;
 use tiercel_proto::view::{AlertView, ValueView, visit_processes};
 use tiercel_state::{AlertOutcome, ArchiveCursor, Sender};
 
@@ -40,6 +41,8 @@ struct OpenBlock {
     senders: FxHashMap<Sender, usize>,
     /// Index of the sender, priority and size of each alert.
     usage: Vec<(usize, u8, usize)>,
+    /// The IDs of the incidents as text, which takes long to compute for each alert.
+    incident_texts: FxHashMap<AlertId, String>,
     ids: Vec<u8>,
     details: Vec<u8>,
     columns: ColumnsBuilder,
@@ -200,14 +203,18 @@ impl OpenBlock {
                 values::put_text(bytes, &row.sender.name);
                 visit_processes(&row.processes, |numbers| {
                     for number in numbers {
-                        values::put_display(bytes, UNSIGNED, number);
+                        values::put_integer(bytes, UNSIGNED, number);
                     }
                 });
                 bytes.push(LIST_END);
             });
         }
         if let Some(incident) = row.incident {
-            columns.set_field(INCIDENT, |bytes| values::put_display(bytes, TEXT, incident));
+            let text = self
+                .incident_texts
+                .entry(incident)
+                .or_insert_with(|| incident.to_string());
+            columns.set_field(INCIDENT, |bytes| values::put_text(bytes, text));
         }
 
         // Each output field gets a column, unless its name is reserved for internal columns.

@@ -91,9 +91,19 @@ pub(crate) struct ColumnsBuilder {
     columns: Vec<ColumnBuilder>,
     /// Indexes of the columns of output fields.
     fields: FxHashMap<String, usize>,
-    /// For each field of the current alert: the index of its column, and the range of its text in
-    /// that column's `values`.
-    last_fields: Vec<(usize, Range<usize>)>,
+    /// The fields of the current alert to which its message can refer.
+    last_fields: Vec<FieldText>,
+}
+
+/// Where the text of a field is.
+#[derive(Debug)]
+struct FieldText {
+    /// The index among all columns.
+    column: usize,
+    /// The range in the `values` of that column, which is never empty.
+    range: Range<usize>,
+    /// A copy of the first byte, which rules most fields out without a look at their columns.
+    first_byte: u8,
 }
 
 #[derive(Debug, Default)]
@@ -158,7 +168,11 @@ impl ColumnsBuilder {
         let is_text = value.len() > 1 && self.columns[index].values[value.start] != LIST;
         let has_room = index < REFERENCED_COLUMNS_MAX && self.last_fields.len() < REFERENCES_MAX;
         if is_text && !is_hidden(name) && has_room {
-            self.last_fields.push((index, value.start + 1..value.end));
+            self.last_fields.push(FieldText {
+                column: index,
+                range: value.start + 1..value.end,
+                first_byte: self.columns[index].values[value.start + 1],
+            });
         }
     }
 
@@ -187,23 +201,23 @@ impl ColumnsBuilder {
                 };
                 bytes.extend_from_slice(before);
 
-                // Find the longest value of a field that follows the `=`. For each field of this
-                // alert, `last_fields` has the index of its column among all columns, and the range
-                // of its text in the `values` of that column.
-                let candidates = self.last_fields.iter().filter(|(index, range)| {
-                    is_word_end(rest.get(range.len()))
-                        && rest.starts_with(&fields[index - PROPERTIES.len()].values[range.clone()])
+                // Find the longest value of a field that follows the `=`.
+                let candidates = self.last_fields.iter().filter(|field| {
+                    let values = || &fields[field.column - PROPERTIES.len()].values;
+                    rest.first() == Some(&field.first_byte)
+                        && is_word_end(rest.get(field.range.len()))
+                        && rest.starts_with(&values()[field.range.clone()])
                 });
 
                 // A reference is the byte `FIELD` and the index of the column, in two halves of six
                 // bits. With 0x80, neither half is an ASCII character or a type byte.
-                if let Some((index, range)) = candidates.max_by_key(|(_, range)| range.len()) {
+                if let Some(field) = candidates.max_by_key(|field| field.range.len()) {
                     bytes.extend([
                         FIELD,
-                        0x80 | (index >> 6) as u8,
-                        0x80 | (index & 0x3f) as u8,
+                        0x80 | (field.column >> 6) as u8,
+                        0x80 | (field.column & 0x3f) as u8,
                     ]);
-                    rest = &rest[range.len()..];
+                    rest = &rest[field.range.len()..];
                 }
             }
             bytes.extend_from_slice(rest);
@@ -286,16 +300,15 @@ impl ColumnBuilder {
     }
 }
 
-/// Status and owner of a finding, which can change after its alerts were stored.
-#[derive(Debug, Clone, Default)]
-pub struct FindingState {
-    pub status: Option<&'static str>,
-    /// Who acknowledged or resolved it.
-    pub owner: Option<Text>,
+/// Status and assignee of an incident, which can change after its alerts were stored.
+#[derive(Debug, Clone)]
+pub struct IncidentState {
+    pub status: &'static str,
+    pub assignee: Option<Text>,
 }
 
-/// The current state of each finding, by the text of its fingerprint.
-pub type FindingStates = HashMap<String, FindingState>;
+/// The current state of each incident, by the text of its ID.
+pub type IncidentStates = HashMap<String, IncidentState>;
 
 /// Returns the column that contains a property or an output field.
 pub(crate) fn column_of(name: &str) -> &str {
@@ -304,9 +317,9 @@ pub(crate) fn column_of(name: &str) -> &str {
         "tactic" => TACTIC,
         "outcome" => OUTCOME,
         "notified" => NOTIFIED,
-        "incident" => INCIDENT,
+        "incident" | "status" | "assignee" => INCIDENT,
         search::ANCESTORS => ANCESTORS,
-        "fingerprint" | "status" | "owner" => FINGERPRINT,
+        "fingerprint" => FINGERPRINT,
         _ => name,
     }
 }
@@ -490,23 +503,23 @@ impl Part {
         Column { values, numbers }
     }
 
-    /// Returns the values of a property or an output field. Status and owner are not stored, so
-    /// they are looked up in `findings`.
-    pub(crate) fn values_of<'a>(&'a self, name: &str, findings: &'a FindingStates) -> Column<'a> {
+    /// Returns the values of a property or an output field. Status and assignee are not stored, so
+    /// they are looked up in `incidents`.
+    pub(crate) fn values_of<'a>(&'a self, name: &str, incidents: &'a IncidentStates) -> Column<'a> {
         let column = self.column(column_of(name));
-        if name != "status" && name != "owner" {
+        if name != "status" && name != "assignee" {
             return column;
         }
 
-        let values = column.values.into_iter().map(|fingerprint| {
-            let Some(Value::Text(fingerprint)) = fingerprint else {
+        let values = column.values.into_iter().map(|id| {
+            let Some(Value::Text(id)) = id else {
                 return None;
             };
-            let FindingState { status, owner } = findings.get(&*fingerprint)?;
+            let IncidentState { status, assignee } = incidents.get(&*id)?;
             if name == "status" {
-                status.map(Value::text)
+                Some(Value::text(status))
             } else {
-                owner.as_deref().map(Value::text)
+                assignee.as_deref().map(Value::text)
             }
         });
         Column {
@@ -519,7 +532,7 @@ impl Part {
     pub(crate) fn search_column<'a>(
         &'a self,
         field: &SearchField,
-        findings: &'a FindingStates,
+        incidents: &'a IncidentStates,
     ) -> Column<'a> {
         // A full-text search is treated as a field that exists only in the rows with this text.
         if let Some(text) = field.text() {
@@ -533,7 +546,7 @@ impl Part {
         let Column { values, numbers } = if field.is_label() {
             self.column(field.name())
         } else {
-            self.values_of(field.name(), findings)
+            self.values_of(field.name(), incidents)
         };
         let values = values.into_iter().map(|value| field.convert(value));
         Column {

@@ -33,6 +33,12 @@ pub(crate) fn put_display(bytes: &mut Vec<u8>, kind: u8, value: impl std::fmt::D
     write!(bytes, "{value}").expect("a vector accepts all bytes");
 }
 
+/// Writes the same as [`put_display`], but faster.
+pub(crate) fn put_integer(bytes: &mut Vec<u8>, kind: u8, value: impl itoa::Integer) {
+    bytes.push(kind);
+    bytes.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+}
+
 pub(crate) fn put_texts<'a>(bytes: &mut Vec<u8>, texts: impl IntoIterator<Item = &'a str>) {
     bytes.push(LIST);
     texts.into_iter().for_each(|text| put_text(bytes, text));
@@ -43,8 +49,8 @@ pub(crate) fn put(bytes: &mut Vec<u8>, value: &FieldValue) {
     match value {
         FieldValue::Missing => bytes.push(MISSING),
         FieldValue::Bool(value) => put_display(bytes, BOOL, value),
-        FieldValue::Signed(value) => put_display(bytes, SIGNED, value),
-        FieldValue::Unsigned(value) => put_display(bytes, UNSIGNED, value),
+        FieldValue::Signed(value) => put_integer(bytes, SIGNED, *value),
+        FieldValue::Unsigned(value) => put_integer(bytes, UNSIGNED, *value),
         FieldValue::Float(value) => put_display(bytes, FLOAT, value),
         FieldValue::Text(text) => put_text(bytes, text),
         FieldValue::List(items) => {

@@ -353,8 +353,8 @@ impl Sql {
         }
 
         // A matcher on a label can also match alerts that lack the label, so it is not translated.
-        // Status and owner are not in the table, because they change after an alert was stored.
-        if field.is_label() || ["status", "owner"].contains(&field.name()) {
+        // Status and assignee are not in the table, because they change after an alert was stored.
+        if field.is_label() || ["status", "assignee"].contains(&field.name()) {
             return None;
         }
 

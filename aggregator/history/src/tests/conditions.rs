@@ -76,7 +76,7 @@ const PROPERTIES: [&str; 40] = [
     "notified != pager",
     "fingerprint endswith 1",
     "status exists",
-    "not owner = ada",
+    "not assignee = ada",
     "shadow",
     "\"SHADOW\" and not \"etc\"",
     "\"é\"",
@@ -359,10 +359,10 @@ fn search(condition: &str) -> Query {
 
 /// Returns the numbers of the alerts, which are their fingerprints.
 fn find(backend: &dyn Backend, query: &Query) -> Vec<u128> {
-    let (found, is_complete) = backend.fingerprints(query).unwrap();
+    let (found, is_complete) = backend.findings(query, UnixMillis(0)).unwrap();
     assert!(is_complete);
     let mut found: Vec<u128> = found
-        .into_iter()
+        .into_keys()
         .map(|Fingerprint(number)| number)
         .collect();
     found.sort_unstable();
@@ -426,6 +426,9 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
     let now = UnixMillis(ALERTS * HOUR_MS);
     let (findings, _) = backend.findings(query, now).unwrap();
     let (incidents, _) = backend.incidents(query).unwrap();
+    let (variants, _) = backend
+        .variants(query, &["incident", "rule", "proc.exe"])
+        .unwrap();
 
     // `occurrences` counts alerts by the number that the callback gives to a field value. Any
     // grouping will do for a comparison, so values of the same length share a number.
@@ -442,18 +445,8 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
         .unwrap();
 
     // The results are hash maps, so they are printed as lines and sorted.
-    let incidents = incidents.into_iter().map(|(id, it)| {
-        format!(
-            "{:?}",
-            (
-                id,
-                it.occurrences,
-                it.tactics,
-                std::collections::BTreeMap::from_iter(it.findings)
-            )
-        )
-    });
-    let mut lines = Vec::from_iter(incidents);
+    let mut lines = Vec::from_iter(incidents.iter().map(|it| format!("{it:?}")));
+    lines.extend(variants.iter().map(|it| format!("{it:?}")));
     lines.extend(findings.iter().map(|it| format!("{it:?}")));
     lines.extend(by_length.iter().map(|it| format!("{it:?}")));
     lines.extend(oldest_alerts.iter().map(|it| format!("{it:?}")));

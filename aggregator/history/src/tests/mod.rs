@@ -1457,11 +1457,11 @@ fn alerts_are_counted_by_value() {
     assert_eq!(distinct_pids, 11);
 
     // All alerts of db-1 have the same fingerprint.
-    let is_complete = true;
-    assert_eq!(
-        store.fingerprints(&search("hostname = db-1")).unwrap(),
-        ([Fingerprint(1)].into(), is_complete)
-    );
+    let (findings, is_complete) = store
+        .findings(&search("hostname = db-1"), UnixMillis(0))
+        .unwrap();
+    assert!(is_complete);
+    assert_eq!(Vec::from_iter(findings.into_keys()), [Fingerprint(1)]);
 
     // A field that no alert has gives an empty facet.
     assert_eq!(

@@ -18,9 +18,6 @@ const SOURCE: &str = "tiercel";
 
 const SUMMARY_TAG: &str = "tiercel_rate_limit_summary";
 
-/// The prefix of the key of a message about a group.
-pub const GROUP_KEY_PREFIX: &str = "group ";
-
 const GROUP_TAG: &str = "tiercel_group";
 
 /// The object `tiercel` in the document: what the cluster adds to the keys of Falco.
@@ -114,14 +111,10 @@ struct RuleFindings<'a> {
     resources: BTreeSet<&'a str>,
 }
 
-/// Identifies the thread, finding, group or rule of a notification for its receiver.
+/// Identifies the message of a notification for its receiver.
 pub(crate) fn key(notification: &Notification) -> String {
-    if let Some(thread) = &notification.incident {
-        return thread.root.to_string();
-    }
-
     match &notification.content {
-        Content::Finding(finding) => finding.fingerprint.to_string(),
+        Content::Finding(_) | Content::Group(_) => notification.message.to_string(),
         // The key of a summary contains the hour. Nothing resolves a summary, so with a constant
         // key the service would add all later summaries of the rule to its first incident.
         Content::RateLimitSummary(summary) => format!(
@@ -129,7 +122,6 @@ pub(crate) fn key(notification: &Notification) -> String {
             &rfc3339(summary.since)[..13],
             summary.rule
         ),
-        Content::Group(group) => format!("{GROUP_KEY_PREFIX}{}", group.key),
     }
 }
 
@@ -173,9 +165,9 @@ fn envelope(notification: &Notification) -> Envelope<'_> {
 
 fn incident_json(thread: &IncidentThread) -> Value {
     json!({
-        "id": thread.record.id.to_string(),
-        "name": &*thread.record.name,
-        "findings": thread.record.findings.len(),
+        "id": thread.incident.id.to_string(),
+        "name": thread.incident.origin.to_string(),
+        "findings": thread.incident.findings_len(),
         "reply": thread.is_reply,
     })
 }

@@ -1,18 +1,16 @@
 //! Links in notifications: to the web UI, to the runbook of the rule, and signed links with which
-//! people acknowledge or silence a finding without a login.
+//! people acknowledge or silence an incident without a login.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tiercel_alert::{Alert, FieldValue, Fingerprint, Text};
+use tiercel_alert::{Alert, FieldValue, RowKey, Text};
 use tiercel_proto::AlertId;
-use tiercel_state::{
-    Content, LinkKey, Notification, NotificationEvent, NotificationId, UnixMillis,
-};
+use tiercel_state::{Content, IncidentStatus, LinkKey, Notification, NotificationId, UnixMillis};
 
-use super::{percent_encode, shorten};
+use super::percent_encode;
 
 /// How long signed links are valid: longer than any weekend.
 const VALID_MS: u64 = 7 * 24 * 3_600_000;
@@ -24,8 +22,9 @@ const URL_CHARS_MAX: usize = 600;
 /// The output field with the URL of a runbook. Prometheus alerts have an annotation of this name.
 const RUNBOOK_FIELD: &str = "runbook_url";
 
-/// Limit for the name of an incident in a link.
-const NAME_CHARS_MAX: usize = 60;
+/// The link of a thread also acknowledges the incidents of its row that began this long after its
+/// message. They are in its replies, and the page of the link shows them.
+const ROW_LATER_MS: u64 = 3_600_000;
 
 /// Length of a signature.
 const TAG_BYTES: usize = 32;
@@ -52,27 +51,18 @@ pub struct ActionLink {
 /// What a signed link does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkAction {
-    Acknowledge {
-        fingerprint: Fingerprint,
-        rule: Text,
-        /// The workload or host of the finding.
-        resource: Text,
-    },
+    /// Acknowledges these incidents. With more than about 15 of them the URL is too long, and the
+    /// message has no such link.
+    Acknowledge { incidents: Vec<AlertId> },
+    /// Acknowledges the open incidents of a row of the queue that had begun by this time.
+    AcknowledgeRow { row: RowKey, until: UnixMillis },
     /// Silences a rule for two hours.
     Silence {
         rule: Text,
         /// The host; empty for all.
         hostname: Text,
-    },
-    /// Acknowledges the findings of a message about a group. With more than about 15 findings the
-    /// URL is too long, and the message has no such link.
-    AcknowledgeGroup { fingerprints: Vec<Fingerprint> },
-    /// Acknowledges the findings that an incident has when the link is used. If the incident is
-    /// gone, it acknowledges `root`, the finding whose message began the thread.
-    AcknowledgeIncident {
-        id: AlertId,
-        root: Fingerprint,
-        name: Text,
+        /// If set, the silence is only for the origin of this incident.
+        incident: Option<AlertId>,
     },
 }
 
@@ -121,16 +111,12 @@ impl ActionLink {
 pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Alert) -> String {
     let external_url = external_url.trim_end_matches('/');
 
-    // The cluster keeps one record for each origin of alerts, such as a login. A record counts as
-    // an incident only from its second finding on. The message about its first finding, whose alert
-    // ID is the ID of the record, links to the incident too: more findings may have arrived by the
-    // time someone reads it. Until then, the incident page shows the first alert.
-    let is_first =
-        |id| matches!(&notification.content, Content::Finding(finding) if finding.alert_id == id);
+    // The page of an incident leads to the others of its row. An incident of mere notices is gone
+    // an hour or two after its last alert, while the page of its alert stays.
     if let Some(thread) = &notification.incident
-        && (thread.record.is_incident() || is_first(thread.record.id))
+        && thread.incident.needs_decision()
     {
-        return format!("{external_url}/incidents/{}", thread.record.id);
+        return format!("{external_url}/incidents/{}", thread.incident.id);
     }
 
     if let Content::Finding(finding) = &notification.content
@@ -221,41 +207,24 @@ fn is_web_url(value: &FieldValue) -> bool {
 /// Returns the actions that a notification offers, each with the text of its link.
 fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, LinkAction)> {
     let mut actions = Vec::new();
+    let incidents = match &notification.content {
+        Content::Finding(finding) => Vec::from_iter(finding.incident),
+        Content::Group(group) => group.incidents.clone(),
+        Content::RateLimitSummary(_) => Vec::new(),
+    };
+    let only_incident = incidents.first().copied().filter(|_| incidents.len() == 1);
+    let status = notification.event.status();
 
-    // Only what is still open can be acknowledged. If the notification belongs to an incident, the
-    // link acknowledges that whole incident, whatever the content is.
-    let is_open = matches!(
-        notification.event,
-        NotificationEvent::Alert | NotificationEvent::Open
-    );
-    match &notification.content {
-        _ if let Some(thread) = notification.incident.as_ref().filter(|_| is_open) => {
-            let id = thread.record.id;
-            let root = thread.root;
-            let name = shorten(&thread.record.name, NAME_CHARS_MAX).into();
-            actions.push((
-                "Acknowledge",
-                LinkAction::AcknowledgeIncident { id, root, name },
-            ));
-        }
-        Content::Finding(finding) if is_open => {
-            let acknowledge = LinkAction::Acknowledge {
-                fingerprint: finding.fingerprint,
-                rule: alert.rule.clone(),
-                resource: finding.resource.clone(),
-            };
-            actions.push(("Acknowledge", acknowledge));
-        }
-        // The link lists the fingerprints, which the group lacks for its omitted findings.
-        Content::Group(group) if is_open && group.omitted == 0 => {
-            actions.push((
-                "Acknowledge",
-                LinkAction::AcknowledgeGroup {
-                    fingerprints: group.fingerprints.clone(),
-                },
-            ));
-        }
-        Content::Finding(_) | Content::Group(_) | Content::RateLimitSummary(_) => {}
+    if status == IncidentStatus::Open && !incidents.is_empty() {
+        let acknowledge = match &notification.incident {
+            // The replies of a thread add the further incidents of its row while it is current.
+            Some(thread) => LinkAction::AcknowledgeRow {
+                row: thread.row,
+                until: notification.created_at.plus_ms(ROW_LATER_MS),
+            },
+            None => LinkAction::Acknowledge { incidents },
+        };
+        actions.push(("Acknowledge", acknowledge));
     }
 
     // A silence applies to one rule. If a group has several rules, `alert.rule` is a placeholder
@@ -264,10 +233,11 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
         Content::Group(group) => group.spreads.iter().any(|spread| spread.rule == alert.rule),
         Content::Finding(_) | Content::RateLimitSummary(_) => true,
     };
-    if has_one_rule && !matches!(notification.event, NotificationEvent::Resolved { .. }) {
+    if has_one_rule && !status.is_closed() {
         let silence = LinkAction::Silence {
             rule: alert.rule.clone(),
             hostname: alert.hostname.clone(),
+            incident: only_incident,
         };
         actions.push(("Silence for 2 h", silence));
     }
@@ -297,9 +267,8 @@ mod tests {
             ["Open", "Acknowledge", "Silence for 2 h"]
         );
 
-        // The token of the link "Acknowledge" is valid, and names the notification and the finding.
-        // The example is notification 7 for the receiver `pager`, and its finding has the
-        // fingerprint 0xfeed.
+        // The token of the link "Acknowledge" is valid, and names the notification and the incident.
+        // The example is notification 7 for the receiver `pager`.
         let token = links[1]
             .url
             .strip_prefix("https://ui/base/actions/")
@@ -309,13 +278,11 @@ mod tests {
             (&*link.receiver, link.notification),
             ("pager", NotificationId(7))
         );
-        assert!(matches!(
-            link.action,
-            LinkAction::Acknowledge {
-                fingerprint: Fingerprint(0xfeed),
-                ..
-            }
-        ));
+        let Content::Finding(finding) = &notification.content else {
+            unreachable!("it is a finding")
+        };
+        let incidents = vec![finding.incident.unwrap()];
+        assert_eq!(link.action, LinkAction::Acknowledge { incidents });
 
         // The token is rejected after it has expired, and with the key of another cluster.
         let later = notification.created_at.plus_ms(VALID_MS);
@@ -331,7 +298,7 @@ mod tests {
         // A token that was changed or invented is rejected.
         for forged in [
             format!("A{token}"),
-            token.replacen('a', "b", 1),
+            token.replacen(char::is_lowercase, "A", 1),
             String::new(),
             "?".to_owned(),
         ] {

@@ -55,9 +55,9 @@ pub(crate) struct Message {
     /// All links, each with `text` and `url`: to the web UI, to acknowledge and silence the
     /// finding, and to the runbook.
     links: Vec<Link>,
-    /// `alert`, or what has changed since the last alert: `open`, `acknowledged` or `resolved`.
+    /// `alert`, or what has changed since the last alert: `open`, `acknowledged`, `resolved` or `expired`.
     event: &'static str,
-    /// Who acknowledged or resolved the finding.
+    /// Who acknowledged or resolved the incident.
     status: Option<String>,
     /// Values from the service's response to the earlier message, if this message updates that one.
     reference: serde_json::Value,
@@ -305,6 +305,7 @@ pub(crate) fn event(event: &NotificationEvent) -> &'static str {
         NotificationEvent::Open => "open",
         NotificationEvent::Acknowledged { .. } => "acknowledged",
         NotificationEvent::Resolved { .. } => "resolved",
+        NotificationEvent::Expired => "expired",
     }
 }
 
@@ -319,6 +320,7 @@ fn response_values(reference: Option<&Text>) -> serde_json::Value {
 fn status(event: &NotificationEvent) -> Option<String> {
     let (status, by, note) = match event {
         NotificationEvent::Alert | NotificationEvent::Open => return None,
+        NotificationEvent::Expired => return Some("Expired without a decision".to_owned()),
         NotificationEvent::Acknowledged { by, note } => ("Acknowledged", by, note),
         NotificationEvent::Resolved { by, note } => ("Resolved", by, note),
     };

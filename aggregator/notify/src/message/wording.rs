@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use tiercel_alert::{Alert, Scope};
+use tiercel_alert::{Alert, OriginKind};
 use tiercel_state::{
     Content, Finding, FindingGroup, FindingSpread, IncidentThread, Notification, RateLimitSummary,
     UnixMillis,
@@ -41,10 +41,7 @@ pub(super) fn title(notification: &Notification, alert: &Alert) -> String {
             } else {
                 format!(", and {more} more")
             };
-            format!(
-                "{priority} incident in {}: {rule}{more}",
-                thread.record.name
-            )
+            format!("{priority} {}: {rule}{more}", name_incidents(thread))
         }
         (Content::Group(group), None)
             if alert.hostname.is_empty() && group.resources().len() > 1 =>
@@ -63,22 +60,25 @@ pub(super) fn title(notification: &Notification, alert: &Alert) -> String {
     one_line(&title)
 }
 
+/// Returns words such as `incident in web-3, service nginx`.
+fn name_incidents(thread: &IncidentThread) -> String {
+    let origin = &thread.incident.origin;
+    match thread.incidents.saturating_sub(1) {
+        0 => format!("incident in {origin}"),
+        1 => format!("incident in {origin} and a similar one"),
+        others => format!("incident in {origin} and {others} similar ones"),
+    }
+}
+
 /// Returns the subject of a reply. It repeats the subject of the first message, because Gmail would
 /// otherwise begin another conversation.
 pub(super) fn reply_subject(notification: &Notification) -> Option<String> {
-    let (priority, rule) = notification.incident.as_ref()?.subject.as_ref()?;
-    let finding = match &notification.content {
-        Content::Finding(finding) => finding,
-        Content::Group(group) => group
-            .spreads
-            .iter()
-            .find_map(|spread| spread.example.as_ref())?,
-        Content::RateLimitSummary(_) => return None,
-    };
+    let first = notification.incident.as_ref()?.first.as_ref()?;
     Some(one_line(&format!(
-        "Re: {}: {rule}{}",
-        priority.name(),
-        in_pod_or_on_host(finding)
+        "Re: {}: {}{}",
+        first.alert.priority.name(),
+        first.alert.rule,
+        in_pod_or_on_host(first)
     )))
 }
 
@@ -115,25 +115,32 @@ pub(super) fn summary(notification: &Notification) -> String {
             describe_finding(finding, thread) + &describe_reach(thread, ' ')
         }
         Content::Group(group) => {
-            list_findings(group, thread.is_some()) + &describe_reach(thread, '\n')
+            list_findings(group, thread.is_some_and(|thread| thread.incidents == 1))
+                + &describe_reach(thread, '\n')
         }
         Content::RateLimitSummary(summary) => describe_rate_limit(summary),
     }
 }
 
-/// Returns who did what and where, followed by the login and the incident, if there are any.
+/// Returns who did what and where, followed by the origin and the incident, if there are any.
 fn describe_finding(finding: &Finding, thread: Option<&IncidentThread>) -> String {
     let mut sentences = vec![describe_action(&finding.alert), describe_place(finding)];
 
-    if let Some(IncidentThread { record, .. }) = thread {
-        if let Some(login) = Scope::login(&record.name) {
-            sentences.push(format!("Login of {}.", value(login)));
+    if let Some(IncidentThread { incident, .. }) = thread {
+        // The other kinds of origins say nothing that the place has not said.
+        let kind = incident.origin.kind;
+        if matches!(
+            kind,
+            OriginKind::Login | OriginKind::Job | OriginKind::Overflow
+        ) {
+            let origin = shorten(&one_line(&incident.origin.describe()), COMMAND_CHARS_MAX);
+            sentences.push(format!("Origin: {origin}."));
         }
-        if record.is_incident() {
+        if incident.findings_len() > 1 {
             sentences.push(format!(
                 "Part of an incident with {} findings, up to {}.",
-                record.findings.len(),
-                record.priority.name()
+                incident.findings_len(),
+                incident.priority.name()
             ));
         }
     }
@@ -144,7 +151,7 @@ fn describe_finding(finding: &Finding, thread: Option<&IncidentThread>) -> Strin
 /// If an incident affects several places, returns `separator` and a sentence that counts them. The
 /// rest of a message cannot show this, because it has only the latest alert of each finding.
 fn describe_reach(thread: Option<&IncidentThread>, separator: char) -> String {
-    let places = thread.map_or(0, |thread| thread.record.places.len());
+    let places = thread.map_or(0, |thread| thread.incident.places.len());
     if places > 1 {
         format!("{separator}It has reached at least {places} pods or hosts.")
     } else {
@@ -380,23 +387,28 @@ mod tests {
         .assert_eq(&cases.map(|(time, fields)| first_lines(time, &fields)).concat());
     }
 
-    /// Makes a notification a reply to [`examples::finding`].
-    fn reply(notification: Notification, name: &str, pods: usize) -> Notification {
+    /// Makes a notification a reply to [`examples::finding`], in an incident that has reached this
+    /// many pods. `origin` is the kind, the user and the address of its origin.
+    fn reply(notification: Notification, origin: [&str; 3], pods: usize) -> Notification {
         let Content::Finding(finding) = examples::finding().content else {
             unreachable!("it is a finding")
         };
-        let record = json!({
-            "id": finding.alert_id, "name": name, "first_at": 0, "last_at": 0, "priority": finding.alert.priority,
-            "tactics": 0, "alerts": 2, "findings": [], "has_more_findings": false, "sender": finding.sender,
-            "places": Vec::from_iter((0..pods).map(|pod| ("node-3", format!("cart-{pod}")))),
+        let [kind, user, address] = origin;
+        let place = |pod| json!({"hostname": "node-3", "pod": format!("cart-{pod}"), "sender": finding.sender});
+        let incident = json!({
+            "id": finding.alert_id, "row": 0, "sender": finding.sender, "priority": finding.alert.priority,
+            "origin": {"key": 0, "kind": kind, "host": "web-1", "user": user, "address": address, "name": ""},
+            "tactics": 0, "first_at": 0, "last_at": 0, "ends_at": 0, "alerts": 2, "rules": [], "revision": 1,
+            "places": Vec::from_iter((0..pods).map(place)), "status": "Open", "log": [], "findings": {},
+            "has_several_senders": false,
         });
-        let record = serde_json::from_value(record).unwrap();
-        let subject = Some((finding.alert.priority, finding.alert.rule.clone()));
-        let incident = Some(tiercel_state::IncidentThread {
-            root: tiercel_alert::Fingerprint(0),
-            subject,
+
+        let incident = Some(IncidentThread {
+            row: tiercel_alert::RowKey(0),
+            incident: serde_json::from_value(incident).unwrap(),
+            incidents: 1,
             is_reply: true,
-            record,
+            first: Some(finding),
         });
         Notification {
             incident,
@@ -442,7 +454,7 @@ mod tests {
                 content: Content::Group(group),
                 ..examples::group()
             },
-            "web-1",
+            ["Host", "", ""],
             pods,
         );
 
@@ -462,18 +474,35 @@ mod tests {
     fn message_says_where_a_login_came_from() {
         let text = summary(&reply(
             examples::finding(),
-            "web-1, login of carol from 192.0.2.7",
+            ["Login", "carol", "192.0.2.7"],
             1,
         ));
         assert!(
-            text.ends_with(" UTC. Login of carol from 192.0.2.7."),
+            text.ends_with(" UTC. Origin: login of carol from 192.0.2.7."),
             "{text}"
         );
     }
 
     #[test]
+    fn reply_about_several_hosts_names_them() {
+        let mut reply = reply(examples::group(), ["Host", "", ""], 1);
+        reply.incident.as_mut().unwrap().incidents = 3;
+
+        let title = title(&reply, &super::super::document::as_alert(&reply));
+        assert!(
+            title.starts_with("Warning incident in web-1 and 2 similar ones: "),
+            "{title}"
+        );
+        assert!(
+            summary(&reply).contains("(web-1, web-2)"),
+            "{}",
+            summary(&reply)
+        );
+    }
+
+    #[test]
     fn message_says_when_its_incident_has_spread() {
-        let ending = |notification, pods| summary(&reply(notification, "shop/cart", pods));
+        let ending = |notification, pods| summary(&reply(notification, ["Workload", "", ""], pods));
         assert!(ending(examples::finding(), 1).ends_with(" UTC."));
         assert!(
             ending(examples::finding(), 2)

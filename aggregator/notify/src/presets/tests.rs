@@ -127,10 +127,7 @@ async fn messages_about_groups_are_different_alerts_in_alertmanager() {
     let mut labels = Vec::new();
     for key in [1, 2] {
         let mut notification = examples::group();
-        let tiercel_state::Content::Group(group) = &mut notification.content else {
-            unreachable!("it is a group")
-        };
-        group.key = tiercel_state::GroupKey(key);
+        notification.message = tiercel_state::MessageKey(key);
         labels.push(serde_json::from_str::<Value>(&send(preset, &notification).await.1).unwrap()[0]["labels"].take());
     }
     assert_ne!(labels[0], labels[1]);

@@ -47,7 +47,7 @@ pub struct ClusterConfig {
 pub struct SnapshotTriggers {
     /// Entries since the last snapshot.
     pub entries: u64,
-    /// Bytes appended to the log since the last snapshot.
+    /// Bytes appended to the log since the last snapshot. Alerts are compressed there.
     pub bytes: u64,
     /// Bytes of log to keep after a snapshot, so that a peer needs no snapshot after a short
     /// outage.
@@ -58,8 +58,8 @@ impl Default for SnapshotTriggers {
     fn default() -> Self {
         Self {
             entries: 50_000,
-            bytes: 128 << 20,
-            bytes_kept: 256 << 20,
+            bytes: 64 << 20,
+            bytes_kept: 128 << 20,
         }
     }
 }

@@ -410,7 +410,7 @@ impl Cluster {
     pub async fn forward_batches(
         &self,
         leader: (NodeId, Member),
-        batches: &[Batch],
+        batches: Vec<Batch>,
     ) -> Result<Admitted, ProposeError> {
         let node = leader.0;
         let mut metrics = self.inner.raft.server_metrics();

@@ -40,10 +40,10 @@ pub(crate) fn encode_command(format: u32, command: &Command) -> Result<Encoded, 
         format
     };
     let encoded = Encoded::new(format, command).map_err(invalid)?;
-    if encoded.bytes().len() > COMMAND_BYTES_MAX {
+    if encoded.raw_length() > COMMAND_BYTES_MAX {
         let text = format!(
             "command has {} bytes, members accept {COMMAND_BYTES_MAX}",
-            encoded.bytes().len()
+            encoded.raw_length()
         );
         return Err(WireError::new(ErrorCode::InvalidRequest, text));
     }
@@ -87,6 +87,7 @@ mod tests {
             let result = AttemptResult::Retry {
                 due: UnixMillis(1),
                 may_have_arrived: false,
+                was_rejected: false,
                 error,
             };
             let completions = vec![Completion {

@@ -140,7 +140,7 @@ fn write_durably(path: &Path, text: &str) -> io::Result<()> {
 mod tests {
     use super::*;
     use tiercel_state::{
-        Admission, Batch, Command, Item, Origin, Policy, Sender, StoredAlert, Target,
+        Admission, Batch, Command, Item, Numbering, Policy, Sender, StoredAlert, Target,
     };
 
     #[test]
@@ -168,21 +168,14 @@ mod tests {
     fn checksum_finds_a_single_bit_that_differs() {
         // Three arbitrary alerts give the state some content.
         let mut state = State::default();
+        let warning = 4.try_into().unwrap();
+        let alert = tiercel_state::internal_alert("Disk is full", warning, "", state.now());
         let alerts = (1..=3).map(|fingerprint| {
             Item::Alert(StoredAlert {
-                rule: "Read sensitive file".into(),
-                priority: 4.try_into().unwrap(),
-                hostname: "web-1".into(),
-                sender: Sender::cluster(),
-                resource: "web-1".into(),
                 fingerprint: tiercel_state::Fingerprint(fingerprint),
                 spread_key: tiercel_state::SpreadKey(fingerprint),
-                incident: None,
                 targets: [Target::alone("audit")].into(),
-                muted_by: None,
-                inhibitions: [].into(),
-                body: vec![7; 400].into(),
-                processes: Vec::new().into(),
+                ..StoredAlert::new(&alert, Sender::cluster(), vec![7; 400].into())
             })
         });
         let policy = Policy {
@@ -192,7 +185,7 @@ mod tests {
             summary_interval_ms: 60_000,
         };
         let batches = vec![Batch {
-            origin: Origin::Direct,
+            numbering: Numbering::Direct,
             items: alerts.collect(),
         }];
         state.apply(Command::Admit(Admission {

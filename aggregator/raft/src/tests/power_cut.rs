@@ -13,7 +13,7 @@ use crate::log::LogStore;
 use crate::protocol::types::{Entry, LogId, SnapshotMeta, Vote};
 use crate::state_machine::snapshot::{self, SnapshotFolder};
 use tiercel_state::codec::{Encoded, FORMAT};
-use tiercel_state::{Admission, Batch, Command, Item, Origin, Policy, State, UnixMillis};
+use tiercel_state::{Admission, Batch, Command, Item, Numbering, Policy, State, UnixMillis};
 
 /// Number of test runs. Each has its own random operations and one power cut.
 const CUTS: u64 = 100;
@@ -95,7 +95,7 @@ impl History {
     fn entry(&mut self, random: &mut StdRng) -> Entry {
         let reason = "x".repeat(random.random_range(0..9_000)).into();
         let batches = vec![Batch {
-            origin: Origin::Direct,
+            numbering: Numbering::Direct,
             items: vec![Item::Invalid { reason }],
         }];
         let policy = Policy {

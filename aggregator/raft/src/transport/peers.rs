@@ -67,13 +67,14 @@ impl Peers {
     pub(crate) async fn forward_batches(
         &self,
         leader: (NodeId, Member),
-        batches: &[Batch],
+        batches: Vec<Batch>,
         deadline: Duration,
     ) -> Result<Admitted, ProposeError> {
         let (id, member) = leader;
-        let Ok(body) = self.local_node.seal_stored(id, &member, &batches.to_vec()) else {
+        let Ok(body) = self.local_node.seal_stored(id, &member, &batches) else {
             return Err(ProposeError::Busy);
         };
+        drop(batches);
         let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {
             return Err(ProposeError::NotLeader { leader: None });
         };

@@ -1,28 +1,30 @@
-//! Decides the outcome of each accepted alert: which receivers are notified, when, and in which
-//! notification.
+//! Decides the outcome of each accepted alert: its incident, and the receivers for which it is news.
 
 use std::sync::Arc;
 
-use tiercel_alert::{Fingerprint, Priority, Text};
-use tiercel_proto::{AlertId, Sequence};
-use uuid::Uuid;
+use tiercel_alert::Text;
+use tiercel_proto::AlertId;
 
-use crate::delivery::groups::{Group, GroupContent, GroupResult};
-use crate::delivery::outbox::PendingContent;
-use crate::policy::OTHER_RULES;
-use crate::suppress::deduplication::Occurrence;
-use crate::suppress::spreads;
+use super::converse::{Offer, Passed};
+use crate::delivery::conversation::Subject;
+use crate::delivery::digest::Entry;
+use crate::suppress::rate_limits::RateLimited;
+use crate::triage::finding::{Mark, Reported};
+use crate::triage::incident::Novelty;
 use crate::triage::incidents::Placement;
 use crate::{
-    AlertOutcome, Effect, Grouping, IncidentLabels, PendingFinding, Policy, RateLimitSummary,
-    Record, SenderKind, State, StoredAlert, Target, UnixMillis, direct_id,
+    AlertOutcome, Audience, Effect, IncidentStatus, Policy, Record, State, StoredAlert, Target,
 };
 
-/// How long the samples of a rate-limit summary are kept: it is retried for a day.
-const SAMPLES_KEPT_MS: u64 = 48 * 3_600_000;
-/// Limits for those samples. Beyond them, a summary has only counts.
-const SAMPLES_MAX: usize = 1_000;
-const SAMPLE_BYTES_MAX: usize = 16 << 10;
+/// An accepted alert that has been added to its incident.
+#[derive(Debug, Clone, Copy)]
+struct Placed<'a> {
+    id: AlertId,
+    alert: &'a StoredAlert,
+    placement: Placement,
+    /// Whether the alert is one of many in a finding of an overflow incident.
+    is_overflow: bool,
+}
 
 impl State {
     /// Decides whether a new alert is suppressed, a duplicate or notified, and emits its record for
@@ -30,539 +32,244 @@ impl State {
     pub(super) fn take_alert(
         &mut self,
         id: AlertId,
-        mut alert: StoredAlert,
+        alert: StoredAlert,
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) {
-        // Only the history needs the processes, so the copies in the state are made without them.
-        let processes = std::mem::take(&mut alert.processes);
         self.counters.accepted += 1;
-        self.counters.inhibition_sources_evicted +=
+        self.counters.inhibition_sources_dropped +=
             self.inhibition_sources.record(id, &alert, self.now);
-
-        let suppressed = self.suppressed_by(&alert);
-        // `record` is the incident, or the candidate for one, that the alert is added to.
-        let record = alert
-            .incident
-            .take()
-            .and_then(|labels| self.add_to_record(id, &alert, labels, suppressed.as_ref()));
-
-        // `seen` is the number of alerts of the finding in its deduplication window so far.
-        let (outcome, seen) = match suppressed {
-            // A suppressed alert opens no deduplication window, so it does not suppress later
-            // alerts.
-            Some(outcome) => (outcome, 1),
-            None => self.deduplicate_and_notify(id, &alert, record.as_ref(), policy, effects),
-        };
-
-        // The person who has acknowledged a finding must learn that it has reached another host or
-        // pod.
-        if matches!(outcome, AlertOutcome::Acknowledged { .. })
-            && record.as_ref().is_some_and(|it| it.is_new_place)
-        {
-            let is_further_node = false;
-            self.gather_further_place(id, &alert, record.as_ref(), is_further_node);
+        if alert.is_recovery {
+            self.resolve_recovered(&alert, effects);
         }
 
-        // Count the alert in the list of findings that people triage.
-        let is_silenced_on_some_hosts =
-            matches!(outcome, AlertOutcome::Silenced { by, .. } if self.is_for_some_hosts(by));
-        self.counters.tracked_findings_evicted +=
-            self.tracked_findings
-                .count(id, &alert, &outcome, is_silenced_on_some_hosts, self.now);
-
-        let number = self.counters.accepted;
-        alert.processes = processes;
-        let incident = record.map(|record| record.id);
-        effects.push(Effect::Record(Record {
+        let mut record = Record {
             id,
-            number,
+            number: self.counters.accepted,
             received_at: self.now,
             alert,
-            outcome,
-            seen,
-            incident,
-        }));
-    }
+            outcome: AlertOutcome::NoRoute,
+            seen: 1,
+            incident: None,
+        };
 
-    pub(super) fn is_for_some_hosts(&self, silence: Uuid) -> bool {
-        self.silences
-            .get(silence)
-            .is_some_and(|it| !it.matchers.include_all_hosts())
-    }
-
-    fn add_to_record(
-        &mut self,
-        id: AlertId,
-        alert: &StoredAlert,
-        labels: Arc<IncidentLabels>,
-        suppressed: Option<&AlertOutcome>,
-    ) -> Option<Placement> {
-        if self.incidents.is_full() {
-            self.counters.incidents_evicted +=
-                self.incidents.expire(self.now, &self.tracked_findings);
-        }
-        let is_harmless = matches!(
-            suppressed,
-            Some(AlertOutcome::Silenced { .. } | AlertOutcome::Expected { .. })
-        );
-        let counts = alert.priority <= Priority::Notice && !is_harmless;
-        self.incidents.add(
-            (id, alert),
-            labels,
-            counts,
-            self.now,
-            &mut self.counters.incidents,
-        )
-    }
-
-    /// Returns the silence, decision, inhibition or time interval that suppresses the alert.
-    fn suppressed_by(&mut self, alert: &StoredAlert) -> Option<AlertOutcome> {
-        if let Some(silence) = self.silences.suppress(alert, self.now) {
-            self.counters.silenced += 1;
-            return Some(AlertOutcome::Silenced {
+        // A silenced alert is only stored. It neither begins an incident nor changes one.
+        if let Some(silence) = self.silences.suppress(&record.alert, self.now) {
+            record.outcome = AlertOutcome::Silenced {
                 by: silence.id,
                 author: silence.author.clone(),
-            });
+            };
+        } else {
+            self.triage(&mut record, policy, effects);
         }
-        if let Some(outcome) = self.tracked_findings.suppress(alert, self.now) {
-            let is_expected = matches!(outcome, AlertOutcome::Expected { .. });
-            *if is_expected {
-                &mut self.counters.expected
-            } else {
-                &mut self.counters.acknowledged
-            } += 1;
-            return Some(outcome);
+
+        self.counters.count_outcome(&record.outcome);
+        effects.push(Effect::Record(record));
+    }
+
+    /// Adds the alert of the record to its incident, notifies its receivers, and completes the record.
+    fn triage(&mut self, record: &mut Record, policy: &Policy, effects: &mut Vec<Effect>) {
+        let substitute = self.incidents.overflow(&record.alert, self.now);
+        let alert = substitute.as_ref().unwrap_or(&record.alert);
+        let placement = self
+            .incidents
+            .add(record.id, alert, self.now, policy.dedup_window_ms);
+
+        self.counters.overflowed += u64::from(substitute.is_some());
+        self.counters.incidents += u64::from(placement.is_first_warning);
+        if placement.has_reopened {
+            self.update_messages_about(&[placement.incident].into(), effects);
         }
-        if let Some(by) = self.inhibition_sources.source_of(alert, self.now) {
-            self.counters.inhibited += 1;
+
+        let placed = Placed {
+            id: record.id,
+            alert,
+            placement,
+            is_overflow: substitute.is_some(),
+        };
+        record.incident = Some(placement.incident);
+        record.outcome = match self.suppressed_by(placed) {
+            Some(outcome) => outcome,
+            None => self.notify(placed, policy, effects),
+        };
+
+        if matches!(record.outcome, AlertOutcome::Duplicate { .. }) {
+            let finding = self
+                .incidents
+                .finding(placement.incident, alert.fingerprint);
+            record.seen = finding.map_or(1, |finding| finding.seen());
+        }
+    }
+
+    /// Returns the acknowledgement, inhibition or time interval that suppresses the alert.
+    fn suppressed_by(&self, placed: Placed<'_>) -> Option<AlertOutcome> {
+        let incident = self.incidents.get(placed.placement.incident)?;
+        if incident.status == IncidentStatus::Acknowledged
+            && placed.placement.novelty == Novelty::Repetition
+        {
+            let by = incident.assignee.clone().unwrap_or_default();
+            return Some(AlertOutcome::Acknowledged { by });
+        }
+
+        if let Some(by) = self.inhibition_sources.source_of(placed.alert, self.now) {
             return Some(AlertOutcome::Inhibited { by });
         }
-        let by = alert.muted_by.clone()?;
-        self.counters.muted += 1;
+        let by = placed.alert.muted_by.clone()?;
         Some(AlertOutcome::Muted { by })
     }
 
-    /// Deduplicates an alert that nothing suppresses, and notifies the receivers for which it is
-    /// new. Returns the outcome, and how often the finding was seen in its deduplication window.
-    /// `record` is the incident of the alert, and says whether it has reached a new host or pod.
-    fn deduplicate_and_notify(
-        &mut self,
-        id: AlertId,
-        alert: &StoredAlert,
-        record: Option<&Placement>,
-        policy: &Policy,
-        effects: &mut Vec<Effect>,
-    ) -> (AlertOutcome, u64) {
-        let (occurrence, evicted) =
-            self.findings
-                .count(id, alert, self.now, policy.dedup_window_ms);
-        self.counters.findings_evicted += evicted;
-
-        // `suppressed` is the number of duplicates in the previous window, which were only counted.
-        let (suppressed, seen, targets) = match occurrence {
-            Occurrence::First { suppressed } => (suppressed, 1, alert.targets.clone()),
-            Occurrence::Duplicate {
-                of,
-                seen,
-                new_receivers,
-            } if new_receivers.is_empty() => {
-                self.counters.duplicates += 1;
-                let is_further_node = self.is_from_further_node(id, of, alert);
-                if is_further_node || record.is_some_and(|record| record.is_new_place) {
-                    self.gather_further_place(id, alert, record, is_further_node);
-                }
-                return (AlertOutcome::Duplicate { of }, seen);
-            }
-
-            // A duplicate still goes to the receivers that have not been notified in this window.
-            Occurrence::Duplicate {
-                seen,
-                new_receivers,
-                ..
-            } => (0, seen, new_receivers.into()),
-        };
-
-        let alert = StoredAlert {
-            targets,
-            ..alert.clone()
-        };
-        let finding = PendingFinding {
-            alert_id: id,
-            received_at: self.now,
-            suppressed,
-            alert,
-        };
-        (self.notify(&finding, record, policy, effects), seen)
-    }
-
-    /// Whether a duplicate comes from another node than the `first` alert of its finding.
-    ///
-    /// The replicas of a workload share one finding, but any agent can claim any pod. So a
-    /// compromised agent could forge the first alert to hide a real one on another node.
-    fn is_from_further_node(&self, id: AlertId, first: AlertId, alert: &StoredAlert) -> bool {
-        id.spool != first.spool
-            && alert.sender.kind == SenderKind::Agent
-            && self
-                .producers
-                .owner(first.spool)
-                .is_some_and(|owner| *owner != alert.sender.name)
-    }
-
-    /// Reports a duplicate that comes from another node or pod. It becomes a reply in the thread of
-    /// its incident. Without a thread, it is reported only if it comes from another node.
-    fn gather_further_place(
-        &mut self,
-        id: AlertId,
-        alert: &StoredAlert,
-        record: Option<&Placement>,
-        is_further_node: bool,
-    ) {
-        // An agent is identified by its certificate. Other senders only have the host name.
-        let node = if alert.sender.kind == SenderKind::Agent {
-            &alert.sender.name
-        } else {
-            &alert.hostname
-        };
-        for Target { receiver, .. } in alert.targets.iter() {
-            let (grouping, resource) = match self.reply_group(receiver, alert, record) {
-                // Do not add the node to the resource: in a waiting reply, this alert may replace
-                // an alert of the same finding from another node.
-                Some(replies) => (replies, alert.resource.clone()),
-                None if is_further_node => (
-                    spreads::further_node(receiver, alert),
-                    format!("{} on {node}", alert.resource).into(),
-                ),
-                None => continue,
-            };
-            let alert = StoredAlert {
-                resource,
-                ..alert.clone()
-            };
-            let finding = PendingFinding {
-                alert_id: id,
-                received_at: self.now,
-                suppressed: 0,
-                alert,
-            };
-            if self.groups.gather(receiver, &grouping, finding, self.now) == GroupResult::Taken {
-                self.counters.routed += 1;
-                self.counters.routed_grouped += 1;
-            }
-        }
-    }
-
-    /// Removes the finding from all deduplication windows and groups: its next alert triggers a
-    /// notification.
-    pub(super) fn reset_notified(&mut self, fingerprint: Fingerprint) {
-        self.findings.reset(fingerprint);
-        self.groups.reset(fingerprint);
-    }
-
-    /// Adds a finding to the groups of its receivers, and enqueues notifications for receivers
-    /// without a group. Findings that spread to further resources or continue a thread always have
-    /// a group. `record` is the incident of the alert. The `routed` counters count pairs of alert
-    /// and receiver.
+    /// Passes the alert to the conversation of each receiver for which it is no duplicate.
     fn notify(
         &mut self,
-        finding: &PendingFinding,
-        record: Option<&Placement>,
+        placed: Placed<'_>,
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) -> AlertOutcome {
-        let alert = &finding.alert;
-        if alert.targets.is_empty() {
-            self.counters.no_route += 1;
-            return AlertOutcome::NoRoute;
-        }
-        self.counters.routed += alert.targets.len() as u64;
-
+        let alert = placed.alert;
         let mut notified: Vec<Text> = Vec::new();
+        let mut is_summarised = false;
 
-        // The receivers that get the finding in a notification of its own.
-        let mut alone = Vec::new();
+        // The rate limit is charged once for an alert, however many receivers it has.
+        let mut rate_limit: Option<Result<(), RateLimited>> = None;
 
-        // The earlier alert with which a group has already reported the finding.
-        let mut known_in = None;
-        let window_end = self.now.plus_ms(policy.dedup_window_ms);
         for target in alert.targets.iter() {
-            if target.already_notified {
+            let Some(offer) = self.offer_for(placed, target, policy) else {
+                continue;
+            };
+            let number = offer.entry.number;
+
+            self.counters.routed += 1;
+            let passed = if target.already_notified {
                 self.counters.routed_without_quorum += 1;
-                notified.push(target.receiver.clone());
-                continue;
-            }
-            let Some(grouping) = self.choose_group(target, alert, record, window_end) else {
-                alone.push(target.receiver.clone());
-                continue;
-            };
-            match self
-                .groups
-                .gather(&target.receiver, &grouping, finding.clone(), self.now)
-            {
-                GroupResult::Taken => {
-                    self.counters.routed_grouped += 1;
-                    notified.push(target.receiver.clone());
-                }
-                // The finding was already waiting in the group, and this alert has updated it.
-                GroupResult::Renewed => {
-                    self.counters.routed_known += 1;
-                    notified.push(target.receiver.clone());
-                }
-                GroupResult::Known { in_alert } => {
-                    self.counters.routed_known += 1;
-                    known_in = Some(in_alert);
-                }
-                GroupResult::Full => {
-                    self.counters.group_limit_reached += 1;
-                    alone.push(target.receiver.clone());
-                }
-            }
-        }
-
-        self.send_groups(effects);
-
-        // `notify_alone` returns false if the alert is above a rate limit.
-        let is_rate_limited =
-            !alone.is_empty() && !self.notify_alone(&alone, finding, record, policy, effects);
-        if !is_rate_limited {
-            notified.extend(alone);
-        }
-
-        // The alert counts as notified if at least one receiver gets it.
-        let has_receiver = !notified.is_empty();
-        match (has_receiver, known_in) {
-            (true, _) => {
-                self.counters.notified += 1;
-                AlertOutcome::Notified {
-                    receivers: notified.into(),
-                }
-            }
-            (false, Some(of)) if !is_rate_limited => {
-                self.counters.duplicates += 1;
-                AlertOutcome::Duplicate { of }
-            }
-            (false, _) => {
-                self.counters.rate_limited += 1;
-                AlertOutcome::RateLimited
-            }
-        }
-    }
-
-    /// Chooses the group in which the alert waits for this receiver: the group of its route, else
-    /// the group for the same finding on further resources (a spread), else the replies in the
-    /// thread of its incident. Returns `None` if the alert is sent on its own. A spread that the
-    /// alert begins or continues lasts until `window_end`.
-    fn choose_group(
-        &mut self,
-        Target {
-            receiver, group, ..
-        }: &Target,
-        alert: &StoredAlert,
-        record: Option<&Placement>,
-        window_end: UnixMillis,
-    ) -> Option<Arc<Grouping>> {
-        let findings = &self.tracked_findings;
-        // Keep the alert out of a spread if it is a returning attack and somebody has already
-        // decided about the first finding of that spread.
-        let is_over = |first| {
-            findings.get(first).is_some_and(|it| it.decision.is_some())
-                && findings
-                    .get(alert.fingerprint)
-                    .is_some_and(|it| it.is_resolved_as_attack())
-        };
-        group
-            .clone()
-            .or_else(|| {
-                self.spreads
-                    .group(receiver, alert, self.now, window_end, is_over)
-            })
-            .or_else(|| {
-                let replies = self.reply_group(receiver, alert, record)?;
-                // A reply begins a spread too, so that the same finding on the next host does not
-                // start another thread. Skip this if the reply is overflowing: replies have no rate
-                // limit, so a flood would evict the spreads of other findings.
-                if !self
-                    .groups
-                    .get(replies.key)
-                    .is_some_and(Group::is_overflowing)
-                {
-                    self.counters.findings_evicted +=
-                        self.spreads.begin(receiver, alert, window_end);
-                }
-                Some(replies)
-            })
-    }
-
-    /// Enqueues a notification about one finding for each receiver. Returns false when the alert is
-    /// above a rate limit: a summary counts it instead.
-    fn notify_alone(
-        &mut self,
-        receivers: &[Text],
-        finding: &PendingFinding,
-        record: Option<&Placement>,
-        policy: &Policy,
-        effects: &mut Vec<Effect>,
-    ) -> bool {
-        let alert = &finding.alert;
-        let limited = self.rate_limits.take(alert, self.now, policy).err();
-        for receiver in receivers {
-            if limited.is_some() {
-                self.counters.routed_rate_limited += 1;
-            } else if self
-                .enqueue(receiver, PendingContent::Finding(finding.clone()), effects)
-                .is_ok()
-            {
-                self.counters.routed_notified += 1;
-
-                // Further alerts can now join this notification: the same finding on other
-                // resources as a spread, and other findings of the incident as replies, if this
-                // receiver has threads.
-                let window_end = self.now.plus_ms(policy.dedup_window_ms);
-                self.counters.findings_evicted += self.spreads.begin(receiver, alert, window_end);
-                if let Some(record) =
-                    record.filter(|record| record.labels.receivers.contains(receiver))
-                {
-                    self.begin_thread(receiver, alert, record.id);
-                }
-                continue;
+                Passed::at_once()
             } else {
-                self.counters.routed_overflowed += 1;
-            }
-
-            // The alert is above a rate limit or the outbox is full, so a summary counts the alert.
-            // The summary shows a few of its alerts as samples.
-            let is_sample = self.rate_limit_summaries.count(
-                receiver,
-                finding,
-                limited.as_ref(),
-                policy.summary_interval_ms,
-            );
-            if is_sample && alert.body.len() <= SAMPLE_BYTES_MAX {
-                self.samples.insert(
-                    finding.alert_id,
-                    self.now.plus_ms(SAMPLES_KEPT_MS),
-                    alert.body.clone(),
-                    SAMPLES_MAX,
-                );
-            }
-        }
-        limited.is_none()
-    }
-
-    /// Enqueues the notifications of groups that are due.
-    pub(super) fn send_groups(&mut self, effects: &mut Vec<Effect>) {
-        self.groups
-            .due(self.now)
-            .into_iter()
-            .for_each(|key| self.split_reply(key, effects));
-        let messages = self.groups.finish(self.now);
-        self.enqueue_groups(messages, effects);
-    }
-
-    /// Enqueues the rate-limit summaries whose interval has ended at `over_at`.
-    pub(super) fn send_summaries(&mut self, over_at: UnixMillis, effects: &mut Vec<Effect>) {
-        for (receiver, summary) in self.rate_limit_summaries.finish(over_at) {
-            self.counters.routed_summarised += summary.alerts;
-            self.summarise(&receiver, summary, effects);
-        }
-    }
-
-    /// Enqueues open groups and rate-limit summaries immediately.
-    pub(super) fn enqueue_gathered(&mut self, effects: &mut Vec<Effect>) {
-        let messages = self.groups.take_gathered();
-        self.enqueue_groups(messages, effects);
-        self.send_summaries(UnixMillis(u64::MAX), effects);
-    }
-
-    fn enqueue_groups(&mut self, messages: Vec<(Text, GroupContent)>, effects: &mut Vec<Effect>) {
-        for (receiver, content) in messages {
-            self.counters.routed_gathered += content.findings_len();
-            if let Err(PendingContent::Group(content)) =
-                self.enqueue(&receiver, PendingContent::Group(content), effects)
-            {
-                self.summarise(&receiver, content.into_summary(OTHER_RULES), effects);
-            }
-        }
-    }
-
-    /// Enqueues a rate-limit summary, or merges it into a pending summary of the same rule. If the
-    /// receiver has too many summaries, it is merged into the one for `OTHER_RULES`.
-    pub(super) fn summarise(
-        &mut self,
-        receiver: &Text,
-        summary: RateLimitSummary,
-        effects: &mut Vec<Effect>,
-    ) {
-        let summary = match self.outbox.has_room_for(receiver, &summary.rule) {
-            true => summary,
-            false => RateLimitSummary {
-                rule: OTHER_RULES.into(),
-                ..summary
-            },
-        };
-        self.enqueue_or_merge(receiver, PendingContent::RateLimitSummary(summary), effects);
-    }
-
-    /// Enqueues a notification, or merges it into a pending one about the same subject. The limits
-    /// of the outbox do not apply, so the caller must bound the number of such notifications.
-    pub(super) fn enqueue_or_merge(
-        &mut self,
-        receiver: &Text,
-        content: PendingContent,
-        effects: &mut Vec<Effect>,
-    ) {
-        match self.outbox.coalesce(receiver, content) {
-            Ok(()) => self.counters.coalesced += 1,
-            Err(content) => self.enqueue_new(receiver, content, effects),
-        }
-    }
-
-    /// Enqueues a notification, or merges it into a pending one about the same subject. Returns the
-    /// content when too much is pending for the receiver.
-    #[expect(
-        clippy::result_large_err,
-        reason = "the caller needs the rejected content"
-    )]
-    pub(super) fn enqueue(
-        &mut self,
-        receiver: &Text,
-        content: PendingContent,
-        effects: &mut Vec<Effect>,
-    ) -> Result<(), PendingContent> {
-        if !self.outbox.has_bytes(receiver) {
-            return Err(content);
-        }
-        match self.outbox.coalesce(receiver, content) {
-            Ok(()) => self.counters.coalesced += 1,
-            Err(content) if self.outbox.has_room(receiver) => {
-                self.enqueue_new(receiver, content, effects)
-            }
-            Err(content) => return Err(content),
-        }
-        Ok(())
-    }
-
-    /// Enqueues a watchdog notification. It is no alert, so it is not counted as one, and at most
-    /// one is pending.
-    pub(super) fn send_watchdog(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
-        let alert_id = direct_id(alert, Sequence(0));
-        for target in alert.targets.iter() {
-            let alert = PendingFinding {
-                alert_id,
-                received_at: self.now,
-                suppressed: 0,
-                alert: alert.clone(),
+                self.pass(offer, &mut rate_limit, policy, effects)
             };
-            // If too much is pending for the receiver, the missing watchdog is the correct signal.
-            drop(self.enqueue(&target.receiver, PendingContent::Finding(alert), effects));
+
+            let mark = Mark {
+                receiver: target.receiver.clone(),
+                priority: alert.priority,
+                until: self
+                    .now
+                    .plus_ms(policy.dedup_window_ms.max(passed.repeat_ms)),
+                number,
+                cancellations: passed.is_only_counted.then_some(self.cancellations),
+            };
+            self.set_mark(placed, mark);
+
+            if passed.is_rate_limited {
+                is_summarised = true;
+            } else {
+                notified.push(target.receiver.clone());
+            }
+        }
+
+        let outcome = if !notified.is_empty() {
+            let receivers = notified.into();
+            AlertOutcome::Notified { receivers }
+        } else if is_summarised {
+            AlertOutcome::RateLimited
+        } else if let Some(of) = self.original_of(placed, policy) {
+            return AlertOutcome::Duplicate { of };
+        } else {
+            AlertOutcome::NoRoute
+        };
+        self.set_reported(placed);
+        outcome
+    }
+
+    /// Returns what the alert offers to a receiver, or `None` if it is a duplicate for that receiver.
+    fn offer_for<'a>(
+        &self,
+        placed: Placed<'a>,
+        target: &'a Target,
+        policy: &Policy,
+    ) -> Option<Offer<'a>> {
+        let Placed {
+            alert, placement, ..
+        } = placed;
+        let incident = self.incidents.get(placement.incident)?;
+        let finding = incident.finding(alert.fingerprint)?;
+
+        let mark = finding.mark_of(&target.receiver);
+        let is_known =
+            mark.is_some_and(|mark| mark.covers(alert.priority, self.now, self.cancellations));
+        let is_further_place = match placement.novelty {
+            Novelty::SecondSender => true,
+            Novelty::NewPlace => target.audience == Audience::People,
+            Novelty::NewFinding | Novelty::Repetition => false,
+        };
+        if is_known && !is_further_place && !placed.is_overflow {
+            return None;
+        }
+
+        let mut entry = Entry::new(placed.id, alert, self.now);
+        entry.incident = Some(incident.id);
+        entry.number = finding.alerts;
+        entry.suppressed = mark.map_or(0, |mark| finding.alerts - mark.number - 1);
+        if is_known && is_further_place {
+            entry.resource = further_resource(alert);
+        }
+
+        let subject = match (&target.group, target.audience) {
+            (Some(grouping), audience) => Subject::group(grouping, audience, policy),
+            (None, Audience::People) => Subject::row(incident.row, policy),
+            (None, Audience::Programs) => Subject::activity(&entry, policy.dedup_window_ms),
+        };
+        Some(Offer {
+            receiver: &target.receiver,
+            subject: Arc::new(subject),
+            alert,
+            entry,
+            // The alerts of an overflow finding are no duplicates of each other, so they are counted.
+            must_summarise: is_known && placed.is_overflow,
+        })
+    }
+
+    /// Returns the earlier alert of which an alert without a notification is a duplicate.
+    fn original_of(&self, placed: Placed<'_>, policy: &Policy) -> Option<AlertId> {
+        let reported = self
+            .incidents
+            .finding(placed.placement.incident, placed.alert.fingerprint)?
+            .reported?;
+
+        let has_receivers = !placed.alert.targets.is_empty();
+        let is_in_window = self.now.since_ms(reported.at) < policy.dedup_window_ms;
+        (has_receivers || is_in_window).then_some(reported.alert)
+    }
+
+    fn set_mark(&mut self, placed: Placed<'_>, mark: Mark) {
+        let incident = placed.placement.incident;
+        if let Some(finding) = self
+            .incidents
+            .finding_mut(incident, placed.alert.fingerprint)
+        {
+            finding.set_mark(mark);
         }
     }
 
-    fn enqueue_new(&mut self, receiver: &Text, content: PendingContent, effects: &mut Vec<Effect>) {
-        self.counters.notifications += 1;
-        self.outbox.enqueue(receiver, content, self.now);
-        effects.push(Effect::NotificationPending {
-            receiver: receiver.clone(),
-        });
+    fn set_reported(&mut self, placed: Placed<'_>) {
+        let incident = placed.placement.incident;
+        if let Some(finding) = self
+            .incidents
+            .finding_mut(incident, placed.alert.fingerprint)
+        {
+            finding.reported = Some(Reported {
+                alert: placed.id,
+                number: finding.alerts,
+                at: self.now,
+            });
+        }
     }
+}
+
+/// Names the further place of a known finding, such as `shop/cart on node-7`. An agent is named by
+/// its certificate, because it can claim anything else.
+fn further_resource(alert: &StoredAlert) -> Text {
+    let node = if alert.sender.is_agent() {
+        &alert.sender.name
+    } else {
+        &alert.hostname
+    };
+    format!("{} on {node}", alert.resource).into()
 }

@@ -2,19 +2,17 @@
 //! it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Fingerprint, SpreadKey, Text};
-use uuid::Uuid;
+use tiercel_alert::Text;
+use tiercel_proto::AlertId;
 
 use crate::delivery::dead_letters::DeadLetter;
-use crate::delivery::groups::GroupContent;
-use crate::delivery::outbox::{DeliveryState, HELD, PendingContent, Row, RowUpdate};
+use crate::delivery::digest::Digest;
+use crate::delivery::outbox::{DeliveryState, HELD, Purpose, Row};
 use crate::{
-    AttemptResult, Completion, Content, DecodeAlertError, Effect, FailureReason, Finding,
-    FindingGroup, FindingSpread, GroupKey, Notification, NotificationId, Owner, PendingFinding,
-    RateLimitSummary, State, StoredAlert, UnixMillis, UserActionError, decode_alert,
+    AttemptResult, Completion, Effect, FailureReason, NotificationId, Owner, State, UnixMillis,
+    UserActionError,
 };
 
 /// Limit for [`State::last_errors`], more than any configuration has receivers. If it is reached,
@@ -119,7 +117,7 @@ impl NotificationInfo {
         Self {
             id,
             receiver: row.receiver.clone(),
-            about: row.content.about(),
+            about: row.about(),
             created_at: row.created_at,
             attempts: row.attempts,
             error,
@@ -134,67 +132,6 @@ impl State {
     /// Returns notifications that can be claimed for the receiver now, the most severe first.
     pub fn due(&self, receiver: &Text, now: UnixMillis, count_max: usize) -> Vec<NotificationId> {
         self.outbox.due(receiver, now).take(count_max).collect()
-    }
-
-    /// Builds the message for the claimed attempt.
-    pub fn notification(
-        &self,
-        id: NotificationId,
-    ) -> Option<Result<Notification, DecodeAlertError>> {
-        let row = self.outbox.get(id)?;
-
-        // Find the last message about the same finding or, for a reply in the thread of an
-        // incident, about the root: the finding with which the thread began.
-        let incident = self.thread_of(row);
-        let root = incident
-            .as_ref()
-            .filter(|thread| thread.is_reply)
-            .map(|thread| thread.root);
-        let finding = root.or_else(|| Some(row.content.finding()?.alert.fingerprint));
-        let earlier = finding.and_then(|fingerprint| self.last_message(fingerprint, &row.receiver));
-
-        // The notification either edits that message or replies to it. A new status does both, so
-        // that people notice it. The fields `reference` and `thread` name the message to edit and
-        // the message to reply to.
-        let edited =
-            earlier.filter(|message| root.is_none() && self.is_update(&row.content, message));
-        let replied_to =
-            earlier.filter(|message| edited.is_none() || self.has_new_status(row, message));
-        let reference = if let PendingContent::GroupUpdate(update) = &row.content {
-            self.group_reference(&row.receiver, update)
-        } else {
-            edited.map(|message| message.reference.clone())
-        };
-
-        let mut content = match self.content(row) {
-            Ok(content) => content,
-            Err(error) => return Some(Err(error)),
-        };
-
-        // An edited message counts all its alerts: the one that it shows, and the duplicates.
-        if let (Some(message), Content::Finding(finding)) = (edited, &mut content) {
-            finding.duplicates = self.alerts_in(message).saturating_sub(1);
-        }
-
-        // A reply is at least as severe as its thread.
-        self.raise_priority(row, &mut content);
-
-        Some(Ok(Notification {
-            id,
-            key: notification_key(self.cluster_id.unwrap_or_default(), id),
-            receiver: row.receiver.clone(),
-            created_at: row.created_at,
-            attempt: row.attempts,
-            possible_duplicate: row.result_unknown,
-            without_quorum: false,
-            event: self.event(row),
-            reference,
-            thread: replied_to.map(|message| message.reference.clone()),
-            link_key: self.link_key.clone(),
-            incident,
-            advice: None,
-            content,
-        }))
     }
 
     /// Iterates over claimed notifications.
@@ -264,7 +201,7 @@ impl State {
 
     /// Receivers with undelivered notifications.
     pub fn pending_receivers(&self) -> impl Iterator<Item = &Text> {
-        self.outbox.loads().map(|(receiver, _)| receiver)
+        self.outbox.receivers()
     }
 
     /// Returns the receiver of an undelivered notification.
@@ -285,26 +222,30 @@ impl State {
         )
     }
 
-    /// Iterates over the findings in pending and failed notifications, each with the receiver.
-    pub fn undelivered(&self) -> impl Iterator<Item = (Fingerprint, &Text)> {
-        let rows = self
-            .outbox
-            .iter()
-            .map(|(_, row)| row)
-            .chain(self.dead_letters.iter().map(|(_, letter)| &letter.row));
-        rows.flat_map(|row| {
-            let (finding, group) = match &row.content {
-                PendingContent::Finding(finding) => (Some(finding.alert.fingerprint), None),
-                PendingContent::Group(group) => (None, Some(group)),
-                PendingContent::RateLimitSummary(_)
-                | PendingContent::Update(_)
-                | PendingContent::GroupUpdate(_) => (None, None),
-            };
-            let fingerprints = finding
-                .into_iter()
-                .chain(group.into_iter().flat_map(GroupContent::fingerprints));
-            fingerprints.map(|fingerprint| (fingerprint, &row.receiver))
+    /// Iterates over the incidents in pending and failed notifications, each with the receiver.
+    pub fn undelivered(&self) -> impl Iterator<Item = (AlertId, &Text)> {
+        self.undelivered_rows().flat_map(|row| {
+            let incidents = row.digest.incidents.keys();
+            incidents.map(|incident| (*incident, &row.receiver))
         })
+    }
+
+    /// Iterates over the findings that have not reached their receiver, including those that wait.
+    pub(super) fn undelivered_digests(&self) -> impl Iterator<Item = (&Digest, &Text)> {
+        let waiting = self
+            .conversations
+            .iter()
+            .filter_map(|(receiver, conversation)| {
+                Some((conversation.waiting.as_ref()?, receiver))
+            });
+        let rows = self.undelivered_rows();
+        waiting.chain(rows.map(|row| (&*row.digest, &row.receiver)))
+    }
+
+    fn undelivered_rows(&self) -> impl Iterator<Item = &Row> {
+        let pending = self.outbox.iter().map(|(_, row)| row);
+        let failed = self.dead_letters.iter().map(|(_, letter)| &letter.row);
+        pending.chain(failed).filter(|row| !row.is_update())
     }
 
     /// Returns the receiver of each dead letter, and when it failed.
@@ -324,125 +265,6 @@ impl State {
         self.outbox.len()
     }
 
-    /// Cancels pending notifications that are silenced now. Claimed notifications are left alone,
-    /// because they may already be on their way.
-    pub(super) fn cancel_silenced(&mut self, effects: &mut Vec<Effect>) {
-        // First the findings that groups are still collecting. Each cancelled finding is unmarked
-        // as notified, so that its next alert after the silence is not taken for a duplicate.
-        let (cancelled, cancelled_findings) = self
-            .groups
-            .cancel(|_, content| content.cancel(&self.silences, &self.tracked_findings, self.now));
-        self.counters.routed_cancelled += cancelled;
-        for (receiver, fingerprint) in &cancelled_findings {
-            self.findings.unmark_notified(*fingerprint, receiver);
-        }
-        // Large groups and summaries omit some findings: they keep only their number. If omitted
-        // findings are cancelled, they cannot be unmarked by fingerprint.
-        let mut cancelled_omitted = cancelled > cancelled_findings.len() as u64;
-
-        // Then the notifications in the outbox.
-        let pending = self
-            .outbox
-            .iter()
-            .filter(|(_, row)| !row.is_claimed() && self.is_partly_silenced(row));
-        for id in pending.map(|(id, _)| *id).collect::<Vec<_>>() {
-            cancelled_omitted |= self.apply_silences(id);
-        }
-
-        if cancelled_omitted {
-            self.unmark_omitted_findings();
-        }
-
-        // The cancelled findings may have been the last ones that kept a thread open.
-        self.close_threads(effects);
-    }
-
-    /// Marks every finding that an active silence may cover as not notified. This is needed after
-    /// cancelling omitted findings: their notification kept only their number, so the state does
-    /// not know which findings they were.
-    fn unmark_omitted_findings(&mut self) {
-        let Self {
-            silences,
-            tracked_findings,
-            findings,
-            groups,
-            now,
-            ..
-        } = self;
-        let is_selected = |fingerprint| {
-            tracked_findings
-                .get(fingerprint)
-                .is_none_or(|finding| silences.may_cover_counted(finding, *now))
-        };
-        findings.unmark_all(is_selected);
-        groups.unmark_all(is_selected);
-    }
-
-    /// Whether an active silence covers part of the content of a notification.
-    fn is_partly_silenced(&self, row: &Row) -> bool {
-        match &row.content {
-            PendingContent::Finding(finding) => {
-                self.silences
-                    .covers(&finding.alert, &self.tracked_findings, self.now)
-            }
-            PendingContent::Group(group) => {
-                group.is_touched(&self.silences, &self.tracked_findings, self.now)
-            }
-            PendingContent::RateLimitSummary(summary) => {
-                self.silences
-                    .covers_summary(summary, &self.tracked_findings, self.now)
-            }
-            PendingContent::Update(_) | PendingContent::GroupUpdate(_) => false,
-        }
-    }
-
-    /// Removes silenced findings from a notification, and cancels the notification if none is left.
-    /// The next alert of such a finding after the silence triggers a notification.
-    ///
-    /// The caller has checked that a silence covers at least part of the notification. Returns
-    /// whether omitted findings were cancelled: those that the notification only counted.
-    fn apply_silences(&mut self, id: NotificationId) -> bool {
-        // If the notification would have begun a thread, replies have no message to belong to.
-        if let Some(row) = self.outbox.get(id).cloned() {
-            self.end_thread(&row);
-        }
-
-        let Self {
-            silences,
-            findings,
-            tracked_findings,
-            groups,
-            counters,
-            outbox,
-            now,
-            ..
-        } = self;
-        let mut cancelled_omitted = false;
-        outbox.update(id, |row| {
-            match &mut row.content {
-                PendingContent::Finding(finding) => {
-                    findings.unmark_notified(finding.alert.fingerprint, &row.receiver)
-                }
-                PendingContent::Group(group) => {
-                    let omitted = group.omitted;
-                    for fingerprint in group.cancel(silences, tracked_findings, *now) {
-                        groups.unmark_notified(group.key, fingerprint);
-                        findings.unmark_notified(fingerprint, &row.receiver);
-                    }
-                    if group.findings_len() > 0 {
-                        return RowUpdate::Keep;
-                    }
-                    cancelled_omitted = omitted > 0;
-                }
-                PendingContent::RateLimitSummary(_) => cancelled_omitted = true,
-                PendingContent::Update(_) | PendingContent::GroupUpdate(_) => {}
-            }
-            counters.cancelled += 1;
-            RowUpdate::Remove
-        });
-        cancelled_omitted
-    }
-
     /// Grants claims for notifications that are still pending. A silence may have started while an
     /// earlier attempt was in progress: silenced notifications are cancelled here instead. Returns
     /// each granted notification with the number of its new attempt.
@@ -451,25 +273,16 @@ impl State {
         owner: Owner,
         valid_ms: u64,
         ids: &[NotificationId],
+        effects: &mut Vec<Effect>,
     ) -> Vec<(NotificationId, u32)> {
         let mut granted = Vec::with_capacity(ids.len());
-        let mut cancelled_omitted = false;
         for id in ids {
-            let is_silenced = self
-                .outbox
-                .get(*id)
-                .is_some_and(|row| !row.is_claimed() && self.is_partly_silenced(row));
-            if is_silenced {
-                cancelled_omitted |= self.apply_silences(*id);
-                if self.outbox.get(*id).is_none() {
-                    continue;
-                }
-            }
+            let exists = self.outbox.get(*id).is_some();
+            self.apply_silences(*id, effects);
 
-            // A notification must wait while another one about the same finding or group is being
-            // sent to its receiver.
             match self.outbox.get(*id) {
-                Some(row) if !row.is_claimed() && !self.outbox.must_wait(row) => {
+                None if exists => continue,
+                Some(row) if !row.is_claimed() && !self.outbox.must_wait(*id) => {
                     granted.push((*id, row.attempts + 1))
                 }
                 Some(_) | None => {
@@ -487,13 +300,9 @@ impl State {
                     at,
                     valid_ms,
                 };
-                RowUpdate::Keep
             });
         }
 
-        if cancelled_omitted {
-            self.unmark_omitted_findings();
-        }
         self.counters.attempts += granted.len() as u64;
         granted
     }
@@ -558,38 +367,47 @@ impl State {
         match result {
             AttemptResult::Delivered { reference } => {
                 self.counters.delivered += 1;
-                let row = self.outbox.take(id);
-
-                // A receiver returns a reference to its message only if it can update the message.
-                if let Some((row, reference)) = row.zip(reference) {
-                    self.message_sent(id, row, reference, effects);
+                if let Some(row) = self.outbox.take(id) {
+                    self.record_delivery(id, &row, reference);
+                    self.continue_after(&row, effects);
                 }
             }
-            AttemptResult::Failed { reason, error } => self.fail(id, reason, error),
+            AttemptResult::Failed { reason, error } => self.fail(id, reason, error, effects),
             AttemptResult::Retry {
                 due,
                 may_have_arrived,
+                was_rejected,
                 error,
             } => {
                 self.counters.retries += 1;
                 self.outbox.update(id, |row| {
                     row.result_unknown |= may_have_arrived;
+                    row.was_rejected |= was_rejected;
                     row.delivery = DeliveryState::Pending {
                         due,
                         error: Some(error),
                     };
-                    RowUpdate::Keep
                 });
+
+                if let Some(row) = self.outbox.get(id).filter(|_| was_rejected).cloned() {
+                    self.continue_after(&row, effects);
+                }
             }
         }
     }
 
     /// Moves a notification to the dead letters.
-    fn fail(&mut self, id: NotificationId, reason: FailureReason, error: Text) {
+    fn fail(
+        &mut self,
+        id: NotificationId,
+        reason: FailureReason,
+        error: Text,
+        effects: &mut Vec<Effect>,
+    ) {
         let Some(mut row) = self.outbox.take(id) else {
             return;
         };
-        self.end_thread(&row);
+        self.continue_after(&row, effects);
 
         // Only a rejection proves that the receiver did not accept the notification.
         row.result_unknown |= reason != FailureReason::Rejected;
@@ -604,7 +422,11 @@ impl State {
     }
 
     /// Fails notifications with an unknown result whose receivers use at-most-once delivery.
-    pub(super) fn fail_claims(&mut self, attempts: &[(NotificationId, u32)]) {
+    pub(super) fn fail_claims(
+        &mut self,
+        attempts: &[(NotificationId, u32)],
+        effects: &mut Vec<Effect>,
+    ) {
         for (id, attempt) in attempts {
             if self
                 .outbox
@@ -613,7 +435,7 @@ impl State {
             {
                 self.counters.result_unknown += 1;
                 self.delivery_log.end(*id, Some(NO_RESULT.into()), self.now);
-                self.fail(*id, FailureReason::ResultUnknown, NO_RESULT.into());
+                self.fail(*id, FailureReason::ResultUnknown, NO_RESULT.into(), effects);
             } else {
                 self.counters.stale += 1;
             }
@@ -628,9 +450,16 @@ impl State {
     ) -> Result<(), UserActionError> {
         let mut resent = 0;
         for id in ids {
-            let Some(row) = self.dead_letters.take(*id) else {
+            let Some(mut row) = self.dead_letters.take(*id) else {
                 continue;
             };
+
+            // A dead letter can outlast the message that it continues, and then begins a new one.
+            let message = self.conversations.message(&row.receiver, row.message);
+            if message.is_none() && !row.is_update() {
+                row.purpose = Purpose::Post;
+            }
+
             effects.push(Effect::NotificationPending {
                 receiver: row.receiver.clone(),
             });
@@ -668,7 +497,6 @@ impl State {
                 if let DeliveryState::Pending { due, .. } = &mut row.delivery {
                     *due = now.min(*due);
                 }
-                RowUpdate::Keep
             });
         }
 
@@ -707,140 +535,15 @@ impl State {
                             due: now,
                             error: None,
                         };
-                        RowUpdate::Keep
                     });
                 }
                 Some(_) | None => self.counters.stale += 1,
             }
         }
     }
-
-    /// Decodes the stored content of a notification for its receiver.
-    fn content(&self, row: &Row) -> Result<Content, DecodeAlertError> {
-        Ok(match &row.content {
-            PendingContent::Finding(finding) | PendingContent::Update(finding) => {
-                Content::Finding(self.finding(finding)?)
-            }
-            PendingContent::RateLimitSummary(summary) => {
-                let samples = summary
-                    .samples
-                    .iter()
-                    .filter_map(|id| self.samples.get(*id, self.now));
-                let examples = samples
-                    .map(|body| Ok(decode_alert(body)?.activity()))
-                    .collect::<Result<_, DecodeAlertError>>()?;
-                Content::RateLimitSummary(RateLimitSummary {
-                    examples,
-                    ..summary.clone()
-                })
-            }
-            // A group with a single finding is sent like a finding without a group.
-            PendingContent::Group(group) => match row.content.finding() {
-                Some(finding) => Content::Finding(self.finding(finding)?),
-                None => self.group(group, super::group_messages::message_key(group))?,
-            },
-            // An update already has the key of the message that it changes.
-            PendingContent::GroupUpdate(group) => self.group(group, group.key)?,
-        })
-    }
-
-    fn group(&self, group: &GroupContent, key: GroupKey) -> Result<Content, DecodeAlertError> {
-        Ok(Content::Group(FindingGroup {
-            key,
-            labels: group.labels.clone(),
-            priority: group.priority,
-            since: group.since,
-            until: group.until,
-            spreads: self.spreads(group)?,
-            fingerprints: group.fingerprints().collect(),
-            omitted: group.omitted,
-        }))
-    }
-
-    /// Combines findings that differ only in their resources into one spread each, the most severe
-    /// first. A spread has the most severe priority of its findings, which is the lowest value.
-    ///
-    /// A spread is the same activity on several resources, such as hosts or pods. It counts the
-    /// findings of each resource, and shows one alert as an example if the group has kept one.
-    fn spreads(&self, group: &GroupContent) -> Result<Vec<FindingSpread>, DecodeAlertError> {
-        // The findings without a stored alert, by their spread key.
-        let mut others: BTreeMap<SpreadKey, FindingSpread> = BTreeMap::new();
-        for other in group.others.values() {
-            let spread = others
-                .entry(other.spread_key)
-                .or_insert_with(|| FindingSpread {
-                    rule: other.rule.clone(),
-                    priority: other.priority,
-                    resources: BTreeMap::new(),
-                    example: None,
-                });
-            spread.priority = spread.priority.min(other.priority);
-            *spread.resources.entry(other.resource.clone()).or_default() += 1;
-        }
-
-        let mut spreads = Vec::with_capacity(group.findings.len() + others.len());
-        // Each finding with an alert becomes the example of its spread.
-        for finding in &group.findings {
-            let StoredAlert {
-                rule,
-                priority,
-                resource,
-                spread_key,
-                ..
-            } = &finding.alert;
-            let mut spread = others.remove(spread_key).unwrap_or_else(|| FindingSpread {
-                rule: rule.clone(),
-                priority: *priority,
-                resources: BTreeMap::new(),
-                example: None,
-            });
-            // The example is not always the most severe finding of its spread: it may have replaced
-            // an alert that was silenced.
-            spread.priority = spread.priority.min(*priority);
-            *spread.resources.entry(resource.clone()).or_default() += 1;
-            spread.example = Some(self.finding(finding)?);
-            spreads.push(spread);
-        }
-
-        spreads.extend(others.into_values());
-        spreads.sort_by_key(|spread| spread.priority);
-        Ok(spreads)
-    }
-
-    fn finding(&self, content: &PendingFinding) -> Result<Finding, DecodeAlertError> {
-        let PendingFinding {
-            alert_id,
-            received_at,
-            suppressed,
-            alert,
-        } = content;
-        Ok(Finding {
-            alert_id: *alert_id,
-            fingerprint: alert.fingerprint,
-            resource: alert.resource.clone(),
-            received_at: *received_at,
-            last_at: self
-                .tracked_findings
-                .get(alert.fingerprint)
-                .map_or(*received_at, |tracked| tracked.last_at),
-            duplicates: self.findings.duplicates_since(alert.fingerprint, *alert_id),
-            suppressed_before: *suppressed,
-            sender: alert.sender.clone(),
-            alert: Arc::new(alert.decode()?),
-        })
-    }
 }
 
 impl Row {
-    pub(super) fn is_claimed(&self) -> bool {
-        matches!(self.delivery, DeliveryState::Claimed { .. })
-    }
-
-    /// Whether the notification waits for the decision of an operator.
-    pub(crate) fn is_held(&self) -> bool {
-        matches!(self.delivery, DeliveryState::Pending { due: HELD, .. })
-    }
-
     fn is_claimed_by(&self, attempt: u32, claimant: Owner) -> bool {
         matches!(self.delivery, DeliveryState::Claimed { owner, .. } if owner == claimant && self.attempts == attempt)
     }
@@ -854,10 +557,4 @@ impl Row {
             && self.attempts == completion.attempt;
         self.is_claimed_by(completion.attempt, owner) || arrived_after_all
     }
-}
-
-/// Globally unique ID of a notification: the same for all members and attempts, different in every
-/// cluster.
-fn notification_key(cluster_id: Uuid, id: NotificationId) -> Uuid {
-    Uuid::new_v5(&cluster_id, &id.0.to_be_bytes())
 }

@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Fingerprint, Text};
 
 use crate::collections::persistent_map::PersistentMap;
-use crate::delivery::outbox::{PendingContent, Row};
+use crate::delivery::conversation::SubjectKey;
+use crate::delivery::outbox::Row;
 use crate::policy::summarises;
-use crate::{Incident, IncidentFinding, NotificationId, State, UnixMillis};
+use crate::{NotificationId, State, UnixMillis};
 
 /// Limit for notifications, at about 400 bytes each. Beyond it the oldest one is evicted. Enough
 /// for weeks of a normal cluster, in which people read each notification.
@@ -43,7 +44,7 @@ pub struct LoggedNotification {
     pub attempts: VecDeque<Attempt>,
     /// When the latest alert in the notification was received.
     until: UnixMillis,
-    subject: Subject,
+    subject: Covered,
 }
 
 /// An attempt to deliver a notification.
@@ -66,7 +67,7 @@ pub struct Deliveries {
 
 /// What a logged notification reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Subject {
+pub(crate) enum Covered {
     Findings(Vec<Fingerprint>),
     /// A rate-limit summary.
     Rule(Text),
@@ -74,26 +75,19 @@ pub(crate) enum Subject {
 
 impl LoggedNotification {
     fn of(row: &Row) -> Self {
-        let (until, subject) = match &row.content {
-            PendingContent::Finding(finding) | PendingContent::Update(finding) => (
-                finding.received_at,
-                Subject::Findings(vec![finding.alert.fingerprint]),
-            ),
-            PendingContent::Group(group) | PendingContent::GroupUpdate(group) => (
-                group.until,
-                Subject::Findings(group.fingerprints().take(FINDINGS_MAX).collect()),
-            ),
-            PendingContent::RateLimitSummary(summary) => {
-                (summary.until, Subject::Rule(summary.rule.clone()))
-            }
+        let subject = if let SubjectKey::Limit(rule) = &row.subject.key {
+            Covered::Rule(rule.clone())
+        } else {
+            let named = row.digest.named().take(FINDINGS_MAX);
+            Covered::Findings(named.map(|entry| entry.fingerprint).collect())
         };
 
         Self {
             receiver: row.receiver.clone(),
-            about: row.content.about().into(),
+            about: row.about().into(),
             created_at: row.created_at,
             attempts: VecDeque::new(),
-            until,
+            until: row.digest.until,
             subject,
         }
     }
@@ -110,8 +104,8 @@ impl LoggedNotification {
     fn covers(&self, rule: &str, fingerprint: Fingerprint, received_at: UnixMillis) -> bool {
         received_at <= self.until
             && match &self.subject {
-                Subject::Findings(fingerprints) => fingerprints.contains(&fingerprint),
-                Subject::Rule(summarised) => summarises(summarised, rule),
+                Covered::Findings(fingerprints) => fingerprints.contains(&fingerprint),
+                Covered::Rule(summarised) => summarises(summarised, rule),
             }
     }
 }
@@ -188,31 +182,6 @@ impl State {
         by_receiver
     }
 
-    /// Returns receiver and time of the delivered notifications about the findings of an incident,
-    /// the oldest first.
-    pub fn deliveries_about(
-        &self,
-        incident: &Incident,
-    ) -> impl Iterator<Item = (&Text, UnixMillis)> {
-        self.delivery_log.by_id.iter().filter_map(|(_, logged)| {
-            let at = logged.delivered_at()?;
-            let names_findings = matches!(logged.subject, Subject::Findings(_));
-            if !names_findings || logged.until >= incident.ends_at() {
-                return None;
-            }
-
-            // The rule only matters for rate-limit summaries, which are left out.
-            let is_reported = |finding: &IncidentFinding| {
-                logged.covers("", finding.fingerprint, finding.first_at)
-            };
-            incident
-                .findings
-                .iter()
-                .any(is_reported)
-                .then_some((&logged.receiver, at))
-        })
-    }
-
     /// Returns, for each receiver, the first notification that reports the finding. Logged
     /// notifications count only if they have an alert from `received_at` or later.
     pub fn notifications_about(
@@ -233,8 +202,9 @@ impl State {
         let unsent = self
             .outbox
             .iter()
-            .filter(|(id, row)| row.content.covers(rule, fingerprint) && is_unsent(**id));
-        let unsent = unsent.map(|(id, row)| (*id, LoggedNotification::of(row)));
+            .filter(|(id, _)| is_unsent(**id))
+            .map(|(id, row)| (*id, LoggedNotification::of(row)))
+            .filter(|(_, unsent)| unsent.covers(rule, fingerprint, received_at));
 
         let mut found: Vec<(NotificationId, LoggedNotification)> = Vec::new();
         for (id, notification) in logged.chain(unsent) {

@@ -7,10 +7,9 @@ use tiercel_alert::Text;
 use tiercel_proto::{AlertId, Sequence};
 use uuid::Uuid;
 
-use crate::suppress::rate_limit_summaries::RateLimitSummaries;
 use crate::{
-    AlertOutcome, Effect, Policy, SilenceState, State, StoredAlert, TrackedFinding, UnixMillis,
-    direct_id,
+    AlertOutcome, Effect, Incident, IncidentStatus, Policy, SilenceState, State, StoredAlert,
+    UnixMillis, direct_id,
 };
 
 /// What would happen to an alert.
@@ -21,8 +20,8 @@ pub struct Explanation {
     pub notified_at: BTreeMap<Text, UnixMillis>,
     /// Silences that match.
     pub silences: Vec<Uuid>,
-    /// The finding, if it is acknowledged.
-    pub acknowledged: Option<Arc<TrackedFinding>>,
+    /// The running incident of the alert's origin, if it is acknowledged.
+    pub acknowledged: Option<Arc<Incident>>,
     /// The source alert that would inhibit the alert.
     pub inhibited_by: Option<AlertId>,
     /// If the alert is a duplicate: from when on an alert of the finding triggers a notification
@@ -46,68 +45,43 @@ impl State {
             .filter(|silence| silence.matchers.hold(alert))
             .map(|silence| silence.id)
             .collect();
-        let finding = copy.tracked_findings.get(alert.fingerprint);
-        let acknowledged = finding
-            .filter(|finding| finding.acknowledgement(now).is_some())
+        let acknowledged = copy
+            .incidents
+            .running(alert.origin.key, now)
+            .filter(|incident| incident.status == IncidentStatus::Acknowledged)
             .cloned();
         let inhibited_by = copy.inhibition_sources.source_of(alert, now);
-        let window_end = copy.findings.window_end(alert.fingerprint).unwrap_or(now);
-        let groups_before = copy.groups.clone();
-        let summaries_before = copy.rate_limit_summaries.clone();
+        let before = copy.conversations.clone();
 
         // The real logic decides about the alert, but only in the copy.
         let placeholder_id = direct_id(alert, Sequence(0));
         copy.take_alert(placeholder_id, alert.clone(), policy, &mut effects);
-        let outcome = effects.into_iter().find_map(|effect| match effect {
-            Effect::Record(record) => Some(record.outcome),
+        let record = effects.into_iter().find_map(|effect| match effect {
+            Effect::Record(record) => Some(record),
             Effect::NotificationPending { .. } => None,
         });
-        let outcome = outcome.expect("an accepted alert has a record");
+        let record = record.expect("an accepted alert has a record");
 
-        // If the alert was added to a group or a summary, the receiver is notified when that group
-        // or summary is due. Otherwise it is notified now.
-        let summary_end = |receiver: &Text| {
-            changed_summary_end(&summaries_before, &copy.rate_limit_summaries, receiver)
-        };
-        let notified_at = match &outcome {
-            AlertOutcome::Notified { receivers } => receivers
-                .iter()
-                .map(|receiver| {
-                    let group_due =
-                        copy.groups
-                            .due_for(receiver, alert.fingerprint, &groups_before);
-                    let due = group_due.or_else(|| summary_end(receiver));
-                    (receiver.clone(), due.unwrap_or(now))
-                })
-                .collect(),
-            AlertOutcome::RateLimited => {
-                let receivers = alert.targets.iter().map(|target| &target.receiver);
-                receivers
-                    .filter_map(|receiver| Some((receiver.clone(), summary_end(receiver)?)))
-                    .collect()
+        // A receiver is notified now, unless the alert has joined findings that wait.
+        let mut notified_at = BTreeMap::new();
+        if let AlertOutcome::Notified { receivers } = &record.outcome {
+            notified_at.extend(receivers.iter().map(|receiver| (receiver.clone(), now)));
+        }
+        for (receiver, conversation) in copy.conversations.iter() {
+            let waiting_before = before
+                .get(receiver, &conversation.subject.key)
+                .and_then(|earlier| earlier.waiting.as_ref());
+            if conversation.waiting.is_some() && conversation.waiting.as_ref() != waiting_before {
+                notified_at.insert(receiver.clone(), conversation.due.max(now));
             }
-            AlertOutcome::Duplicate { .. }
-            | AlertOutcome::NoRoute
-            | AlertOutcome::Acknowledged { .. }
-            | AlertOutcome::Inhibited { .. }
-            | AlertOutcome::Muted { .. }
-            | AlertOutcome::Expected { .. }
-            | AlertOutcome::Silenced { .. } => BTreeMap::new(),
-        };
-
-        // A receiver is notified again when both the deduplication window and the repeat interval
-        // of its group have ended. The alert is a duplicate until that holds for any receiver.
-        let mut duplicate_until = None;
-        if matches!(outcome, AlertOutcome::Duplicate { .. }) {
-            let ends = alert.targets.iter().map(|target| {
-                let repeat_at = copy.groups.known_until(&target.receiver, alert.fingerprint);
-                repeat_at.map_or(window_end, |repeat_at| repeat_at.max(window_end))
-            });
-            duplicate_until = ends.min();
         }
 
+        let duplicate_until = match (&record.outcome, record.incident) {
+            (AlertOutcome::Duplicate { .. }, Some(id)) => copy.duplicate_until(id, alert, policy),
+            _ => None,
+        };
         Explanation {
-            outcome,
+            outcome: record.outcome,
             notified_at,
             silences,
             acknowledged,
@@ -115,17 +89,20 @@ impl State {
             duplicate_until,
         }
     }
-}
 
-/// Returns the end of a rate-limit summary for the receiver that is new or different in `after`.
-fn changed_summary_end(
-    before: &RateLimitSummaries,
-    after: &RateLimitSummaries,
-    receiver: &Text,
-) -> Option<UnixMillis> {
-    after
-        .iter()
-        .filter(|((_, summary_receiver), _)| summary_receiver == receiver)
-        .find(|entry| before.iter().all(|known| known != *entry))
-        .map(|(_, summary)| summary.ends_at)
+    /// Returns from when on an alert like this one is news again for one of its receivers.
+    fn duplicate_until(
+        &self,
+        incident: AlertId,
+        alert: &StoredAlert,
+        policy: &Policy,
+    ) -> Option<UnixMillis> {
+        let finding = self.incidents.finding(incident, alert.fingerprint)?;
+        let marks = alert
+            .targets
+            .iter()
+            .filter_map(|target| finding.mark_of(&target.receiver));
+        let window_end = finding.reported?.at.plus_ms(policy.dedup_window_ms);
+        Some(marks.map(|mark| mark.until).min().unwrap_or(window_end))
+    }
 }

@@ -1,16 +1,17 @@
-//! The replicated state: accepted alerts, findings, pending notifications, and everything that
+//! The replicated state: accepted alerts, incidents, pending notifications, and everything that
 //! decides about them.
 
+mod cancel;
+mod content;
+mod converse;
 mod decide;
 mod delivery;
 pub(crate) mod delivery_log;
 mod explain;
-pub(crate) mod group_messages;
 #[cfg(test)]
 mod render;
 mod restore;
-mod sent_messages;
-pub(crate) mod threads;
+mod triage;
 mod user_actions;
 
 pub use delivery::{Backlog, LastError, NotificationInfo, NotificationState, OpenClaim};
@@ -21,55 +22,35 @@ pub use restore::NewCluster;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Fingerprint, Text};
+use tiercel_alert::Text;
 use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence, SpoolId};
 use uuid::Uuid;
 
 use self::delivery_log::DeliveryLog;
-use self::sent_messages::SentMessages;
 use crate::accounts::Accounts;
 use crate::audit::{AuditEntry, AuditLog, Author, Change};
 use crate::cluster::membership::Membership;
-use crate::collections::expiring::Expiring;
+use crate::delivery::conversations::Conversations;
 use crate::delivery::dead_letters::DeadLetters;
-use crate::delivery::groups::Groups;
 use crate::delivery::outbox::Outbox;
 use crate::fleet::agent_tokens::AgentTokens;
 use crate::fleet::agents::Agents;
 use crate::fleet::producers::{BatchError, Producers};
 use crate::fleet::rule_bundles::RuleBundles;
-use crate::suppress::deduplication::Findings;
 use crate::suppress::inhibition::InhibitionSources;
-use crate::suppress::rate_limit_summaries::{OpenSummary, RateLimitSummaries};
 use crate::suppress::rate_limits::RateLimits;
 use crate::suppress::silences::Silences;
-use crate::suppress::spreads::Spreads;
 use crate::triage::exceptions::Exceptions;
-use crate::triage::findings::TrackedFindings;
 use crate::triage::incidents::Incidents;
 use crate::triage::notes::Notes;
 use crate::triage::views::Views;
 use crate::{
     Admission, AgentToken, AgentUpdates, Applied, Archives, Batch, BatchReply, Command,
-    ConfigVersions, Counters, Effect, Exception, FindingStatus, Incident, IncidentFinding, Item,
-    LinkKey, Note, Origin, Policy, Reply, Revocations, RuleSets, Silence, SilenceState,
-    StoredAlert, TrackedFinding, UnixMillis, User, View,
+    ConfigVersions, Counters, DIRECT_SPOOL, Effect, Exception, Incident, IncidentStatus, Item,
+    LinkKey, Note, Numbering, Policy, Reply, Revocations, RuleSets, Sender, Silence, StoredAlert,
+    UnixMillis, User, View,
 };
-
-/// Spool ID of alerts without sequence numbers.
-pub const DIRECT_SPOOL: SpoolId = SpoolId([0; 16]);
-
-/// Returns the spool ID of a member, for alerts of senders without a spool. Node IDs start at 1.
-pub fn member_spool(node: u64) -> SpoolId {
-    SpoolId(u128::from(node).to_be_bytes())
-}
-
-/// Whether the spool ID belongs to the cluster itself. The spool IDs of agents are random.
-pub fn is_reserved(spool: SpoolId) -> bool {
-    spool.0.starts_with(&[0; 8])
-}
 
 /// How often inactive entries are removed.
 const EXPIRE_INTERVAL_MS: u64 = 3_600_000;
@@ -82,43 +63,48 @@ pub struct State {
     pub(super) link_key: Option<LinkKey>,
     /// The latest time of any command. It never goes back.
     pub(super) now: UnixMillis,
+    /// When inactive entries were last removed.
+    expired_at: UnixMillis,
+    pub(super) counters: Counters,
+
+    // Which alerts are stored.
     pub(super) producers: Producers,
     /// The last number assigned to an alert without a sequence.
     pub(super) direct_through: u64,
-    pub(super) findings: Findings,
-    pub(super) rate_limits: RateLimits,
-    pub(super) rate_limit_summaries: RateLimitSummaries,
-    pub(super) outbox: Outbox,
-    pub(super) counters: Counters,
-    /// When inactive entries were last removed.
-    expired_at: UnixMillis,
-    pub(super) membership: Membership,
+    pub(super) archives: Archives,
+
+    // What people see and decide.
+    pub(crate) incidents: Incidents,
+    exceptions: Exceptions,
+    pub(super) notes: Notes,
+    pub(super) views: Views,
+
+    // Reasons not to notify.
     pub(crate) silences: Silences,
-    pub(crate) tracked_findings: TrackedFindings,
     pub(super) inhibition_sources: InhibitionSources,
-    pub(super) groups: Groups,
-    pub(super) spreads: Spreads,
-    sent_messages: SentMessages,
+    pub(super) rate_limits: RateLimits,
+
+    // What receivers are told.
+    pub(super) conversations: Conversations,
+    /// How often a silence has cancelled findings that a notification only counted.
+    cancellations: u32,
+    pub(super) outbox: Outbox,
     pub(super) dead_letters: DeadLetters,
     delivery_log: DeliveryLog,
     pub(super) last_errors: BTreeMap<Text, LastError>,
+
+    // The fleet.
     pub(crate) agents: Agents,
-    pub(super) archives: Archives,
-    pub(super) notes: Notes,
-    pub(super) views: Views,
-    pub(super) rule_sets: RuleSets,
-    audit_log: AuditLog,
-    pub(super) accounts: Accounts,
     pub(super) agent_tokens: AgentTokens,
-    pub(super) config: ConfigVersions,
+    pub(super) rule_sets: RuleSets,
     rule_bundles: RuleBundles,
-    group_messages: group_messages::GroupMessages,
     revocations: Revocations,
-    pub(crate) incidents: Incidents,
-    threads: threads::Threads,
-    exceptions: Exceptions,
-    /// The encoded alerts that rate-limit summaries name.
-    samples: Expiring<AlertId, Bytes>,
+
+    // The cluster and its users.
+    pub(super) membership: Membership,
+    pub(super) config: ConfigVersions,
+    pub(super) accounts: Accounts,
+    audit_log: AuditLog,
 }
 
 impl State {
@@ -146,7 +132,7 @@ impl State {
                 ids,
             } => {
                 self.advance_time(at, &mut effects);
-                Reply::Claimed(self.claim(owner, valid_ms, &ids))
+                Reply::Claimed(self.claim(owner, valid_ms, &ids, &mut effects))
             }
             Command::Complete {
                 at,
@@ -164,7 +150,7 @@ impl State {
             } => {
                 self.advance_time(at, &mut effects);
                 self.expire_claims(&attempts, &mut effects);
-                self.fail_claims(&failed);
+                self.fail_claims(&failed, &mut effects);
                 Reply::Done
             }
             Command::Tick { at } => {
@@ -245,23 +231,12 @@ impl State {
         &self.counters
     }
 
-    /// Returns when the leader must commit a tick at the latest, so that groups, rate-limit
-    /// summaries and updated alert counts are sent in time.
+    /// Returns when the leader must commit a tick at the latest, so that waiting findings and updated
+    /// alert counts are sent in time.
     pub fn next_due(&self) -> UnixMillis {
         let expire_at = self.expired_at.plus_ms(EXPIRE_INTERVAL_MS);
-        // The end of a deduplication window needs a tick only if it can update a sent message.
-        let counted = self
-            .findings
-            .next_end()
-            .filter(|_| self.sent_messages.iter().next().is_some());
-        [
-            self.rate_limit_summaries.next_due(),
-            self.groups.next_due(),
-            counted,
-        ]
-        .into_iter()
-        .flatten()
-        .fold(expire_at, UnixMillis::min)
+        let timer = self.conversations.next_due();
+        timer.map_or(expire_at, |due| due.min(expire_at))
     }
 
     /// Number of known spools.
@@ -274,87 +249,37 @@ impl State {
         self.silences.iter()
     }
 
-    /// Findings by fingerprint. Clones are cheap.
-    pub fn tracked_findings(&self) -> impl Iterator<Item = (Fingerprint, &Arc<TrackedFinding>)> {
-        self.tracked_findings.iter()
-    }
-
-    pub fn tracked_finding(&self, fingerprint: Fingerprint) -> Option<&Arc<TrackedFinding>> {
-        self.tracked_findings.get(fingerprint)
-    }
-
-    /// Returns the status of a finding at this time. A finding with a low priority has no status
-    /// until a person decides about it.
-    pub fn status_of(&self, finding: &TrackedFinding, now: UnixMillis) -> Option<FindingStatus> {
-        finding.status(|silence| {
-            self.silences
-                .get(silence)
-                .is_some_and(|silence| silence.state(now) == SilenceState::Active)
-        })
-    }
-
-    /// Returns the number of findings with each status.
-    pub fn findings_by_status(&self, now: UnixMillis) -> [(FindingStatus, usize); 4] {
-        count_statuses(
-            self.tracked_findings()
-                .filter_map(|(_, finding)| self.status_of(finding, now)),
-        )
-    }
-
-    /// The incidents, in no useful order. Clones are cheap.
+    /// The [listed](Incident::is_listed) incidents, in no useful order. Clones are cheap.
     pub fn incidents(&self) -> impl Iterator<Item = &Arc<Incident>> {
         self.incidents
             .iter()
-            .filter(|candidate| candidate.is_incident())
+            .filter(|incident| incident.is_listed())
     }
 
-    /// Returns the incident with this ID, or the running candidate that is no incident yet.
+    /// Returns the incident with this ID, also if it is not listed.
     pub fn incident(&self, id: AlertId) -> Option<&Arc<Incident>> {
         self.incidents.get(id)
     }
 
-    /// Returns the status of an incident with these findings: the least advanced of their statuses.
-    ///
-    /// A finding of priority notice or lower has no status of its own. It makes the incident open
-    /// only if it is new since the last decision, or if it has occurred again after the incident
-    /// was resolved as an attack.
-    pub fn status_of_incident(
-        &self,
-        findings: &[IncidentFinding],
-        now: UnixMillis,
-    ) -> FindingStatus {
-        let tracked = || {
-            findings
-                .iter()
-                .filter_map(|member| Some((member, self.tracked_findings.get(member.fingerprint)?)))
-        };
-        let decided_at = tracked()
-            .filter_map(|(_, finding)| Some(finding.decision.as_ref()?.since()))
-            .max();
-        let was_attack = tracked().any(|(_, finding)| finding.is_resolved_as_attack());
-
-        // `status_of` returns `None` for a finding without a status of its own.
-        let statuses = tracked().filter_map(|(member, finding)| {
-            let occurred_at = if was_attack {
-                finding.last_at
-            } else {
-                member.first_at
-            };
-            let is_new = decided_at.is_some_and(|decided_at| decided_at < occurred_at);
-            self.status_of(finding, now)
-                .or(is_new.then_some(FindingStatus::Open))
-        });
-
-        // Statuses are ordered from open to resolved.
-        statuses.min().unwrap_or(FindingStatus::Resolved)
+    /// Returns the number of listed incidents with each status.
+    pub fn incidents_by_status(&self) -> [(IncidentStatus, usize); 4] {
+        let mut counts = IncidentStatus::ALL.map(|status| (status, 0));
+        for incident in self.incidents() {
+            for (status, count) in &mut counts {
+                *count += usize::from(*status == incident.status);
+            }
+        }
+        counts
     }
 
-    /// Returns the number of incidents with each status.
-    pub fn incidents_by_status(&self, now: UnixMillis) -> [(FindingStatus, usize); 4] {
-        count_statuses(
-            self.incidents()
-                .map(|incident| self.status_of_incident(&incident.findings, now)),
-        )
+    /// Returns the senders that had used up their share of the incidents within the last hour.
+    pub fn overflowing_senders(&self, now: UnixMillis) -> impl Iterator<Item = &Sender> {
+        self.incidents.overflowing(now)
+    }
+
+    /// Returns when an incident last expired without a decision.
+    pub fn last_expiry_at(&self) -> Option<UnixMillis> {
+        self.incidents.expired_at()
     }
 
     /// Proposed and accepted exceptions by ID.
@@ -362,15 +287,15 @@ impl State {
         &self.exceptions.0
     }
 
-    /// Number of the last change of a finding's status.
-    pub fn last_finding_change(&self) -> u64 {
-        self.tracked_findings.last_change()
+    /// Number of the last change of a listed incident. Mere repetitions of its findings are none.
+    pub fn last_incident_change(&self) -> u64 {
+        self.incidents.last_change()
     }
 
-    /// Returns the findings whose status changed after the change with this number, the latest
-    /// first. Returns `None` if there were more changes than the state keeps.
-    pub fn findings_changed_after(&self, change: u64) -> Option<impl Iterator<Item = Fingerprint>> {
-        self.tracked_findings.changed_after(change)
+    /// Returns the incidents that changed after the change with this number, the latest first.
+    /// Returns `None` if there were more changes than the state keeps.
+    pub fn incidents_changed_after(&self, change: u64) -> Option<impl Iterator<Item = AlertId>> {
+        self.incidents.changed_after(change)
     }
 
     /// Notes, the oldest first.
@@ -401,9 +326,18 @@ impl State {
         &self.revocations
     }
 
-    /// Number of groups.
-    pub fn groups_len(&self) -> usize {
-        self.groups.iter().count()
+    /// Number of conversations: one for each receiver and subject with recent findings.
+    pub fn conversations_len(&self) -> usize {
+        self.conversations.iter().count()
+    }
+
+    /// Number of pairs of alert and receiver that wait in a conversation, also in a summary.
+    pub fn waiting_len(&self) -> u64 {
+        self.conversations
+            .iter()
+            .filter_map(|(_, conversation)| conversation.waiting.as_ref())
+            .map(|waiting| waiting.len())
+            .sum()
     }
 
     /// The listed agents.
@@ -435,35 +369,23 @@ impl State {
     /// is a bug.
     pub fn imbalance(&self) -> u64 {
         let sums = self.counters();
-        let open: u64 = self
-            .open_summaries()
-            .map(|summary| summary.summary.alerts)
-            .sum();
         let pending = self.outbox_len() as u64;
-        let suppressed =
-            sums.silenced + sums.acknowledged + sums.expected + sums.inhibited + sums.muted;
-        let alone = sums.routed_notified + sums.routed_rate_limited + sums.routed_overflowed;
+        let suppressed: u64 = sums.suppressed().iter().map(|(_, count)| count).sum();
+        let routed: u64 = sums
+            .routed_by_outcome()
+            .iter()
+            .map(|(_, count)| count)
+            .sum();
 
         [
             // Every accepted alert has one outcome.
-            (
-                sums.accepted,
-                sums.duplicates + sums.no_route + sums.notified + sums.rate_limited + suppressed,
-            ),
+            (sums.accepted, sums.notified + suppressed),
             // Every pair of alert and receiver is accounted for.
+            (sums.routed, routed),
+            // Every pair that had to wait was sent, was cancelled, or still waits.
             (
-                sums.routed,
-                alone + sums.routed_grouped + sums.routed_known + sums.routed_without_quorum,
-            ),
-            // Every grouped pair was sent, was cancelled, or is still in its group.
-            (
-                sums.routed_grouped,
-                sums.routed_gathered + sums.routed_cancelled + self.groups.gathered(),
-            ),
-            // Every pair above a limit is in a summary.
-            (
-                sums.routed_rate_limited + sums.routed_overflowed,
-                sums.routed_summarised + open,
+                sums.routed_grouped + sums.routed_rate_limited + sums.routed_overflowed,
+                sums.routed_sent_later + sums.routed_cancelled + self.waiting_len(),
             ),
             // Every notification is pending or has a final state.
             (
@@ -478,12 +400,6 @@ impl State {
         .sum()
     }
 
-    pub(super) fn open_summaries(&self) -> impl Iterator<Item = &OpenSummary> {
-        self.rate_limit_summaries
-            .iter()
-            .map(|(_, open_summary)| open_summary)
-    }
-
     /// Advances the time and applies everything that is due.
     pub(super) fn advance_time(&mut self, at: UnixMillis, effects: &mut Vec<Effect>) {
         let before = self.now;
@@ -492,16 +408,12 @@ impl State {
             self.cancel_silenced(effects);
         }
 
-        for fingerprint in self.findings.expire(self.now) {
-            self.alerts_counted(fingerprint, effects);
-        }
         self.inhibition_sources.expire(self.now);
         self.rate_limits.expire(self.now);
-        self.spreads.expire(self.now);
+        self.fire_timers(effects);
 
-        self.send_groups(effects);
-        self.send_summaries(self.now, effects);
-
+        let is_urgent = false;
+        self.sweep_conversations(is_urgent);
         if self.now.since_ms(self.expired_at) >= EXPIRE_INTERVAL_MS {
             self.expire_inactive(effects);
         }
@@ -512,16 +424,7 @@ impl State {
     fn expire_inactive(&mut self, effects: &mut Vec<Effect>) {
         self.expired_at = self.now;
         self.silences.expire(self.now);
-        for fingerprint in self.tracked_findings.expire(self.now) {
-            self.status_changed(fingerprint, effects);
-        }
-
-        self.counters.incidents_evicted += self.incidents.expire(self.now, &self.tracked_findings);
-        self.expire_threads();
-        // A thread may have stayed open only for a reply that has failed since.
-        self.close_threads(effects);
-
-        self.samples.expire(self.now);
+        self.sweep_incidents(effects);
         self.agents.expire(self.now);
         self.rule_bundles.expire(&self.agents);
         self.counters.producers_expired += self.producers.expire(self.now);
@@ -531,9 +434,6 @@ impl State {
         self.advance_time(agent_updates.at, effects);
         for update in agent_updates.updates {
             if let Some(alert) = self.agents.apply(update) {
-                // An earlier alert with this fingerprint was about an earlier outage, so the new
-                // alert must not count as its duplicate.
-                self.reset_notified(alert.fingerprint);
                 self.take_direct(Item::Alert(alert), &agent_updates.policy, effects);
             }
         }
@@ -561,8 +461,8 @@ impl State {
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) -> BatchReply {
-        match batch.origin {
-            Origin::Spool {
+        match batch.numbering {
+            Numbering::Spool {
                 node,
                 spool,
                 generation,
@@ -591,7 +491,7 @@ impl State {
                 BatchReply::Accepted { through }
             }
             // These alerts come without a spool, so the state numbers them itself.
-            Origin::Direct => {
+            Numbering::Direct => {
                 for item in batch.items {
                     self.take_direct(item, policy, effects);
                 }
@@ -674,17 +574,6 @@ impl State {
             }
         }
     }
-}
-
-fn count_statuses(statuses: impl Iterator<Item = FindingStatus>) -> [(FindingStatus, usize); 4] {
-    let mut counts = FindingStatus::ALL.map(|status| (status, 0));
-    for status in statuses {
-        counts
-            .iter_mut()
-            .filter(|(known, _)| *known == status)
-            .for_each(|(_, count)| *count += 1);
-    }
-    counts
 }
 
 /// A lane of one generation of a spool.

@@ -2,12 +2,10 @@
 
 use std::fmt::{self, Write as _};
 
-use tiercel_alert::Fingerprint;
-
 use super::State;
-use crate::delivery::outbox::{DeliveryState, PendingContent};
+use crate::InhibitionKey;
+use crate::delivery::outbox::DeliveryState;
 use crate::fleet::producers::Counted;
-use crate::{Decision, InhibitionKey, PendingFinding};
 
 impl State {
     /// Renders the whole state in a fixed order.
@@ -26,24 +24,8 @@ impl State {
         writeln!(text, "cluster {cluster} at {}", self.now)?;
         self.write_producers(text)?;
 
-        for (Fingerprint(fingerprint), window) in self.findings.iter() {
-            let duplicates = window.duplicates;
-            let ends_at = window.ends_at;
-            writeln!(
-                text,
-                "finding {fingerprint:x} first {} duplicates {duplicates} until {ends_at}",
-                window.first_alert
-            )?;
-        }
+        self.write_incidents(text)?;
         writeln!(text, "{} rate limits in use", self.rate_limits.len())?;
-        for ((rule, receiver), open_summary) in self.rate_limit_summaries.iter() {
-            let summary = &open_summary.summary;
-            writeln!(
-                text,
-                "summary of {rule} for {receiver}: {} alerts until {}",
-                summary.alerts, open_summary.ends_at
-            )?;
-        }
 
         for silence in self.silences() {
             let id = silence.id;
@@ -57,7 +39,9 @@ impl State {
                 "silence {id} {state} [{matchers}] {from} to {until}: {alerts} alerts"
             )?;
         }
-        self.write_decisions(text)?;
+        for (InhibitionKey(key), until, source) in self.inhibition_sources.iter() {
+            writeln!(text, "inhibition {key:x} by {source} until {until}")?;
+        }
 
         for (name, user) in self.users() {
             let login = user.login.name();
@@ -110,16 +94,11 @@ impl State {
             )?;
         }
 
-        for (receiver, reference, Fingerprint(fingerprint)) in self.sent_messages.iter() {
-            writeln!(
-                text,
-                "message `{reference}` to {receiver} about finding {fingerprint:x}"
-            )?;
-        }
+        self.write_conversations(text)?;
         self.write_outbox(text)?;
         for (id, dead_letter) in self.dead_letters.iter() {
             let receiver = &dead_letter.row.receiver;
-            let about = dead_letter.row.content.about();
+            let about = dead_letter.row.about();
             let reason = dead_letter.reason.name();
             writeln!(
                 text,
@@ -138,47 +117,42 @@ impl State {
         self.write_counters(text)
     }
 
-    /// Writes what delays or suppresses notifications: acknowledged and resolved findings, the
-    /// sources of inhibitions, and the groups with the number of findings that they have gathered.
-    fn write_decisions(&self, text: &mut String) -> fmt::Result {
-        for (Fingerprint(fingerprint), finding) in self.tracked_findings() {
-            match &finding.decision {
-                Some(Decision::Acknowledged(it)) => {
-                    let owner = &it.owner;
-                    let ends_at = it.ends_at();
-                    let alerts = it.alerts;
-                    writeln!(
-                        text,
-                        "finding {fingerprint:x} acknowledged by {owner} until {ends_at}: {alerts} alerts"
-                    )?;
-                }
-                Some(Decision::Resolved(it)) => {
-                    writeln!(
-                        text,
-                        "finding {fingerprint:x} resolved by {}: {}",
-                        it.owner,
-                        it.classification.name()
-                    )?;
-                }
-                None => {}
-            }
-        }
-        for (InhibitionKey(key), until, source) in self.inhibition_sources.iter() {
-            writeln!(text, "inhibition {key:x} by {source} until {until}")?;
-        }
-        for group in self.groups.iter() {
-            let state = if group.is_resting { "idle" } else { "open" };
-            let gathered = group
-                .gathered
-                .as_ref()
-                .map_or(0, |content| content.findings_len());
-            let receiver = &group.receiver;
-            let labels = group.labels();
-            let due = group.due;
+    fn write_incidents(&self, text: &mut String) -> fmt::Result {
+        for incident in self.incidents.iter() {
             writeln!(
                 text,
-                "group {labels} for {receiver} {state} until {due}: {gathered} findings"
+                "incident {}: {}, {} findings, {} alerts",
+                incident.origin,
+                incident.status.name(),
+                incident.findings_len(),
+                incident.alerts
             )?;
+        }
+        Ok(())
+    }
+
+    /// Writes the findings that wait, and the messages that their receivers can update.
+    fn write_conversations(&self, text: &mut String) -> fmt::Result {
+        for (name, receiver) in self.conversations.receivers() {
+            for conversation in receiver.conversations.values() {
+                if let Some(waiting) = &conversation.waiting {
+                    let due = conversation.due;
+                    writeln!(
+                        text,
+                        "waiting for {name} until {due}: {} findings",
+                        waiting.len()
+                    )?;
+                }
+            }
+            for message in receiver.messages.values() {
+                if let Some(reference) = &message.reference {
+                    writeln!(
+                        text,
+                        "message `{reference}` to {name}: {}",
+                        message.status.name()
+                    )?;
+                }
+            }
         }
         Ok(())
     }
@@ -204,28 +178,14 @@ impl State {
     /// has claimed it. `suppressed` counts earlier alerts that the receiver was not notified about.
     fn write_outbox(&self, text: &mut String) -> fmt::Result {
         for (id, row) in self.outbox.iter() {
-            match &row.content {
-                PendingContent::Finding(PendingFinding {
-                    alert_id,
-                    suppressed,
-                    alert,
-                    ..
-                }) => {
-                    write!(
-                        text,
-                        "notification {id} to {}: {} {alert_id} suppressed {suppressed}",
-                        row.receiver, alert.rule
-                    )?;
-                }
-                PendingContent::RateLimitSummary(_)
-                | PendingContent::Group(_)
-                | PendingContent::Update(_)
-                | PendingContent::GroupUpdate(_) => write!(
-                    text,
-                    "notification {id} to {}: {}",
-                    row.receiver,
-                    row.content.about()
-                )?,
+            write!(
+                text,
+                "notification {id} to {}: {}",
+                row.receiver,
+                row.about()
+            )?;
+            if let Some(entry) = row.digest.single() {
+                write!(text, " {} suppressed {}", entry.alert_id, entry.suppressed)?;
             }
             let result_unknown = if row.result_unknown {
                 ", possible duplicate"
@@ -279,34 +239,26 @@ impl State {
             ("acknowledged", counters.acknowledged),
             ("inhibited", counters.inhibited),
             ("muted", counters.muted),
-            ("expected", counters.expected),
-            ("findings evicted", counters.findings_evicted),
+            ("overflowed", counters.overflowed),
             (
-                "tracked findings evicted",
-                counters.tracked_findings_evicted,
-            ),
-            (
-                "inhibition sources evicted",
-                counters.inhibition_sources_evicted,
+                "inhibition sources dropped",
+                counters.inhibition_sources_dropped,
             ),
             ("routed", counters.routed),
             ("routed notified", counters.routed_notified),
             ("routed rate limited", counters.routed_rate_limited),
             ("routed overflowed", counters.routed_overflowed),
-            ("routed summarised", counters.routed_summarised),
             ("routed grouped", counters.routed_grouped),
             ("routed known", counters.routed_known),
             ("routed without quorum", counters.routed_without_quorum),
-            ("routed gathered", counters.routed_gathered),
+            ("routed sent later", counters.routed_sent_later),
             ("routed cancelled", counters.routed_cancelled),
-            ("group limit reached", counters.group_limit_reached),
             ("notifications", counters.notifications),
             ("delivered", counters.delivered),
             ("messages evicted", counters.messages_evicted),
             ("resent", counters.resent),
             ("dead letters evicted", counters.dead_letters_evicted),
             ("cancelled", counters.cancelled),
-            ("coalesced", counters.coalesced),
             ("attempts", counters.attempts),
             ("retries", counters.retries),
             ("result unknown", counters.result_unknown),

@@ -3,7 +3,7 @@
 
 use uuid::Uuid;
 
-use crate::delivery::outbox::{DeliveryState, HELD, RowUpdate};
+use crate::delivery::outbox::{DeliveryState, HELD};
 use crate::fleet::agent_tokens::AgentTokens;
 use crate::{
     Author, Change, Effect, FailureReason, MembershipChange, MembershipError, NotificationId,
@@ -28,14 +28,11 @@ impl State {
     /// Continues this state as another cluster. Members of the old cluster detect this and stop.
     pub fn start_new_cluster(&mut self, new_cluster: &NewCluster) {
         // The old cluster may have delivered any pending notification, so mark all of them as
-        // possible duplicates, including those of open groups and summaries.
+        // possible duplicates, including findings that still wait.
         let mut ignored_effects = Vec::new();
-        self.enqueue_gathered(&mut ignored_effects);
+        self.flush_all(&mut ignored_effects);
         for id in self.outbox.iter().map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.outbox.update(id, |row| {
-                row.result_unknown = true;
-                RowUpdate::Keep
-            });
+            self.outbox.update(id, |row| row.result_unknown = true);
         }
 
         let NewCluster {
@@ -61,10 +58,10 @@ impl State {
         );
     }
 
-    /// Holds, sends or discards all pending notifications, including open groups and summaries.
+    /// Holds, sends or discards all pending notifications, including findings that still wait.
     /// Returns their number.
     pub fn decide_pending(&mut self, policy: PendingPolicy) -> usize {
-        self.enqueue_gathered(&mut Vec::new());
+        self.flush_all(&mut Vec::new());
         let ids: Vec<_> = self.outbox.iter().map(|(id, _)| *id).collect();
         self.decide(ids, policy)
     }
@@ -108,22 +105,22 @@ impl State {
     }
 
     fn decide(&mut self, ids: Vec<NotificationId>, policy: PendingPolicy) -> usize {
-        let now = self.now;
-        let counters = &mut self.counters;
         for id in &ids {
+            let (due, error) = match policy {
+                PendingPolicy::Hold => (HELD, Some("held since the cluster was restored".into())),
+                PendingPolicy::Send => (self.now, None),
+                PendingPolicy::Discard => {
+                    self.outbox.take(*id);
+                    *self
+                        .counters
+                        .failed
+                        .entry(FailureReason::Restored)
+                        .or_default() += 1;
+                    continue;
+                }
+            };
             self.outbox.update(*id, |row| {
-                let (due, error) = match policy {
-                    PendingPolicy::Hold => {
-                        (HELD, Some("held since the cluster was restored".into()))
-                    }
-                    PendingPolicy::Send => (now, None),
-                    PendingPolicy::Discard => {
-                        *counters.failed.entry(FailureReason::Restored).or_default() += 1;
-                        return RowUpdate::Remove;
-                    }
-                };
                 row.delivery = DeliveryState::Pending { due, error };
-                RowUpdate::Keep
             });
         }
         ids.len()

@@ -1,11 +1,11 @@
 //! Applies the actions of users.
 
-use tiercel_alert::{Fingerprint, Text};
+use tiercel_alert::Text;
 use tiercel_tls::Role;
 
 use crate::{
-    AccountChange, Author, Change, Classification, Effect, NewRevocation, NewStatus, Note,
-    Revocation, Silence, State, UserAction, UserActionError, View,
+    AccountChange, Author, Change, Effect, NewRevocation, Note, Revocation, Silence, State,
+    UserAction, UserActionError, View,
 };
 
 impl State {
@@ -28,24 +28,14 @@ impl State {
                 self.silences.end(id, now)?;
                 Change::new("expire silence", id, before.unwrap_or_default(), "")
             }
-            UserAction::SilenceFindings {
-                silence,
-                mut fingerprints,
-            } => {
-                // A silence for some hosts must not hide a finding that other hosts have too.
-                if self.is_for_some_hosts(silence) {
-                    fingerprints.retain(|fingerprint| {
-                        !self.tracked_findings.is_on_several_hosts(*fingerprint)
-                    });
-                }
-                self.tracked_findings.silence(silence, &fingerprints);
-                // The audit log already has an entry for the silence itself.
-                return Ok(());
-            }
-            UserAction::SetStatus {
-                fingerprints,
-                status,
-            } => self.set_status(&fingerprints, &status, &author, effects)?,
+            UserAction::Decide {
+                incidents,
+                decision,
+                note,
+            } => match self.decide_incidents(&incidents, &decision, &note, &author, effects)? {
+                Some(change) => change,
+                None => return Ok(()),
+            },
             UserAction::AddNote(note) => {
                 let change = Change::new("add note", &note.subject, "", &note.text);
                 self.notes.add(Note {
@@ -194,79 +184,5 @@ impl State {
             shared_token: new.shared_token,
         };
         self.revocations.add(new.role, new.name, revocation)
-    }
-
-    /// Acknowledges, resolves or reopens findings, and updates the messages about them. Fails if no
-    /// finding has changed.
-    fn set_status(
-        &mut self,
-        fingerprints: &[Fingerprint],
-        status: &NewStatus,
-        author: &Author,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Change, UserActionError> {
-        let owner = author.to_string().into();
-        let is_attack = matches!(
-            status,
-            NewStatus::Resolved {
-                classification: Classification::TruePositive,
-                ..
-            }
-        );
-
-        let mut changed = Vec::new();
-        let mut subjects = Vec::new();
-        for fingerprint in fingerprints {
-            // `set` returns the finding as it was, or `None` if it is unknown or cannot be
-            // reopened.
-            let Some(before) = self
-                .tracked_findings
-                .set(*fingerprint, status, &owner, self.now)
-            else {
-                continue;
-            };
-
-            // When the acknowledgement ends or the attack returns, the next alert must notify at
-            // once.
-            if matches!(status, NewStatus::Acknowledged { .. }) || is_attack {
-                self.reset_notified(*fingerprint);
-            }
-            self.status_changed(*fingerprint, effects);
-            changed.push(fingerprint.to_string());
-            subjects.push(format!("{} on {}", before.rule, before.resource));
-        }
-        if changed.is_empty() {
-            return Err(UserActionError::Unknown);
-        }
-
-        if matches!(status, NewStatus::Resolved { .. }) {
-            self.cancel_resolved(fingerprints);
-            self.close_threads(effects);
-        }
-
-        let (action, note) = match status {
-            NewStatus::Open => ("reopen findings", String::new()),
-            NewStatus::Acknowledged { note, .. } => ("acknowledge findings", note.to_string()),
-            NewStatus::Resolved {
-                classification,
-                note,
-            } if note.is_empty() => ("resolve findings", classification.name().to_owned()),
-            NewStatus::Resolved {
-                classification,
-                note,
-            } => (
-                "resolve findings",
-                format!("{}: {note}", classification.name()),
-            ),
-        };
-
-        // The audit log shows the fingerprints as the object, the rules and resources as "before",
-        // and the note as "after".
-        Ok(Change::new(
-            action,
-            changed.join(", "),
-            subjects.join(", "),
-            note,
-        ))
     }
 }

@@ -12,14 +12,14 @@
 //! folder in `tests/formats`, and write its files again as in step 4.
 //!
 //! **After the first release**, a change of a stored type or of the effect of a command needs a
-//! further format. These are the steps from format 5 to 6 (`tests/upgrade/next-format.patch` is a
+//! further format. These are the steps from format 6 to 7 (`tests/upgrade/next-format.patch` is a
 //! complete example):
 //!
 //! 1. Raise [`FORMAT`].
 //! 2. Implement both functions of [`Stored`] for each type that contains the changed one: keep the
-//!    old type in `codec/v5.rs`, and convert with `From`. A command that format 5 does not have is
+//!    old type in `codec/v6.rs`, and convert with `From`. A command that format 6 does not have is
 //!    [`CodecError::NotFinalized`] there.
-//! 3. Until [`State::format`] is 6, apply commands exactly as the previous release does.
+//! 3. Until [`State::format`] is 7, apply commands exactly as the previous release does.
 //! 4. Write the files of the new format:
 //!    `TIERCEL_WRITE_FORMAT=1 cargo nextest run -p tiercel-state codec`.
 
@@ -38,8 +38,20 @@ use super::{Author, Batch, Command, HeartbeatReport, State, UserAction};
 
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
+/// Smaller values are not compressed: they have only one alert, which does not repeat itself.
+const COMPRESSED_BYTES_MIN: usize = 4 << 10;
+
+/// The fastest levels of zstd are negative. They still find the texts that alerts have in common.
+const COMPRESSION_LEVEL: i32 = -1;
+
+/// Limit for the memory that damaged bytes can claim. No command comes near it.
+const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
+
 /// A type whose bytes are stored or sent to members of another release.
 pub trait Stored: Serialize + DeserializeOwned {
+    /// Whether [`Encoded`] compresses large values. Equal values then need not have equal bytes.
+    const IS_COMPRESSED: bool = false;
+
     /// Returns the bytes of the value in a format that this release writes.
     fn to_format(&self, _format: u32) -> Result<Vec<u8>, CodecError> {
         Ok(postcard::to_stdvec(self)?)
@@ -52,10 +64,14 @@ pub trait Stored: Serialize + DeserializeOwned {
 }
 
 impl Stored for State {}
-impl Stored for Command {}
+impl Stored for Command {
+    const IS_COMPRESSED: bool = true;
+}
 
 // What followers forward to the leader.
-impl Stored for Vec<Batch> {}
+impl Stored for Vec<Batch> {
+    const IS_COMPRESSED: bool = true;
+}
 impl Stored for Vec<HeartbeatReport> {}
 impl Stored for (Author, UserAction) {}
 
@@ -77,6 +93,8 @@ pub enum CodecError {
     /// The value or its bytes are damaged.
     #[error(transparent)]
     Postcard(#[from] postcard::Error),
+    #[error("failed to compress or decompress: {0}")]
+    Compression(#[from] std::io::Error),
 }
 
 /// Bytes in a format that this release does not read.
@@ -113,33 +131,46 @@ impl UnknownFormat {
 pub struct Encoded {
     format: u32,
     bytes: Bytes,
+    /// The length before compression, if the bytes are compressed.
+    raw_length: Option<usize>,
 }
 
 impl Encoded {
     /// Encodes a value in that format.
     pub fn new<T: Stored>(format: u32, value: &T) -> Result<Self, CodecError> {
-        let encoded = Self {
-            format,
-            bytes: Bytes::new(),
-        };
-        encoded.check()?;
+        check_format(format)?;
         if format + 1 < FORMAT {
             return Err(CodecError::SkippedRelease(format));
         }
+
+        let raw = value.to_format(format)?;
+        let (bytes, raw_length) = if T::IS_COMPRESSED && raw.len() >= COMPRESSED_BYTES_MIN {
+            let mut compressed = zstd::bulk::compress(&raw, COMPRESSION_LEVEL)?;
+            // The log keeps its latest entries in memory, and counts only their length.
+            compressed.shrink_to_fit();
+            (compressed, Some(raw.len()))
+        } else {
+            (raw, None)
+        };
         Ok(Self {
-            bytes: value.to_format(format)?.into(),
-            ..encoded
+            format,
+            bytes: bytes.into(),
+            raw_length,
         })
     }
 
     pub fn decode<T: Stored>(&self) -> Result<T, CodecError> {
         self.check()?;
-        T::from_format(self.format, &self.bytes)
+        let Some(raw_length) = self.raw_length else {
+            return T::from_format(self.format, &self.bytes);
+        };
+        let raw = zstd::bulk::decompress(&self.bytes, raw_length.min(DECOMPRESSED_BYTES_MAX))?;
+        T::from_format(self.format, &raw)
     }
 
     /// Returns an error if this release cannot decode the value.
     pub fn check(&self) -> Result<(), UnknownFormat> {
-        UnknownFormat::check(self.format, "the release of the other members")
+        check_format(self.format)
     }
 
     /// The format of the bytes.
@@ -147,9 +178,19 @@ impl Encoded {
         self.format
     }
 
+    /// The bytes as they are stored, which may be compressed.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
+
+    /// The number of bytes before compression.
+    pub fn raw_length(&self) -> usize {
+        self.raw_length.unwrap_or(self.bytes.len())
+    }
+}
+
+fn check_format(format: u32) -> Result<(), UnknownFormat> {
+    UnknownFormat::check(format, "the release of the other members")
 }
 
 impl fmt::Display for Encoded {

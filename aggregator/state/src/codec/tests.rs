@@ -11,12 +11,14 @@ use tiercel_tls::ClientRole;
 use uuid::Uuid;
 
 use super::*;
-use crate::apply::delivery_log::Subject;
-use crate::apply::group_messages::GroupProgress;
-use crate::delivery::outbox::{DeliveryState, PendingContent};
+use crate::apply::delivery_log::Covered;
+use crate::delivery::conversation::SubjectKey;
+use crate::delivery::conversations::Timer;
+use crate::delivery::outbox::{DeliveryState, Purpose};
 use crate::fleet::rule_bundles::tests::command;
 use crate::suppress::rate_limits::Pool;
 use crate::tests::ada;
+use crate::triage::incident::RULES_MAX;
 use crate::*;
 
 /// Writes the files of the current format instead of comparing with them.
@@ -72,7 +74,6 @@ fn commands() -> Vec<Command> {
         4 sent 5/1 C1
         4 failed 2/1
         5 silence 1 5 900 rule=quiet
-        5 acknowledge shell 600
         6 heartbeat web-1
         6 stopped web-2
         7 watchdog hook
@@ -84,8 +85,7 @@ fn commands() -> Vec<Command> {
         11 tick
         11 claim 11
         11 sent 11/1 G1
-        11 admit web-1 1 14 ssh/a@pager ssh/b@pager
-        11 resolve b benign";
+        11 admit web-1 1 14 ssh/a@pager ssh/b@pager";
     let lines = script
         .lines()
         .map(str::trim)
@@ -226,7 +226,43 @@ fn commands() -> Vec<Command> {
         action,
     };
 
-    let others = [archived, configured, token, unhealthy, nightly, proposed].into_iter();
+    // The first alert of the script began an incident.
+    let incident = replay(FORMAT, scripted.clone().take(1))
+        .incidents()
+        .next()
+        .map(|it| it.as_seen());
+    let action = UserAction::Decide {
+        incidents: Vec::from_iter(incident),
+        decision: Decision::Acknowledge,
+        note: "mine".into(),
+    };
+    let acknowledged = Command::UserAction {
+        at,
+        author: ada(),
+        action,
+    };
+
+    // More rules than an incident holds.
+    let rules: Vec<String> = (0..=RULES_MAX)
+        .map(|rule| format!("s/r{rule}@none"))
+        .collect();
+    let flood = command(
+        at,
+        "direct",
+        &Vec::from_iter(rules.iter().map(String::as_str)),
+    );
+
+    let others = [
+        acknowledged,
+        flood,
+        archived,
+        configured,
+        token,
+        unhealthy,
+        nightly,
+        proposed,
+    ]
+    .into_iter();
     scripted
         .chain(others)
         .chain(changes)
@@ -341,6 +377,7 @@ fn formats_before_the_first_release_are_rejected() {
         let encoded = Encoded {
             format,
             bytes: state().to_format(FORMAT).unwrap().into(),
+            raw_length: None,
         };
         let error = encoded.decode::<State>().unwrap_err().to_string();
         assert!(
@@ -350,6 +387,29 @@ fn formats_before_the_first_release_are_rejected() {
             "{error}"
         );
     }
+}
+
+#[test]
+fn large_command_is_compressed_and_a_wrong_length_is_an_error() {
+    let mut admissions = commands().into_iter().filter_map(|command| {
+        let Command::Admit(admission) = command else {
+            return None;
+        };
+        (!admission.batches.is_empty()).then_some(admission)
+    });
+    let mut admission = admissions.next().unwrap();
+    admission.batches = vec![admission.batches[0].clone(); 1_000];
+    let command = Command::Admit(admission);
+
+    let mut encoded = Encoded::new(FORMAT, &command).unwrap();
+
+    assert!(encoded.bytes().len() * 10 < encoded.raw_length());
+    assert!(encoded.decode::<Command>().unwrap() == command);
+    encoded.raw_length = Some(encoded.raw_length() - 1);
+    assert!(matches!(
+        encoded.decode::<Command>(),
+        Err(CodecError::Compression(_))
+    ));
 }
 
 /// Describes the bytes of each stored type: names, order and types of its fields and variants.
@@ -369,15 +429,18 @@ fn types() -> String {
         SenderKind,
         Pool,
         Lane,
-        Origin,
+        Numbering,
         Item,
         FailureReason,
         AttemptResult,
         PendingPolicy,
         MembershipChange,
         Classification,
-        NewStatus,
         Decision,
+        IncidentStatus,
+        IncidentEvent,
+        tiercel_alert::OriginKind,
+        Audience,
         NoteSubject,
         Stage,
         BundleResult,
@@ -389,11 +452,13 @@ fn types() -> String {
     trace!(
         AgentState,
         AgentChange,
-        Subject,
-        PendingContent,
+        Covered,
+        SubjectKey,
+        Timer,
+        NotificationEvent,
+        Purpose,
         DeliveryState,
         Command,
-        GroupProgress,
         State,
         HeartbeatReport
     );

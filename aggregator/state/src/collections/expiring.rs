@@ -78,14 +78,6 @@ impl<K: Ord + Copy, V> Expiring<K, V> {
             .map(|(_, value)| value)
     }
 
-    /// Returns the value for modification unless it has expired.
-    pub(crate) fn get_mut(&mut self, key: K, now: UnixMillis) -> Option<&mut V> {
-        self.by_key
-            .get_mut(&key)
-            .filter(|(ends_at, _)| now < *ends_at)
-            .map(|(_, value)| value)
-    }
-
     /// Removes an entry and returns its value, even if it has expired.
     pub(crate) fn remove(&mut self, key: K) -> Option<V> {
         let (ends_at, value) = self.by_key.remove(&key)?;
@@ -93,21 +85,18 @@ impl<K: Ord + Copy, V> Expiring<K, V> {
         Some(value)
     }
 
+    /// Removes the entry that has expired first, and returns its value.
+    pub(crate) fn take_expired(&mut self, now: UnixMillis) -> Option<V> {
+        let (_, key) = self.by_end.first().filter(|(ends_at, _)| *ends_at <= now)?;
+        self.remove(*key)
+    }
+
     /// Removes expired entries.
     pub(crate) fn expire(&mut self, now: UnixMillis) {
-        while let Some((ends_at, key)) = self.by_end.first().copied() {
-            if ends_at > now {
-                break;
-            }
-            self.remove(key);
-        }
+        while self.take_expired(now).is_some() {}
     }
 
-    /// When the last entry expires.
-    pub(crate) fn last_end(&self) -> Option<UnixMillis> {
-        self.by_end.last().map(|(ends_at, _)| *ends_at)
-    }
-
+    #[cfg(test)]
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, UnixMillis, &V)> {
         self.by_key
             .iter()

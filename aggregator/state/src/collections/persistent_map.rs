@@ -13,7 +13,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// part more expensive.
 const PART_MAX: usize = 128;
 
-/// Number of entries by which a full part grows. Doubling would leave a third of the memory unused.
+/// Limit for the number of entries by which a full part grows. Doubling beyond it would leave a
+/// third of the memory unused.
 const GROWTH: usize = 16;
 
 /// An ordered map, divided into parts of neighbouring keys. It is serialised like any other map.
@@ -126,12 +127,21 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
     }
 }
 
+impl<K: Ord + Copy, V: Clone + PartialEq> PartialEq for PersistentMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl<K: Ord + Copy, V: Clone + Eq> Eq for PersistentMap<K, V> {}
+
 impl<K: Copy, V> Part<K, V> {
     /// Inserts an entry. Returns the upper half if the part had to be split.
     fn insert(&mut self, at: usize, key: K, value: V) -> Option<Self> {
         if self.keys.len() == self.keys.capacity() {
-            self.keys.reserve_exact(GROWTH);
-            self.values.reserve_exact(GROWTH);
+            let growth = GROWTH.min(self.keys.len());
+            self.keys.reserve_exact(growth);
+            self.values.reserve_exact(growth);
         }
         self.keys.insert(at, key);
         self.values.insert(at, value);

@@ -49,6 +49,8 @@ pub enum AttemptResult {
         /// Whether the receiver may have accepted the notification anyway, for example after a
         /// timeout.
         may_have_arrived: bool,
+        /// Whether the receiver has rejected the notification, which may be the receiver's fault.
+        was_rejected: bool,
         /// Description of the failure.
         error: Text,
     },

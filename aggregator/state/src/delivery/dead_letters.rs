@@ -1,14 +1,15 @@
 //! Dead letters: failed notifications, kept so that they can be resent or discarded.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 
 use super::outbox::Row;
-use crate::{FailureReason, NotificationId, UnixMillis};
+use crate::{FailureReason, NotificationId, Sender, UnixMillis};
 
-/// Limit for dead letters. Beyond it the oldest one is evicted.
+/// Limit for dead letters. Beyond it, the sender whose letters take the most room loses its oldest.
 pub(crate) const LETTERS_MAX: usize = 1_000;
 /// Limit for the alerts in them, in bytes.
 const BYTES_MAX: usize = 16 << 20;
@@ -32,23 +33,35 @@ pub(crate) struct DeadLetter {
 impl DeadLetters {
     /// Adds a dead letter and returns how many others were evicted for it.
     pub(crate) fn keep(&mut self, id: NotificationId, letter: DeadLetter) -> u64 {
-        self.bytes += letter.row.content.bytes();
+        self.bytes += letter.row.digest.bytes();
         self.by_id.insert(id, letter);
         let mut evicted = 0;
         while self.by_id.len() > LETTERS_MAX || (self.bytes > BYTES_MAX && self.by_id.len() > 1) {
-            let Some((_, oldest)) = self.by_id.pop_first() else {
+            let Some(id) = self.oldest_of_largest_sender() else {
                 break;
             };
-            self.bytes -= oldest.row.content.bytes();
+            self.take(id);
             evicted += 1;
         }
         evicted
     }
 
+    fn oldest_of_largest_sender(&self) -> Option<NotificationId> {
+        let mut by_sender: BTreeMap<&Sender, (usize, NotificationId)> = BTreeMap::new();
+        for (id, letter) in &self.by_id {
+            let (bytes, _) = by_sender.entry(&letter.row.owner).or_insert((0, *id));
+            *bytes += letter.row.digest.bytes();
+        }
+
+        let largest = by_sender.into_values();
+        let (_, oldest) = largest.max_by_key(|(bytes, oldest)| (*bytes, Reverse(*oldest)))?;
+        Some(oldest)
+    }
+
     /// Removes and returns a dead letter.
     pub(crate) fn take(&mut self, id: NotificationId) -> Option<Row> {
         let letter = self.by_id.remove(&id)?;
-        self.bytes -= letter.row.content.bytes();
+        self.bytes -= letter.row.digest.bytes();
         Some(letter.row)
     }
 

@@ -3,6 +3,8 @@
 mod archive_format;
 pub(crate) mod archives;
 pub(crate) mod attempt;
+pub(crate) mod conversation;
+pub(crate) mod conversations;
 pub(crate) mod dead_letters;
-pub(crate) mod groups;
+pub(crate) mod digest;
 pub(crate) mod outbox;

@@ -1,29 +1,23 @@
 //! Undelivered notifications. Each one stays until the log contains its final result.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
-use tiercel_alert::{Fingerprint, Priority, Text};
+use tiercel_alert::{Priority, Text};
 
-use super::groups::{GroupContent, labels_text};
-use crate::policy::summarises;
-use crate::{GroupKey, NotificationId, Owner, PendingFinding, RateLimitSummary, UnixMillis};
-
-/// Limit for undelivered findings of a receiver. Beyond it the receiver gets summaries, for example
-/// after hours of downtime.
-pub(crate) const ROWS_PER_RECEIVER_MAX: usize = 10_000;
-/// Limit for the alerts in the undelivered notifications of a receiver, in bytes.
-pub(crate) const BYTES_PER_RECEIVER_MAX: usize = 64 << 20;
-
-/// Limit for undelivered rate-limit summaries of a receiver. Beyond it, further rules share one
-/// summary.
-pub(crate) const SUMMARIES_PER_RECEIVER_MAX: usize = 1_000;
+use super::conversation::{Subject, SubjectKey};
+use super::digest::Digest;
+use crate::{MessageKey, NotificationEvent, NotificationId, Owner, Sender, UnixMillis};
 
 /// Due time of held notifications: never, until an operator decides.
 pub(crate) const HELD: UnixMillis = UnixMillis(u64::MAX);
 
-/// Undelivered notifications and their indexes.
+/// Undelivered notifications and their indexes. The shares of the conversations limit their number.
+///
+/// The indexes must follow from the rows alone. Otherwise replicas that were restored from a
+/// snapshot would decide differently.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(from = "Rows")]
 pub(crate) struct Outbox {
@@ -31,18 +25,12 @@ pub(crate) struct Outbox {
     last_id: NotificationId,
     /// Pending rows by receiver, priority and due time, the most severe first.
     pending: BTreeSet<(Text, Priority, UnixMillis, NotificationId)>,
-    /// Pending rows by receiver and topic: later alerts of a topic are merged into its newest row.
-    /// Like all indexes it must follow from the rows alone, otherwise replicas that were restored
-    /// from a snapshot would decide differently.
-    mergeable: BTreeSet<(Text, Topic, NotificationId)>,
     /// Rows with an attempt in progress.
     claimed: BTreeSet<NotificationId>,
-    /// Receiver and topic of each claimed row. Notifications about a topic are sent one after
-    /// another, because a message can refer to the previous one.
-    claimed_topics: BTreeSet<(Text, Topic, NotificationId)>,
-    /// All rows of groups, by the key of the group.
-    of_groups: BTreeSet<(GroupKey, NotificationId)>,
-    loads: BTreeMap<Text, Load>,
+    /// All rows by receiver and message.
+    by_message: BTreeSet<(Text, MessageKey, NotificationId)>,
+    /// The number of rows of each receiver.
+    by_receiver: BTreeMap<Text, usize>,
 }
 
 /// Serialised form of [`Outbox`]; the indexes are rebuilt from it.
@@ -52,47 +40,39 @@ struct Rows {
     last_id: NotificationId,
 }
 
-/// Undelivered notifications of one receiver.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Load {
-    pub(crate) rows: usize,
-    pub(crate) bytes: usize,
-    /// Number of rate-limit summaries among the rows.
-    pub(crate) summaries: usize,
-}
-
 /// An undelivered notification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Row {
     pub(crate) receiver: Text,
     pub(crate) created_at: UnixMillis,
-    pub(crate) content: PendingContent,
+    pub(crate) subject: Arc<Subject>,
+    /// The sender whose share the notification counts against.
+    pub(crate) owner: Sender,
+    /// The message that the notification posts, continues or updates.
+    pub(crate) message: MessageKey,
+    pub(crate) purpose: Purpose,
+    pub(crate) digest: Arc<Digest>,
+
     pub(crate) delivery: DeliveryState,
     /// Number of claimed attempts.
     pub(crate) attempts: u32,
     /// Whether an earlier attempt has an unknown result.
     pub(crate) result_unknown: bool,
+    /// Whether the receiver has rejected an attempt.
+    pub(crate) was_rejected: bool,
 }
 
-/// Content of an undelivered notification.
+/// What a notification does to its message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum PendingContent {
-    Finding(PendingFinding),
-    RateLimitSummary(RateLimitSummary),
-    Group(GroupContent),
-    /// Changes an earlier message about the finding.
-    Update(PendingFinding),
-    /// Changes an earlier message about a group. The content has the key of that message.
-    GroupUpdate(GroupContent),
-}
-
-/// Subject of a notification. While a receiver is down, one row for each topic is pending, with the
-/// latest state.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Topic {
-    Finding(Fingerprint),
-    RateLimitSummary(Text),
-    Group(GroupKey),
+pub(crate) enum Purpose {
+    Post,
+    Repeat,
+    Reply,
+    /// Changes the status or the number of alerts that the message shows.
+    Update {
+        event: NotificationEvent,
+        is_new_status: bool,
+    },
 }
 
 /// Whether a notification waits for an attempt, or an attempt is in progress.
@@ -109,212 +89,109 @@ pub(crate) enum DeliveryState {
     },
 }
 
-impl PendingContent {
-    pub(crate) fn priority(&self) -> Priority {
-        match self {
-            Self::Finding(finding) | Self::Update(finding) => finding.alert.priority,
-            Self::RateLimitSummary(summary) => summary.priority,
-            Self::Group(group) | Self::GroupUpdate(group) => group.priority,
+impl Row {
+    /// Creates a notification that is due immediately.
+    pub(crate) fn new(
+        receiver: &Text,
+        subject: Arc<Subject>,
+        owner: Sender,
+        (purpose, message): (Purpose, MessageKey),
+        digest: Arc<Digest>,
+        now: UnixMillis,
+    ) -> Self {
+        Self {
+            receiver: receiver.clone(),
+            created_at: now,
+            subject,
+            owner,
+            message,
+            purpose,
+            digest,
+            delivery: DeliveryState::Pending {
+                due: now,
+                error: None,
+            },
+            attempts: 0,
+            result_unknown: false,
+            was_rejected: false,
         }
     }
 
-    /// Subject for display.
+    pub(crate) fn is_claimed(&self) -> bool {
+        matches!(self.delivery, DeliveryState::Claimed { .. })
+    }
+
+    /// Returns whether the notification waits for the decision of an operator.
+    pub(crate) fn is_held(&self) -> bool {
+        matches!(self.delivery, DeliveryState::Pending { due: HELD, .. })
+    }
+
+    /// Returns whether later notifications wait for this one. They do not wait for an operator, nor
+    /// for a notification that the receiver may never accept: an intruder who can get his first
+    /// alert rejected must not delay the next ones with it.
+    pub(crate) fn is_awaited(&self) -> bool {
+        !self.is_held() && !self.was_rejected
+    }
+
+    pub(crate) fn is_update(&self) -> bool {
+        matches!(self.purpose, Purpose::Update { .. })
+    }
+
+    /// Describes the content for lists of notifications.
     pub(crate) fn about(&self) -> String {
-        match self {
-            Self::Finding(finding) => finding.alert.rule.to_string(),
-            Self::Update(finding) => format!("{}, update", finding.alert.rule),
-            Self::RateLimitSummary(summary) => {
-                format!("{} rate-limited, {} alerts", summary.rule, summary.alerts)
+        let findings = self.digest.len();
+        let content = match (&self.subject.key, self.digest.single()) {
+            (SubjectKey::Limit(rule), _) => format!("{rule} rate-limited, {findings} alerts"),
+            (_, Some(entry)) => entry.rule.to_string(),
+            (SubjectKey::Row(_), None) => format!("{findings} findings"),
+            (SubjectKey::Activity(_) | SubjectKey::Group(_), None) => {
+                let labels = self.subject.labels.iter();
+                let labels: Vec<String> = labels
+                    .map(|(name, value)| format!("{name}={value}"))
+                    .collect();
+                format!("group {}, {findings} findings", labels.join(" "))
             }
-            Self::Group(group) => format!(
-                "group {}, {} findings",
-                labels_text(&group.labels),
-                group.findings_len()
-            ),
-            Self::GroupUpdate(group) => format!("group {}, update", labels_text(&group.labels)),
+        };
+
+        match self.purpose {
+            Purpose::Post | Purpose::Repeat => content,
+            Purpose::Reply => format!("{content}, reply"),
+            Purpose::Update { .. } => format!("{content}, update"),
         }
-    }
-
-    /// Whether the content reports the finding with this rule and fingerprint.
-    pub(crate) fn covers(&self, rule: &str, fingerprint: Fingerprint) -> bool {
-        match self {
-            Self::Finding(finding) | Self::Update(finding) => {
-                finding.alert.fingerprint == fingerprint
-            }
-            Self::RateLimitSummary(summary) => summarises(&summary.rule, rule),
-            Self::Group(group) | Self::GroupUpdate(group) => group.contains(fingerprint),
-        }
-    }
-
-    fn topic(&self) -> Topic {
-        match self {
-            Self::Finding(finding) | Self::Update(finding) => {
-                Topic::Finding(finding.alert.fingerprint)
-            }
-            Self::RateLimitSummary(summary) => Topic::RateLimitSummary(summary.rule.clone()),
-            Self::Group(group) | Self::GroupUpdate(group) => Topic::Group(group.key),
-        }
-    }
-
-    /// The finding, if the content is about a single one.
-    pub(crate) fn finding(&self) -> Option<&PendingFinding> {
-        match self {
-            Self::Finding(finding) | Self::Update(finding) => Some(finding),
-            Self::Group(group) => group.findings.first().filter(|_| group.findings_len() == 1),
-            Self::RateLimitSummary(_) | Self::GroupUpdate(_) => None,
-        }
-    }
-
-    /// Merges later content into this pending content, so that the receiver gets one notification
-    /// instead of two. Both must have the same topic, such as the same finding or group.
-    fn merge(&mut self, later: Self) {
-        match (self, later) {
-            (Self::Finding(pending), Self::Finding(later)) => pending.renew(later),
-            (Self::RateLimitSummary(pending), Self::RateLimitSummary(later)) => {
-                pending.merge(later)
-            }
-            (Self::Group(pending), Self::Group(later)) => pending.merge(later),
-            // A status update adds nothing to a pending notification about its finding, because
-            // each attempt to deliver reads the current status of the finding.
-            (Self::Finding(_) | Self::Update(_), Self::Update(_)) => {}
-
-            // A new alert replaces a pending status update, and so does a later update of a group.
-            (pending @ Self::Update(_), later @ Self::Finding(_))
-            | (pending @ Self::GroupUpdate(_), later @ Self::GroupUpdate(_)) => *pending = later,
-            (
-                Self::Finding(_)
-                | Self::Update(_)
-                | Self::RateLimitSummary(_)
-                | Self::Group(_)
-                | Self::GroupUpdate(_),
-                _,
-            ) => {
-                unreachable!("a topic has one kind of content")
-            }
-        }
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        match self {
-            Self::Finding(finding) | Self::Update(finding) => finding.alert.body.len(),
-            Self::RateLimitSummary(_) => 0,
-            Self::Group(group) | Self::GroupUpdate(group) => group.bytes(),
-        }
-    }
-
-    fn summaries(&self) -> usize {
-        usize::from(matches!(self, Self::RateLimitSummary(_)))
     }
 }
 
 impl Outbox {
-    /// Whether another finding can be enqueued for the receiver.
-    pub(crate) fn has_room(&self, receiver: &Text) -> bool {
-        self.has_bytes(receiver)
-            && self
-                .loads
-                .get(receiver)
-                .is_none_or(|load| load.rows < ROWS_PER_RECEIVER_MAX)
-    }
-
-    /// Whether pending content for the receiver can grow.
-    pub(crate) fn has_bytes(&self, receiver: &Text) -> bool {
-        self.loads
-            .get(receiver)
-            .is_none_or(|load| load.bytes < BYTES_PER_RECEIVER_MAX)
-    }
-
-    /// Whether a rate-limit summary of the rule can be enqueued or merged.
-    pub(crate) fn has_room_for(&self, receiver: &Text, rule: &Text) -> bool {
-        let topic = Topic::RateLimitSummary(rule.clone());
-        newest(&self.mergeable, receiver, topic).is_some()
-            || self
-                .loads
-                .get(receiver)
-                .is_none_or(|load| load.summaries < SUMMARIES_PER_RECEIVER_MAX)
-    }
-
-    /// Adds a notification that is due immediately.
-    pub(crate) fn enqueue(&mut self, receiver: &Text, content: PendingContent, now: UnixMillis) {
+    /// Adds a notification and returns its ID.
+    pub(crate) fn enqueue(&mut self, row: Row) -> NotificationId {
         self.last_id.0 += 1;
-        let delivery = DeliveryState::Pending {
-            due: now,
-            error: None,
-        };
-        let row = Row {
-            receiver: receiver.clone(),
-            created_at: now,
-            content,
-            delivery,
-            attempts: 0,
-            result_unknown: false,
-        };
         self.insert(self.last_id, row);
-    }
-
-    /// Merges content into the pending notification about the same topic, or returns it if there is
-    /// none.
-    #[expect(
-        clippy::result_large_err,
-        reason = "the caller needs the rejected content"
-    )]
-    pub(crate) fn coalesce(
-        &mut self,
-        receiver: &Text,
-        content: PendingContent,
-    ) -> Result<(), PendingContent> {
-        let Some(id) = newest(&self.mergeable, receiver, content.topic()) else {
-            return Err(content);
-        };
-        let Some(mut row) = self.remove(id) else {
-            return Err(content);
-        };
-        row.content.merge(content);
-        self.insert(id, row);
-        Ok(())
-    }
-
-    /// Removes and returns a row.
-    pub(crate) fn take(&mut self, id: NotificationId) -> Option<Row> {
-        self.remove(id)
+        self.last_id
     }
 
     /// Adds a dead letter again, due immediately.
-    pub(crate) fn put_back(&mut self, id: NotificationId, row: Row, now: UnixMillis) {
-        let delivery = DeliveryState::Pending {
+    pub(crate) fn put_back(&mut self, id: NotificationId, mut row: Row, now: UnixMillis) {
+        row.created_at = now;
+        row.delivery = DeliveryState::Pending {
             due: now,
             error: None,
         };
-        self.insert(
-            id,
-            Row {
-                delivery,
-                created_at: now,
-                ..row
-            },
-        );
+        self.insert(id, row);
     }
 
     pub(crate) fn get(&self, id: NotificationId) -> Option<&Row> {
         self.rows.get(&id)
     }
 
-    /// Modifies a row and updates the indexes. `change` returns whether the row is kept.
-    pub(crate) fn update(
-        &mut self,
-        id: NotificationId,
-        change: impl FnOnce(&mut Row) -> RowUpdate,
-    ) {
-        let Some(mut row) = self.remove(id) else {
-            return;
-        };
-        match change(&mut row) {
-            RowUpdate::Keep => self.insert(id, row),
-            RowUpdate::Remove => {}
+    /// Modifies a row and updates the indexes.
+    pub(crate) fn update(&mut self, id: NotificationId, change: impl FnOnce(&mut Row)) {
+        if let Some(mut row) = self.take(id) {
+            change(&mut row);
+            self.insert(id, row);
         }
     }
 
-    /// Pending rows of the receiver that are due, the most severe first.
+    /// Returns the pending rows of the receiver that are due, the most severe first.
     pub(crate) fn due<'a>(
         &'a self,
         receiver: &'a Text,
@@ -325,32 +202,38 @@ impl Outbox {
             let to = (receiver.clone(), priority, now, NotificationId(u64::MAX));
             self.pending.range(from..=to).map(|(_, _, _, id)| *id)
         });
-        due.filter(|id| self.rows.get(id).is_some_and(|row| !self.must_wait(row)))
+        due.filter(|id| !self.must_wait(*id))
     }
 
-    /// Whether the row must wait because another notification about its topic is being sent to its
-    /// receiver. A row with a higher priority than that notification does not wait.
-    pub(crate) fn must_wait(&self, row: &Row) -> bool {
-        let sending = newest(&self.claimed_topics, &row.receiver, row.content.topic())
-            .and_then(|id| self.get(id));
-        sending.is_some_and(|sending| row.content.priority() >= sending.content.priority())
+    /// Returns whether a row must wait for another one. The notifications about one message are sent
+    /// one at a time and in order, because each of them builds on the previous one.
+    pub(crate) fn must_wait(&self, id: NotificationId) -> bool {
+        let Some(row) = self.get(id) else {
+            return false;
+        };
+        self.about(&row.receiver, row.message)
+            .filter(|(other_id, _)| *other_id != id)
+            .any(|(other_id, other)| other.is_claimed() || (other_id < id && other.is_awaited()))
     }
 
-    /// The undelivered notifications of a group.
-    pub(crate) fn of_group(&self, key: GroupKey) -> impl Iterator<Item = &GroupContent> {
-        let ids = self
-            .of_groups
-            .range((key, NotificationId(0))..=(key, NotificationId(u64::MAX)));
-        ids.filter_map(|(_, id)| {
-            if let PendingContent::Group(group) = &self.get(*id)?.content {
-                Some(group)
-            } else {
-                None
-            }
-        })
+    /// Returns the rows about one message of a receiver, the oldest first.
+    pub(crate) fn about(
+        &self,
+        receiver: &Text,
+        message: MessageKey,
+    ) -> impl Iterator<Item = (NotificationId, &Row)> + use<'_> {
+        let from = (receiver.clone(), message, NotificationId(0));
+        let to = (receiver.clone(), message, NotificationId(u64::MAX));
+        self.by_message
+            .range(from..=to)
+            .filter_map(|(_, _, id)| Some((*id, self.get(*id)?)))
     }
 
-    /// Rows with an attempt in progress.
+    pub(crate) fn has_rows_about(&self, receiver: &Text, message: MessageKey) -> bool {
+        self.about(receiver, message).next().is_some()
+    }
+
+    /// Returns the rows with an attempt in progress.
     pub(crate) fn claimed(&self) -> impl Iterator<Item = (NotificationId, &Row)> {
         self.claimed
             .iter()
@@ -361,8 +244,9 @@ impl Outbox {
         self.rows.iter()
     }
 
-    pub(crate) fn loads(&self) -> impl Iterator<Item = (&Text, &Load)> {
-        self.loads.iter()
+    /// Returns the receivers that have rows.
+    pub(crate) fn receivers(&self) -> impl Iterator<Item = &Text> {
+        self.by_receiver.keys()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -371,86 +255,45 @@ impl Outbox {
 
     /// Adds a row, also to all indexes.
     fn insert(&mut self, id: NotificationId, row: Row) {
-        // The load is what the limits for a receiver are checked against.
-        let load = self.loads.entry(row.receiver.clone()).or_default();
-        load.rows += 1;
-        load.bytes += row.content.bytes();
-        load.summaries += row.content.summaries();
-
+        let receiver = &row.receiver;
+        *self.by_receiver.entry(receiver.clone()).or_default() += 1;
+        self.by_message.insert((receiver.clone(), row.message, id));
         match row.delivery {
             DeliveryState::Pending { due, .. } => {
                 self.pending
-                    .insert((row.receiver.clone(), row.content.priority(), due, id));
-                // Later alerts can be merged into a `mergeable` notification with the same topic,
-                // such as a finding. A notification that may have been delivered keeps its content,
-                // because receivers detect duplicates by ID. Held notifications wait for an
-                // operator, and new alerts must not wait with them.
-                if !row.result_unknown && due != HELD {
-                    self.mergeable
-                        .insert((row.receiver.clone(), row.content.topic(), id));
-                }
+                    .insert((receiver.clone(), row.digest.priority, due, id));
             }
             DeliveryState::Claimed { .. } => {
                 self.claimed.insert(id);
-                self.claimed_topics
-                    .insert((row.receiver.clone(), row.content.topic(), id));
             }
-        }
-
-        if let PendingContent::Group(group) = &row.content {
-            self.of_groups.insert((group.key, id));
         }
         self.rows.insert(id, row);
     }
 
-    /// Removes a row, also from all indexes.
-    fn remove(&mut self, id: NotificationId) -> Option<Row> {
+    /// Removes a row, also from all indexes, and returns it.
+    pub(crate) fn take(&mut self, id: NotificationId) -> Option<Row> {
         let row = self.rows.remove(&id)?;
-        if let PendingContent::Group(group) = &row.content {
-            self.of_groups.remove(&(group.key, id));
-        }
+
+        let receiver = &row.receiver;
+        self.by_message.remove(&(receiver.clone(), row.message, id));
         match row.delivery {
             DeliveryState::Pending { due, .. } => {
                 self.pending
-                    .remove(&(row.receiver.clone(), row.content.priority(), due, id));
-                self.mergeable
-                    .remove(&(row.receiver.clone(), row.content.topic(), id));
+                    .remove(&(receiver.clone(), row.digest.priority, due, id));
             }
             DeliveryState::Claimed { .. } => {
                 self.claimed.remove(&id);
-                self.claimed_topics
-                    .remove(&(row.receiver.clone(), row.content.topic(), id));
             }
         }
 
-        if let Some(load) = self.loads.get_mut(&row.receiver) {
-            load.rows -= 1;
-            load.bytes -= row.content.bytes();
-            load.summaries -= row.content.summaries();
-            if load.rows == 0 {
-                self.loads.remove(&row.receiver);
+        if let Some(rows) = self.by_receiver.get_mut(receiver) {
+            *rows -= 1;
+            if *rows == 0 {
+                self.by_receiver.remove(receiver);
             }
         }
         Some(row)
     }
-}
-
-/// The newest row of the receiver about the topic in an index.
-fn newest(
-    index: &BTreeSet<(Text, Topic, NotificationId)>,
-    receiver: &Text,
-    topic: Topic,
-) -> Option<NotificationId> {
-    let to = (receiver.clone(), topic, NotificationId(u64::MAX));
-    let (found, about, id) = index.range(..=&to).next_back()?;
-    (*found == to.0 && *about == to.1).then_some(*id)
-}
-
-/// Whether a row is kept after a change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RowUpdate {
-    Keep,
-    Remove,
 }
 
 impl From<Rows> for Outbox {

@@ -155,6 +155,10 @@ pub struct AgentUpdate {
 
 /// Kinds of changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all changes are heartbeats"
+)]
 pub enum AgentChange {
     /// A heartbeat arrived. The alert is raised only if receivers were notified that the agent was
     /// gone.

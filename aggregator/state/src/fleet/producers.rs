@@ -175,10 +175,6 @@ impl Producers {
         (before - self.lanes_len()) as u64
     }
 
-    pub(crate) fn owner(&self, spool: SpoolId) -> Option<&Text> {
-        self.spools.get(&spool).map(|spool| &spool.owner)
-    }
-
     #[cfg(test)]
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&SpoolId, &Spool)> {
         self.spools.iter()

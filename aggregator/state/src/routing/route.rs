@@ -12,7 +12,8 @@ use tiercel_detection::search::matcher::Matcher;
 
 use crate::keys::hash_texts;
 use crate::{
-    GroupKey, Grouping, Inhibition, InhibitionKey, SenderKind, Target, TimeInterval, UnixMillis,
+    Audience, GroupKey, Grouping, Inhibition, InhibitionKey, SenderKind, Target, TimeInterval,
+    UnixMillis,
 };
 
 /// Limit for label values in notifications. The group is identified by the complete values.
@@ -34,7 +35,7 @@ pub struct Route {
     pub receiver: Text,
     /// How findings are grouped; `None` if each finding gets a notification of its own.
     pub group_by: Option<GroupBy>,
-    /// Whether the receiver gets one thread for an incident.
+    /// Whether people read the receiver, and get one thread for each row of the queue.
     pub incidents: bool,
     /// `continue`: whether the following siblings are evaluated after this route has matched.
     pub continue_matching: bool,
@@ -63,8 +64,6 @@ pub struct Targets {
     pub receivers: Vec<Target>,
     /// Time interval that mutes the selected routes, if no receiver is left.
     pub muted_by: Option<Text>,
-    /// The receivers that get one thread for an incident.
-    pub with_incidents: Vec<Text>,
 }
 
 /// What a route does with an alert.
@@ -101,7 +100,6 @@ impl Route {
     /// Returns the receivers that are notified about the alert at this time.
     pub fn targets(&self, alert: &Alert, now: UnixMillis) -> Targets {
         let mut receivers: Vec<Target> = Vec::new();
-        let mut with_incidents = Vec::new();
         let mut muted_by = None;
         self.select(alert, &mut |route| {
             if let Some(interval) = route.muted_by(now) {
@@ -111,16 +109,12 @@ impl Route {
                 .any(|known| known.receiver == route.receiver)
             {
                 receivers.push(route.target(alert));
-                if route.incidents {
-                    with_incidents.push(route.receiver.clone());
-                }
             }
         });
 
         Targets {
             muted_by: muted_by.filter(|_| receivers.is_empty()),
             receivers,
-            with_incidents,
         }
     }
 
@@ -248,8 +242,15 @@ impl Route {
             .group_by
             .as_ref()
             .map(|group_by| Arc::new(self.grouping(group_by, alert)));
+        let audience = if self.incidents {
+            Audience::People
+        } else {
+            Audience::Programs
+        };
+
         Target {
             receiver: self.receiver.clone(),
+            audience,
             group,
             already_notified: false,
         }
@@ -269,6 +270,7 @@ impl Route {
             .flat_map(|(name, value)| [name, value])
             .map(AsRef::as_ref);
         let key = GroupKey(hash_texts(
+            0,
             [&*self.receiver, &conditions].into_iter().chain(texts),
         ));
 
@@ -341,6 +343,7 @@ impl InhibitRule {
 
         let texts: Vec<String> = conditions.chain(values).collect();
         let key = InhibitionKey(hash_texts(
+            0,
             [sender.name()]
                 .into_iter()
                 .chain(texts.iter().map(String::as_str)),
@@ -558,7 +561,7 @@ mod tests {
             default [""] ChildMatched
             chat ["", ""] Muted("night")
             shells ["", "rule = A, proc.name = sh"] NotMatched("proc.name = sh")
-            pager ["", "rule = A, priority <= error"] Selected(Target { receiver: "pager", group: None, already_notified: false })
+            pager ["", "rule = A, priority <= error"] Selected(Target { receiver: "pager", audience: Programs, group: None, already_notified: false })
             databases ["", "rule = A, priority <= error", "hostname =~ db.*"] NotMatched("hostname =~ db.*")
             rest ["", ""] NotReached"#]].assert_eq(&results.join("\n"));
 
@@ -584,7 +587,6 @@ mod tests {
         assert_eq!(
             root.targets(&alert, NOW),
             Targets {
-                with_incidents: Vec::new(),
                 receivers: vec![Target::alone("pager")],
                 muted_by: None
             }
@@ -602,7 +604,6 @@ mod tests {
         assert_eq!(
             inactive.targets(&alert, NOW),
             Targets {
-                with_incidents: Vec::new(),
                 receivers: Vec::new(),
                 muted_by: Some("never".into())
             }

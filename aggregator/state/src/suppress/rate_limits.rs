@@ -46,7 +46,7 @@ struct BucketKey(u128);
 
 impl BucketKey {
     fn of<'a>(texts: impl IntoIterator<Item = &'a str>) -> Self {
-        Self(hash_texts(texts))
+        Self(hash_texts(0, texts))
     }
 }
 
@@ -71,6 +71,15 @@ pub(crate) struct RateLimited {
     pub(crate) summary_rule: Text,
     /// Whether there was a recent notification about the resource.
     pub(crate) is_notified: bool,
+}
+
+impl RateLimited {
+    pub(crate) fn of_rule(rule: &Text, is_notified: bool) -> Self {
+        Self {
+            summary_rule: rule.clone(),
+            is_notified,
+        }
+    }
 }
 
 /// What a notification costs in one bucket.

@@ -1,20 +1,22 @@
 //! Silences, as in Alertmanager. Each one counts the alerts that it suppressed.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU64;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Fingerprint, Priority, Text};
+use tiercel_alert::{Alert, Priority, Text};
 use tiercel_detection::search::matcher::{Matcher, MatcherError};
 use uuid::Uuid;
 
-use crate::alert::OtherFinding;
-use crate::policy::OTHER_RULES;
-use crate::triage::findings::TrackedFindings;
-use crate::{RateLimitSummary, StoredAlert, TrackedFinding, UnixMillis, UserActionError};
+use super::silence_index::SilenceIndex;
+use crate::delivery::digest::{Entry, Kind};
+use crate::{StoredAlert, UnixMillis, UserActionError, decode_alert};
 
-/// Limit for pending and active silences. Each accepted alert is compared with all of them.
+/// Limit for pending and active silences. Those that the index cannot rule out are compared with
+/// each accepted alert.
 pub(crate) const SILENCES_MAX: usize = 1_000;
 
 /// Limit for expired silences that are still listed. Beyond it the one that ended first is removed.
@@ -127,54 +129,41 @@ impl Silence {
             self.comment
         )
     }
+}
 
-    /// Whether the silence is known to cover all alerts of the summary. A summary has only rule and
-    /// host names, so this is false for a silence that tests anything else.
-    fn covers_summary(&self, summary: &RateLimitSummary) -> bool {
-        let is_complete = summary.alerts_of_other_hosts == 0;
-        self.matchers.iter().all(|matcher| match matcher.parts().0 {
-            "rule" => &*summary.rule != OTHER_RULES && matcher.accepts(&summary.rule),
-            "hostname" => {
-                is_complete
-                    && summary
-                        .hosts
-                        .keys()
-                        .all(|(_, hostname)| matcher.accepts(hostname))
-            }
-            _ => false,
-        })
+/// What is known about an alert for which silences are evaluated.
+struct Labels<'a> {
+    rule: &'a str,
+    hostname: &'a str,
+    priority: Priority,
+    /// The encoded alert; empty if only the other labels are known.
+    body: &'a [u8],
+    /// The alert is decoded when the first matcher needs it, and only once for all silences.
+    decoded: OnceCell<Option<Alert>>,
+}
+
+impl<'a> Labels<'a> {
+    fn new(rule: &'a str, hostname: &'a str, priority: Priority, body: &'a [u8]) -> Self {
+        Self {
+            rule,
+            hostname,
+            priority,
+            body,
+            decoded: OnceCell::new(),
+        }
     }
 
-    /// Whether the silence may cover a finding that a notification only counts. Of such findings,
-    /// the notification knows at most the rules, host names and priorities.
-    fn may_cover_counted(&self, finding: &TrackedFinding) -> bool {
-        self.matchers.iter().all(|matcher| match matcher.parts().0 {
-            "rule" => matcher.accepts(&finding.rule),
-            // A finding lists only its first hosts, so with several hosts any matcher may apply.
-            "hostname" => {
-                finding.hostnames.len() > 1
-                    || finding
-                        .hostnames
-                        .iter()
-                        .all(|hostname| matcher.accepts(hostname))
-            }
-            "priority" => true,
-            _ => false,
-        })
+    fn of_alert(alert: &'a StoredAlert) -> Self {
+        Self::new(&alert.rule, &alert.hostname, alert.priority, &alert.body)
     }
 
-    /// Whether a match on one host of a finding holds for all of its hosts. `are_several` says
-    /// whether the finding has several hosts. It may scan all findings, so it is called last.
-    fn covers_hosts(&self, are_several: impl Fn() -> bool) -> bool {
-        self.matchers.include_all_hosts() || !are_several()
-    }
-
-    /// Whether the silence covers every alert with this rule, host name and priority.
-    fn covers_kind(&self, rule: &str, hostname: &str, priority: Priority) -> bool {
-        self.matchers
-            .0
-            .iter()
-            .all(|matcher| matcher.matches_head(rule, hostname, priority) == Some(true))
+    fn alert(&self) -> Option<&Alert> {
+        let decode = || {
+            decode_alert(self.body)
+                .ok()
+                .filter(|_| !self.body.is_empty())
+        };
+        self.decoded.get_or_init(decode).as_ref()
     }
 }
 
@@ -188,25 +177,26 @@ impl Matchers {
         self.0.iter()
     }
 
-    /// Whether all matchers match. The alert is decoded only if rule, host name and priority do not
-    /// decide.
+    /// Returns whether all matchers match the alert.
     pub fn hold(&self, alert: &StoredAlert) -> bool {
-        let mut rest = Vec::new();
-        for matcher in &self.0 {
-            match matcher.matches_head(&alert.rule, &alert.hostname, alert.priority) {
-                Some(true) => {}
-                Some(false) => return false,
-                None => rest.push(matcher),
-            }
+        self.hold_for(&Labels::of_alert(alert))
+    }
+
+    /// Returns whether all matchers are known to match. The alert is decoded only if rule, host name
+    /// and priority do not decide.
+    fn hold_for(&self, labels: &Labels<'_>) -> bool {
+        let head =
+            |matcher: &Matcher| matcher.matches_head(labels.rule, labels.hostname, labels.priority);
+        if self.0.iter().any(|matcher| head(matcher) == Some(false)) {
+            return false;
         }
-        rest.is_empty()
-            || alert
-                .decode()
-                .is_ok_and(|alert| rest.iter().all(|matcher| matcher.matches(&alert)))
+
+        let mut rest = self.0.iter().filter(|matcher| head(matcher).is_none());
+        rest.all(|matcher| labels.alert().is_some_and(|alert| matcher.matches(alert)))
     }
 
     /// Whether the matchers test only what the alerts of a finding have in common on all hosts.
-    pub(crate) fn include_all_hosts(&self) -> bool {
+    fn include_all_hosts(&self) -> bool {
         const COMMON: [&str; 5] = ["rule", "priority", "source", "tags", "k8s.ns.name"];
         self.0
             .iter()
@@ -262,6 +252,9 @@ pub(crate) struct Silences {
     by_id: BTreeMap<Uuid, Silence>,
     /// Alerts suppressed by silences that were removed.
     expired_alerts: u64,
+    /// It is built on demand, and removed whenever a silence is added or removed.
+    #[serde(skip)]
+    index: Option<Arc<SilenceIndex>>,
 }
 
 impl Silences {
@@ -301,6 +294,7 @@ impl Silences {
         }
 
         self.by_id.insert(silence.id, silence);
+        self.index = None;
         Ok(())
     }
 
@@ -322,80 +316,49 @@ impl Silences {
 
     /// Returns the active silence that suppresses the alert, and counts the alert.
     pub(crate) fn suppress(&mut self, alert: &StoredAlert, now: UnixMillis) -> Option<&Silence> {
-        let silence = self
-            .by_id
-            .values_mut()
-            .find(|silence| silence.covers(alert, now))?;
+        let index = self
+            .index
+            .get_or_insert_with(|| Arc::new(SilenceIndex::new(self.by_id.values())));
+
+        let labels = Labels::of_alert(alert);
+        let suppresses = |silence: &Silence| {
+            silence.state(now) == SilenceState::Active && silence.matchers.hold_for(&labels)
+        };
+        let mut candidates = index.candidates(alert).into_iter();
+        let id = candidates.find(|id| self.by_id.get(id).is_some_and(suppresses))?;
+
+        let silence = self.by_id.get_mut(&id)?;
         silence.alerts += 1;
         Some(silence)
     }
 
-    /// Whether an active silence matches the latest alert of a pending finding. If several hosts
-    /// have the finding, a silence for one of them does not cover it.
-    pub(crate) fn covers(
+    /// Returns whether an active silence matches a finding in a notification. If the finding has
+    /// other hosts than that of the entry, the silence must not depend on the host.
+    pub(crate) fn cover_entry(
         &self,
-        alert: &StoredAlert,
-        findings: &TrackedFindings,
+        entry: &Entry,
+        has_other_hosts: bool,
         now: UnixMillis,
     ) -> bool {
-        let is_on_several_hosts = findings.is_on_several_hosts(alert.fingerprint);
-        self.active(now).any(|silence| {
-            silence.covers_hosts(|| is_on_several_hosts) && silence.matchers.hold(alert)
-        })
+        let labels = Labels::new(&entry.rule, &entry.hostname, entry.priority, &entry.body);
+        self.cover(&labels, has_other_hosts, now)
     }
 
-    /// Like [`Self::covers`], for a finding that a group lists without its alert.
-    pub(crate) fn covers_other(
-        &self,
-        fingerprint: Fingerprint,
-        other: &OtherFinding,
-        findings: &TrackedFindings,
-        now: UnixMillis,
-    ) -> bool {
-        let OtherFinding {
-            rule,
-            hostname,
-            priority,
-            ..
-        } = other;
-        self.covers_kind(
-            (rule, hostname, *priority),
-            || findings.is_on_several_hosts(fingerprint),
-            now,
-        )
+    /// Returns whether an active silence matches all findings of a kind that a notification counts.
+    pub(crate) fn cover_kind(&self, kind: &Kind, now: UnixMillis) -> bool {
+        let labels = Labels::new(&kind.rule, &kind.hostname, kind.priority, &[]);
+        self.cover(&labels, kind.can_span_hosts, now)
     }
 
-    /// Whether an active silence covers all alerts of the summary.
-    pub(crate) fn covers_summary(
-        &self,
-        summary: &RateLimitSummary,
-        findings: &TrackedFindings,
-        now: UnixMillis,
-    ) -> bool {
-        let are_on_several_hosts = || findings.are_on_several_hosts(&summary.rule, summary.since);
-        self.active(now).any(|silence| {
-            silence.covers_summary(summary) && silence.covers_hosts(are_on_several_hosts)
-        })
-    }
-
-    /// Whether an active silence may cover an alert of the finding that a notification only
-    /// counted.
-    pub(crate) fn may_cover_counted(&self, finding: &TrackedFinding, now: UnixMillis) -> bool {
+    fn cover(&self, labels: &Labels<'_>, has_other_hosts: bool, now: UnixMillis) -> bool {
         self.active(now)
-            .any(|silence| silence.may_cover_counted(finding))
+            .map(|silence| &silence.matchers)
+            .filter(|matchers| !has_other_hosts || matchers.include_all_hosts())
+            .any(|matchers| matchers.hold_for(labels))
     }
 
-    /// Whether an active silence covers every alert with this rule, host name and priority.
-    pub(crate) fn covers_kind(
-        &self,
-        (rule, hostname, priority): (&str, &str, Priority),
-        is_on_several_hosts: impl Fn() -> bool,
-        now: UnixMillis,
-    ) -> bool {
-        self.active(now).any(|silence| {
-            silence.covers_kind(rule, hostname, priority)
-                && silence.covers_hosts(&is_on_several_hosts)
-        })
+    pub(crate) fn are_any_active(&self, now: UnixMillis) -> bool {
+        self.active(now).next().is_some()
     }
 
     fn active(&self, now: UnixMillis) -> impl Iterator<Item = &Silence> {
@@ -428,6 +391,7 @@ impl Silences {
                 && let Some(silence) = self.by_id.remove(&id)
             {
                 self.expired_alerts += silence.alerts;
+                self.index = None;
             }
         }
     }
@@ -444,11 +408,5 @@ impl Silences {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Silence> {
         self.by_id.values()
-    }
-}
-
-impl Silence {
-    fn covers(&self, alert: &StoredAlert, now: UnixMillis) -> bool {
-        self.state(now) == SilenceState::Active && self.matchers.hold(alert)
     }
 }

@@ -14,11 +14,10 @@ use super::*;
 ///   this state. `remove-agent` is a user who removes the agent.
 /// * `1 offline notified hook` is the outcome of alert 1, of the rule `offline`.
 ///   `enqueued for hook` means that a notification has become pending. Notifications are numbered
-///   from 1 too. In scripts, all `offline` alerts are one finding, so alert 2 is merged into
-///   notification 1 (`suppressed 1`, `coalesced 1`).
+///   from 1 too.
 /// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
 ///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
-///   alert, and `finding` is a deduplication window, named by its fingerprint in hex.
+///   alert.
 #[test]
 fn offline_agent_is_reported_once() {
     check(
@@ -60,18 +59,20 @@ fn offline_agent_is_reported_once() {
               rejected: not found: no object with this name or ID
             cluster - at 69.000s
             direct through 3
-            finding 6f6e6c696e65 first 0-0-1-3 duplicates 0 until 365.000s
-            finding 6f66666c696e65 first 0-0-1-2 duplicates 0 until 363.000s
+            incident agent+web-1: resolved, 1 findings, 1 alerts
+            incident agent+web-2: open, 1 findings, 1 alerts
+            incident agent+web-1: open, 1 findings, 1 alerts
             2 rate limits in use
             agent web-1 connected, last heartbeat at 66.000s, version 1
-            notification 1 to hook: offline 0-0-1-2 suppressed 1, due at 60.000s, 0 attempts
-            notification 2 to hook: online 0-0-1-3 suppressed 0, due at 65.000s, 0 attempts
+            waiting for hook until 93.000s: 1 findings
+            notification 1 to hook: offline 0-0-1-1 suppressed 0, due at 60.000s, 0 attempts
+            notification 2 to hook: online 0-0-2-3 suppressed 0, due at 65.000s, 0 attempts
             accepted 3
             notified 3
             routed 3
-            routed notified 3
+            routed notified 2
+            routed grouped 1
             notifications 2
-            coalesced 1
         "#]],
     );
 }
@@ -125,6 +126,7 @@ fn agents_expire_after_a_long_time() {
     );
 }
 
+/// The return of the agent resolves the incident of its first outage.
 #[test]
 fn agent_that_is_offline_again_is_reported_again() {
     check(
@@ -133,6 +135,7 @@ fn agent_that_is_offline_again_is_reported_again() {
         60s missed web-1 connected
         90s heartbeat web-1
         160s missed web-1 connected
+        160s show
         ",
         expect![[r#"
             0s heartbeat web-1
@@ -143,7 +146,22 @@ fn agent_that_is_offline_again_is_reported_again() {
               enqueued for hook
               2 online notified hook
             160s missed web-1 connected
+              enqueued for hook
               3 offline notified hook
+            cluster - at 160.000s
+            direct through 3
+            incident agent+web-1: resolved, 1 findings, 1 alerts
+            incident agent+web-1: open, 2 findings, 2 alerts
+            5 rate limits in use
+            agent web-1 offline, last heartbeat at 160.000s, notified, version 1
+            notification 1 to hook: offline 0-0-1-1 suppressed 0, due at 60.000s, 0 attempts
+            notification 2 to hook: online 0-0-2-2 suppressed 0, due at 90.000s, 0 attempts
+            notification 3 to hook: offline 0-0-1-3 suppressed 0, due at 160.000s, 0 attempts
+            accepted 3
+            notified 3
+            routed 3
+            routed notified 3
+            notifications 3
         "#]],
     );
 }

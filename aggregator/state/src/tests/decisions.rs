@@ -3,7 +3,7 @@
 use expect_test::expect;
 
 use super::*;
-use crate::delivery::outbox::PendingContent;
+use crate::delivery::conversation::SubjectKey;
 
 #[test]
 fn retransmitted_alerts_are_counted_once() {
@@ -34,10 +34,10 @@ fn retransmitted_alerts_are_counted_once() {
               4 d notified hook
             cluster - at 3.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 4
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 301.000s
-            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 301.000s
-            finding 63 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 301.000s
-            finding 64 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 303.000s
+            incident a: open, 1 findings, 1 alerts
+            incident b: open, 1 findings, 1 alerts
+            incident c: open, 1 findings, 1 alerts
+            incident d: open, 1 findings, 1 alerts
             11 rate limits in use
             notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 1.000s, 0 attempts
             notification 2 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 1.000s, 0 attempts
@@ -163,9 +163,9 @@ fn dropped_alerts_are_counted_once_when_an_ack_is_lost() {
               Accepted { through: Sequence(7) }
             cluster - at 3.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 7
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 301.000s
-            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 301.000s
-            finding 63 first 3dIPznFhASYwObXaUlXO40-1-1-7 duplicates 0 until 302.000s
+            incident a: open, 1 findings, 1 alerts
+            incident b: open, 1 findings, 1 alerts
+            incident c: open, 1 findings, 1 alerts
             7 rate limits in use
             notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 1.000s, 0 attempts
             notification 2 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 1.000s, 0 attempts
@@ -212,16 +212,17 @@ fn duplicates_within_the_window_are_only_counted() {
             cluster - at 300.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
             producer 7765622d320000000000000000000000/1/1 web-2 through 1
-            finding 7368656c6c first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 600.000s
-            5 rate limits in use
-            notification 1 to hook: shell 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 3, due at 0.000s, 0 attempts
+            incident shell: open, 1 findings, 4 alerts
+            0 rate limits in use
+            waiting for hook until 300.000s: 1 findings
+            notification 1 to hook: shell 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 0.000s, 0 attempts
             accepted 4
             duplicates 2
             notified 2
             routed 2
-            routed notified 2
+            routed notified 1
+            routed grouped 1
             notifications 1
-            coalesced 1
         "#]],
     );
 }
@@ -252,13 +253,13 @@ fn rule_above_its_rate_limit_gets_a_summary() {
               5 burst rate limited
             cluster - at 0.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 5
-            finding 62757273742d31 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
-            finding 62757273742d32 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
-            finding 62757273742d33 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
-            finding 62757273742d34 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 300.000s
-            finding 62757273742d35 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 300.000s
+            incident burst-1: open, 1 findings, 1 alerts
+            incident burst-2: open, 1 findings, 1 alerts
+            incident burst-3: open, 1 findings, 1 alerts
+            incident burst-4: open, 1 findings, 1 alerts
+            incident burst-5: open, 1 findings, 1 alerts
             5 rate limits in use
-            summary of burst for hook: 2 alerts until 60.000s
+            waiting for hook until 60.000s: 2 findings
             notification 1 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 0.000s, 0 attempts
             notification 2 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
             notification 3 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, due at 0.000s, 0 attempts
@@ -274,11 +275,11 @@ fn rule_above_its_rate_limit_gets_a_summary() {
               enqueued for hook
             cluster - at 60.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 5
-            finding 62757273742d31 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
-            finding 62757273742d32 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
-            finding 62757273742d33 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
-            finding 62757273742d34 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 300.000s
-            finding 62757273742d35 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 300.000s
+            incident burst-1: open, 1 findings, 1 alerts
+            incident burst-2: open, 1 findings, 1 alerts
+            incident burst-3: open, 1 findings, 1 alerts
+            incident burst-4: open, 1 findings, 1 alerts
+            incident burst-5: open, 1 findings, 1 alerts
             0 rate limits in use
             notification 1 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 0.000s, 0 attempts
             notification 2 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
@@ -290,18 +291,18 @@ fn rule_above_its_rate_limit_gets_a_summary() {
             routed 5
             routed notified 3
             routed rate limited 2
-            routed summarised 2
+            routed sent later 2
             notifications 4
         "#]],
     );
 }
 
 #[test]
-fn next_summary_is_merged_into_a_pending_one() {
+fn next_summary_waits_for_a_pending_one() {
     // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
     // Only three findings of the rule `burst` are notified at once. The summary at 60s counts one
-    // alert and is never delivered. The summary at 121s adds two more to it: notification 4 ends
-    // with `3 alerts`.
+    // alert and is never delivered. The two alerts of the next summary still wait at
+    // 121s, and are enqueued when the first summary is delivered.
     check(
         "
         0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4
@@ -309,6 +310,8 @@ fn next_summary_is_merged_into_a_pending_one() {
         61s admit web-1 1 5 burst-5 burst-6 burst-7 burst-8 burst-9
         121s tick
         121s show
+        122s claim 4
+        122s delivered 4/1
         ",
         expect![[r#"
             0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4
@@ -335,20 +338,21 @@ fn next_summary_is_merged_into_a_pending_one() {
             121s tick
             cluster - at 121.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 9
-            finding 62757273742d31 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
-            finding 62757273742d32 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
-            finding 62757273742d33 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
-            finding 62757273742d34 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 300.000s
-            finding 62757273742d35 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 361.000s
-            finding 62757273742d36 first 3dIPznFhASYwObXaUlXO40-1-1-6 duplicates 0 until 361.000s
-            finding 62757273742d37 first 3dIPznFhASYwObXaUlXO40-1-1-7 duplicates 0 until 361.000s
-            finding 62757273742d38 first 3dIPznFhASYwObXaUlXO40-1-1-8 duplicates 0 until 361.000s
-            finding 62757273742d39 first 3dIPznFhASYwObXaUlXO40-1-1-9 duplicates 0 until 361.000s
+            incident burst-1: open, 1 findings, 1 alerts
+            incident burst-2: open, 1 findings, 1 alerts
+            incident burst-3: open, 1 findings, 1 alerts
+            incident burst-4: open, 1 findings, 1 alerts
+            incident burst-5: open, 1 findings, 1 alerts
+            incident burst-6: open, 1 findings, 1 alerts
+            incident burst-7: open, 1 findings, 1 alerts
+            incident burst-8: open, 1 findings, 1 alerts
+            incident burst-9: open, 1 findings, 1 alerts
             0 rate limits in use
+            waiting for hook until 121.000s: 2 findings
             notification 1 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 0.000s, 0 attempts
             notification 2 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
             notification 3 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, due at 0.000s, 0 attempts
-            notification 4 to hook: burst rate-limited, 3 alerts, due at 60.000s, 0 attempts
+            notification 4 to hook: burst rate-limited, 1 alerts, due at 60.000s, 0 attempts
             notification 5 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-5 suppressed 0, due at 61.000s, 0 attempts
             notification 6 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-6 suppressed 0, due at 61.000s, 0 attempts
             notification 7 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-7 suppressed 0, due at 61.000s, 0 attempts
@@ -358,9 +362,12 @@ fn next_summary_is_merged_into_a_pending_one() {
             routed 9
             routed notified 6
             routed rate limited 3
-            routed summarised 3
+            routed sent later 1
             notifications 7
-            coalesced 1
+            122s claim 4
+              granted [4/1]
+            122s delivered 4/1
+              enqueued for hook
         "#]],
     );
 }
@@ -372,7 +379,7 @@ fn noisy_node_does_not_hide_findings_of_others() {
     let mut state = State::default();
     let mut outcomes = |at_ms: u64, node: &str, rule: &str| {
         let batch = Batch {
-            origin: Origin::Direct,
+            numbering: Numbering::Direct,
             items: vec![Item::Alert(alert_from(node, rule))],
         };
         let applied = state.apply(admit(UnixMillis(at_ms), vec![batch]));
@@ -411,8 +418,9 @@ fn alert_without_receiver_is_counted() {
               3 c muted by night
             cluster - at 0.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
-            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            incident a: open, 1 findings, 1 alerts
+            incident b: open, 1 findings, 1 alerts
+            incident c: open, 1 findings, 1 alerts
             5 rate limits in use
             notification 1 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
             notification 2 to mail: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
@@ -451,9 +459,9 @@ fn alerts_without_sequence_get_one() {
               4 c notified hook
             cluster - at 1.000s
             direct through 4
-            finding 61 first 0-0-1-1 duplicates 1 until 300.000s
-            finding 62 first 0-0-1-2 duplicates 0 until 300.000s
-            finding 63 first 0-0-1-4 duplicates 0 until 301.000s
+            incident a: open, 1 findings, 2 alerts
+            incident b: open, 1 findings, 1 alerts
+            incident c: open, 1 findings, 1 alerts
             11 rate limits in use
             notification 1 to hook: a 0-0-1-1 suppressed 0, due at 0.000s, 0 attempts
             notification 2 to hook: b 0-0-1-2 suppressed 0, due at 0.000s, 0 attempts
@@ -505,9 +513,9 @@ fn notification_stays_until_its_delivery_is_recorded() {
             2s failed 2/1
             cluster - at 2.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
-            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
-            finding 63 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
+            incident a: open, 1 findings, 1 alerts
+            incident b: open, 1 findings, 1 alerts
+            incident c: open, 1 findings, 1 alerts
             6 rate limits in use
             notification 2 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 12.000s after no route to host, 1 attempts
             notification 3 to hook: c 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, due at 0.000s, 0 attempts
@@ -527,9 +535,9 @@ fn notification_stays_until_its_delivery_is_recorded() {
             13s rejected 3/1
             cluster - at 13.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
-            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
-            finding 63 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
+            incident a: open, 1 findings, 1 alerts
+            incident b: open, 1 findings, 1 alerts
+            incident c: open, 1 findings, 1 alerts
             0 rate limits in use
             failed 3 to hook: c, rejected at 13.000s: 404
             last error of hook at 13.000s: 404
@@ -577,7 +585,7 @@ fn retry_after_a_leader_failure_is_a_possible_duplicate() {
               enqueued for hook
             cluster - at 10.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 1
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            incident a: open, 1 findings, 1 alerts
             1 rate limits in use
             notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 10.000s, 1 attempts, possible duplicate
             accepted 1
@@ -594,7 +602,7 @@ fn retry_after_a_leader_failure_is_a_possible_duplicate() {
             12s delivered 1/2
             cluster - at 12.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 1
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            incident a: open, 1 findings, 1 alerts
             0 rate limits in use
             accepted 1
             notified 1
@@ -669,7 +677,7 @@ fn late_delivery_result_prevents_a_duplicate() {
             11s delivered 1/1
             cluster - at 11.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 1
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            incident a: open, 1 findings, 1 alerts
             1 rate limits in use
             accepted 1
             notified 1
@@ -693,40 +701,6 @@ fn most_severe_notification_is_due_first() {
     ));
     let due = state.due(&"hook".into(), UnixMillis(0), 2);
     assert_eq!(due, [NotificationId(3), NotificationId(1)]);
-}
-
-#[test]
-fn full_outbox_summarises_further_alerts() {
-    // Ten more findings arrive than the outbox of a receiver holds. The large burst keeps the rate
-    // limit out of the way.
-    let mut state = State::default();
-    let policy = Policy {
-        rule_burst: 1_000_000,
-        ..POLICY
-    };
-    let total = crate::delivery::outbox::ROWS_PER_RECEIVER_MAX as u64 + 10;
-    let items = (0..total)
-        .map(|number| item(&format!("a-{number}")))
-        .collect();
-    let batch = Batch {
-        items,
-        ..batch(&["web-1", "1", "1"])
-    };
-    state.apply(Command::Admit(Admission {
-        received_at: UnixMillis(0),
-        policy,
-        batches: vec![batch],
-    }));
-    assert_eq!(state.counters().routed_overflowed, 10);
-    assert_eq!(state.imbalance(), 0);
-
-    // After the summary interval, one further notification summarises these ten.
-    state.apply(Command::Tick {
-        at: UnixMillis(60_000),
-    });
-    assert_eq!(state.counters().routed_summarised, 10);
-    assert_eq!(state.outbox_len() as u64, total - 10 + 1);
-    assert_eq!(state.imbalance(), 0);
 }
 
 #[test]
@@ -864,7 +838,7 @@ fn spools_of_an_agent_are_limited() {
 fn summaries_beyond_the_limit_share_one_notification() {
     let mut state = State::default();
     let mut output = String::new();
-    let bound = crate::delivery::outbox::SUMMARIES_PER_RECEIVER_MAX;
+    let bound = crate::delivery::conversations::LIMIT_SUBJECTS_MAX;
     let rules = bound + 50;
     for rule in 0..rules {
         // `r7-1` to `r7-4` are four findings of the rule `r7`. Three trigger notifications, the
@@ -876,29 +850,24 @@ fn summaries_beyond_the_limit_share_one_notification() {
         state.apply(admit(
             UnixMillis(1_000),
             vec![Batch {
-                origin: Origin::Direct,
+                numbering: Numbering::Direct,
                 items,
             }],
         ));
     }
 
-    // Each rule now has a summary. The 50 beyond the limit become one notification about "other
-    // rules", which takes 49 merges.
+    // The 50 rules beyond the limit share one summary about "other rules".
     run(&mut state, "100s tick", &mut output);
     let summaries: Vec<_> = state
         .outbox
         .iter()
-        .filter_map(|(_, row)| match &row.content {
-            PendingContent::RateLimitSummary(summary) => Some((&*summary.rule, summary.alerts)),
-            PendingContent::Finding(_)
-            | PendingContent::Group(_)
-            | PendingContent::Update(_)
-            | PendingContent::GroupUpdate(_) => None,
+        .filter_map(|(_, row)| match &row.subject.key {
+            SubjectKey::Limit(rule) => Some((&**rule, row.digest.len())),
+            SubjectKey::Row(_) | SubjectKey::Activity(_) | SubjectKey::Group(_) => None,
         })
         .collect();
     assert_eq!(summaries.len(), bound + 1);
-    assert_eq!(summaries.last(), Some(&("other rules", 50)));
-    assert_eq!(state.counters().coalesced, 49);
+    assert!(summaries.contains(&("other rules", 50)));
     assert_eq!(state.imbalance(), 0);
 }
 
@@ -926,7 +895,7 @@ fn duplicate_with_other_receivers_notifies_them() {
               1 a notified pager
             2s admit db-8 1 1 a@pager
               Accepted { through: Sequence(1) }
-              1 a duplicate of 1, seen 3
+              1 a duplicate of 1, seen 2
             3s admit web-2 1 1 b@none b@pager
               Accepted { through: Sequence(2) }
               1 b no route

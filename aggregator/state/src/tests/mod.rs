@@ -2,14 +2,16 @@
 //! every command.
 
 mod agents;
+mod conversations;
 mod decisions;
-mod findings;
 mod groups;
 mod incidents;
 mod outbox;
 mod properties;
-mod sent_messages;
+mod records;
+mod shares;
 mod silences;
+mod updates;
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -17,7 +19,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use expect_test::Expect;
 use prost::Message as _;
-use tiercel_alert::{Alert, Fingerprint, Priority, Scope, ScopeKey, SpreadKey, Tactics, Timestamp};
+use tiercel_alert::{
+    Alert, Fingerprint, OriginKey, OriginKind, Priority, RowKey, SpreadKey, Tactics, Timestamp,
+};
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::v1;
 
@@ -42,14 +46,13 @@ const CLAIM_VALID_MS: u64 = 8_000;
 /// `admit NODE GENERATION FIRST ITEM...` where an item is `RULE`, `RULE+HOSTNAME`,
 /// `RULE@RECEIVER,RECEIVER`, `skip:COUNT` or `bad`, `direct ITEM...`, `claim ID...`,
 /// `delivered ID/ATTEMPT`, `sent ID/ATTEMPT REFERENCE` for a message that can be updated,
-/// `failed ID/ATTEMPT`, `timeout ID/ATTEMPT`, `rejected ID/ATTEMPT`, `expire-claim ID/ATTEMPT`,
-/// `fail-claim ID/ATTEMPT` for receivers with at-most-once delivery, `resend ID...`,
-/// `retry RECEIVER`, `silence NUMBER FROM UNTIL MATCHER...` with times in seconds and matchers
-/// without spaces, `expire-silence NUMBER`, `acknowledge RULE IDLE_TIMEOUT`, `reopen RULE`,
-/// `resolve RULE CLASSIFICATION`, `hide NUMBER RULE` for findings that a silence matches, `tick`,
-/// `heartbeat AGENT`, `stopped AGENT`, `missed AGENT STATE`, `remove-agent AGENT`,
-/// `watchdog RECEIVER`, `findings`, which prints the status of all findings, or `show`, which
-/// prints the state.
+/// `failed ID/ATTEMPT`, `timeout ID/ATTEMPT`, `refused ID/ATTEMPT` for a rejection that is retried,
+/// `rejected ID/ATTEMPT` for a final one, `expire-claim ID/ATTEMPT`, `fail-claim ID/ATTEMPT` for
+/// receivers with at-most-once delivery, `resend ID...`, `retry RECEIVER`,
+/// `silence NUMBER FROM UNTIL MATCHER...` with times in seconds and matchers without spaces,
+/// `expire-silence NUMBER`, `acknowledge ORIGIN`, `reopen ORIGIN`, `resolve ORIGIN CLASSIFICATION`,
+/// `tick`, `heartbeat AGENT`, `stopped AGENT`, `missed AGENT STATE`, `remove-agent AGENT`,
+/// `watchdog RECEIVER`, or `show`, which prints the state. [`alert`] has the notation of alerts.
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let mut state = State::default();
@@ -84,21 +87,8 @@ fn run(state: &mut State, line: &str, output: &mut String) {
         output.push_str(&state.render());
         return;
     }
-    if verb == "findings" {
-        for (_, finding) in state.tracked_findings() {
-            let status = state
-                .status_of(finding, at)
-                .map_or("-", FindingStatus::name);
-            writeln!(
-                output,
-                "{} on {}: {status}, {} alerts",
-                finding.rule, finding.resource, finding.alerts
-            )
-            .unwrap();
-        }
-        return;
-    }
-    let applied = state.apply(command(at, verb, &rest));
+    let applied = state.apply(command_for(state, at, verb, &rest));
+    assert!(state.incidents.are_shares_right(), "after `{line}`");
     writeln!(output, "{line}").unwrap();
     describe(&applied, output);
 }
@@ -108,7 +98,45 @@ pub(crate) fn ada() -> Author {
 }
 
 /// Builds the command for a line of a script. `rest` are the words after the verb. [`check`] lists
-/// the verbs and their arguments.
+/// the verbs and their arguments. A decision is about the latest incident of its origin.
+pub(crate) fn command_for(state: &State, at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
+    let (decision, note) = match verb {
+        "acknowledge" => (Decision::Acknowledge, "mine"),
+        "reopen" => (Decision::Reopen, ""),
+        "resolve" => {
+            let mut classifications = Classification::ALL.into_iter();
+            let classification = classifications.find(|it| it.name() == rest[1]).unwrap();
+            (Decision::Resolve(classification), "known")
+        }
+        _ => return command(at, verb, rest),
+    };
+
+    let incident = latest_incident(state, rest[0]).map(|incident| incident.as_seen());
+    decide(at, Vec::from_iter(incident), decision, note)
+}
+
+fn decide(at: UnixMillis, incidents: Vec<SeenIncident>, decision: Decision, note: &str) -> Command {
+    let action = UserAction::Decide {
+        incidents,
+        decision,
+        note: note.into(),
+    };
+    Command::UserAction {
+        at,
+        author: ada(),
+        action,
+    }
+}
+
+fn latest_incident<'a>(state: &'a State, origin: &str) -> Option<&'a Arc<Incident>> {
+    let of_origin = state
+        .incidents
+        .iter()
+        .filter(|it| &*it.origin.name == origin);
+    of_origin.max_by_key(|incident| (incident.first_at, incident.id))
+}
+
+/// Like [`command_for`], for the verbs that do not depend on the state.
 pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
     let completion = |result: AttemptResult| {
         let completions = rest
@@ -130,7 +158,7 @@ pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
         "direct" => admit(
             at,
             vec![Batch {
-                origin: Origin::Direct,
+                numbering: Numbering::Direct,
                 items: items(rest),
             }],
         ),
@@ -166,6 +194,12 @@ pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
         // Both are retried. The flag says whether the notification may have arrived.
         "failed" => completion(retry(at, false, "no route to host")),
         "timeout" => completion(retry(at, true, "timed out")),
+        "refused" => completion(AttemptResult::Retry {
+            due: at.plus_ms(10_000),
+            may_have_arrived: false,
+            was_rejected: true,
+            error: "400".into(),
+        }),
         "rejected" => completion(AttemptResult::Failed {
             reason: FailureReason::Rejected,
             error: "404".into(),
@@ -198,43 +232,6 @@ pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
                 receiver: rest[0].into(),
             },
         },
-        "acknowledge" => {
-            let idle_timeout_ms = rest[1].parse::<u64>().unwrap() * 1000;
-            set_status(
-                at,
-                rest[0],
-                NewStatus::Acknowledged {
-                    note: "mine".into(),
-                    idle_timeout_ms,
-                },
-            )
-        }
-        "resolve" => {
-            let classification = Classification::ALL
-                .into_iter()
-                .find(|it| it.name() == rest[1])
-                .unwrap();
-            set_status(
-                at,
-                rest[0],
-                NewStatus::Resolved {
-                    classification,
-                    note: "known".into(),
-                },
-            )
-        }
-        "reopen" => set_status(at, rest[0], NewStatus::Open),
-        "hide" => {
-            let (silence, fingerprints) = (silence_id(rest[0]), vec![fingerprint(rest[1])]);
-            Command::UserAction {
-                at,
-                author: ada(),
-                action: UserAction::SilenceFindings {
-                    silence,
-                    fingerprints,
-                },
-            }
-        }
         "tick" => Command::Tick { at },
         "silence" => Command::UserAction {
             at,
@@ -282,11 +279,27 @@ pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
 }
 
 fn update_agents(at: UnixMillis, agent: &str, change: AgentChange, rule: &str) -> Command {
+    let alert = alert(&format!("agent/{rule}+{agent}"), "hook");
+    let alert = StoredAlert {
+        origin: tiercel_alert::Origin {
+            kind: OriginKind::Component,
+            ..alert.origin.clone()
+        },
+        sender: Sender::cluster(),
+        is_recovery: rule == "online",
+        priority: if rule == "online" {
+            Priority::Notice
+        } else {
+            Priority::Warning
+        },
+        ..alert
+    };
+
     let update = AgentUpdate {
         agent: agent.into(),
         last_heartbeat_at: at,
         change,
-        alert: Some(alert(rule, "hook")),
+        alert: Some(alert),
     };
     Command::UpdateAgents(AgentUpdates {
         at,
@@ -313,23 +326,8 @@ fn silence(words: &[&str]) -> Silence {
     }
 }
 
-fn set_status(at: UnixMillis, rule: &str, status: NewStatus) -> Command {
-    let action = UserAction::SetStatus {
-        fingerprints: vec![fingerprint(rule)],
-        status,
-    };
-    Command::UserAction {
-        at,
-        author: ada(),
-        action,
-    }
-}
-
-fn fingerprint(rule: &str) -> Fingerprint {
-    Fingerprint(
-        rule.bytes()
-            .fold(0, |sum, byte| (sum << 8) | u128::from(byte)),
-    )
+fn key(text: &str) -> u128 {
+    crate::keys::hash_texts(0, [text])
 }
 
 fn silence_id(number: &str) -> uuid::Uuid {
@@ -340,6 +338,7 @@ fn retry(at: UnixMillis, may_have_arrived: bool, error: &str) -> AttemptResult {
     AttemptResult::Retry {
         due: at.plus_ms(10_000),
         may_have_arrived,
+        was_rejected: false,
         error: error.into(),
     }
 }
@@ -360,7 +359,7 @@ fn batch(words: &[&str]) -> Batch {
     let (node, spool) = node.split_once('=').unwrap_or((node, node));
     let mut id = [0; 16];
     id[..spool.len()].copy_from_slice(spool.as_bytes());
-    let origin = Origin::Spool {
+    let numbering = Numbering::Spool {
         node: node.into(),
         spool: SpoolId(id),
         generation: Generation(generation.parse().unwrap()),
@@ -368,7 +367,7 @@ fn batch(words: &[&str]) -> Batch {
         first: Sequence(first.parse().unwrap()),
     };
     Batch {
-        origin,
+        numbering,
         items: items(rest),
     }
 }
@@ -394,32 +393,33 @@ fn item(word: &str) -> Item {
     }
 }
 
-/// Builds an alert from the notation `[SCOPE/]RULE[+HOSTNAME][^|_]`. Rule and host name make up the
-/// fingerprint. A final `^` makes the alert critical, and a final `_` a notice. With a scope, the
-/// alert belongs to an incident, about which the receiver `pager` gets a thread.
+/// Builds an alert from the notation `[ORIGIN/]RULE[-NUMBER][+HOST][^|_]`.
+///
+/// * Each number is another finding of the rule. A final `^` makes the alert critical, and a final
+///   `_` a notice. The host is `web-1` by default, and is the sender too.
+/// * The origin is named `ORIGIN`, or `ORIGIN+HOST` if the notation has a host. Without `ORIGIN`, the
+///   finding takes its place, and so has an incident of its own.
+/// * With `+=HOST`, the host is no part of origin and finding, as for the replicas of a workload.
+///
 /// `receivers` are separated by commas. `none` stands for no route, and `muted` for a muted one.
-fn alert(rule: &str, receivers: &str) -> StoredAlert {
-    let (scope, rule) = rule
+fn alert(notation: &str, receivers: &str) -> StoredAlert {
+    let (origin, rule) = notation
         .split_once('/')
-        .map_or((None, rule), |(scope, rule)| (Some(scope), rule));
-    let incident = scope.map(|name| IncidentLabels {
-        scope: Scope {
-            key: ScopeKey(fingerprint(name).0),
-            name: name.into(),
-            pod: "".into(),
-        },
-        tactics: Tactics::default(),
-        receivers: vec!["pager".into()],
-    });
-
-    // `finding` is the text of the fingerprint. `spread` is that text without the host name, so the
-    // same activity on different hosts shares it.
+        .map_or((None, notation), |(origin, rule)| (Some(origin), rule));
     let finding = rule.trim_end_matches(['^', '_']);
-    let (spread, hostname) = finding.split_once('+').unwrap_or((finding, "web-1"));
-    // `shell+=web-2` is the same finding as `shell`, from a replica of its workload.
-    let (finding, hostname) = hostname
-        .strip_prefix('=')
-        .map_or((finding, hostname), |hostname| (spread, hostname));
+    let (activity, host) = finding.split_once('+').unwrap_or((finding, ""));
+    let origin = origin.unwrap_or(activity);
+
+    let (kind, origin_name, hostname) = match (host, host.strip_prefix('=')) {
+        ("", _) => (OriginKind::Host, origin.to_owned(), "web-1"),
+        (_, Some(replica)) => (OriginKind::Workload, origin.to_owned(), replica),
+        (_, None) => (OriginKind::Host, format!("{origin}+{host}"), host),
+    };
+    let resource = if kind == OriginKind::Workload {
+        "web-1"
+    } else {
+        hostname
+    };
 
     let alert = Alert {
         time: Timestamp(0),
@@ -438,8 +438,7 @@ fn alert(rule: &str, receivers: &str) -> StoredAlert {
         tags: [].into_iter().collect(),
         processes: Vec::new(),
     };
-    // `burst-7` is a separate finding of rule `burst`.
-    let name = spread.split('-').next().unwrap();
+    let name = activity.split('-').next().unwrap();
     StoredAlert {
         rule: name.into(),
         priority: alert.priority,
@@ -448,10 +447,21 @@ fn alert(rule: &str, receivers: &str) -> StoredAlert {
             kind: SenderKind::Agent,
             name: alert.hostname.clone(),
         },
-        resource: alert.hostname.clone(),
-        fingerprint: fingerprint(finding),
-        spread_key: SpreadKey(fingerprint(spread).0),
-        incident: incident.map(Arc::new),
+        resource: resource.into(),
+        pod: "".into(),
+        origin: tiercel_alert::Origin {
+            key: OriginKey(key(&origin_name)),
+            kind,
+            host: "".into(),
+            user: "".into(),
+            address: "".into(),
+            name: origin_name.as_str().into(),
+        },
+        row: RowKey(key(&format!("{origin}/{name}"))),
+        tactics: Tactics::default(),
+        is_recovery: false,
+        fingerprint: Fingerprint(key(&format!("{origin_name}/{activity}"))),
+        spread_key: SpreadKey(key(&format!("{origin}/{activity}"))),
         targets: receivers
             .split(',')
             .filter(|name| !["none", "muted"].contains(name))
@@ -480,8 +490,8 @@ pub(crate) fn alert_from(node: &str, rule: &str) -> StoredAlert {
 
 /// Returns the target for the name of a receiver in a script.
 /// `chat` gets one group with a `group_wait` of ten seconds, a `group_interval` of a minute and a
-/// `repeat_interval` of ten minutes; `desk` is the same without `group_wait`. All other receivers
-/// get each finding separately. A final `!` says that a member without quorum has already notified
+/// `repeat_interval` of ten minutes; `desk` is the same without `group_wait`. People read `pager`,
+/// `slack` and `inbox`, and programs read all other receivers. A final `!` says that a member without quorum has already notified
 /// the receiver.
 fn target(receiver: &str) -> Target {
     if let Some(receiver) = receiver.strip_suffix('!') {
@@ -493,6 +503,12 @@ fn target(receiver: &str) -> Target {
     let wait_ms = match receiver {
         "chat" => 10_000,
         "desk" => 0,
+        "pager" | "slack" | "inbox" => {
+            return Target {
+                audience: Audience::People,
+                ..Target::alone(receiver)
+            };
+        }
         _ => return Target::alone(receiver),
     };
     let key = GroupKey(if receiver == "chat" { 1 } else { 2 });
@@ -506,6 +522,7 @@ fn target(receiver: &str) -> Target {
     };
     Target {
         receiver: receiver.into(),
+        audience: Audience::Programs,
         group: Some(Arc::new(group)),
         already_notified: false,
     }
@@ -571,7 +588,6 @@ fn describe(applied: &Applied, output: &mut String) {
                     AlertOutcome::Acknowledged { by } => format!("acknowledged by {by}"),
                     AlertOutcome::Inhibited { by } => format!("inhibited by {}", by.sequence),
                     AlertOutcome::Silenced { by, .. } => format!("silenced by {}", by.as_u128()),
-                    AlertOutcome::Expected { by } => format!("expected by {by}"),
                     AlertOutcome::Muted { by } => format!("muted by {by}"),
                 };
                 writeln!(
@@ -591,4 +607,57 @@ fn describe(applied: &Applied, output: &mut String) {
 /// The state after a snapshot and restore.
 fn restored(state: &State) -> State {
     State::from_format(FORMAT, &state.to_format(FORMAT).unwrap()).unwrap()
+}
+
+/// Delivers the notifications that are due, also those that become due by it, and returns them.
+///
+/// `slack` and `hook` name a new message after its notification, such as `m7`. `pager` and `chat`
+/// identify messages by their keys. Other receivers cannot update their messages.
+fn deliver_all(state: &mut State) -> Vec<Notification> {
+    let mut delivered = Vec::new();
+    while let Some(id) = next_due(state) {
+        let at = state.now();
+        state.apply(command(at, "claim", &[&id.to_string()]));
+        let Some(notification) = state.notification(id) else {
+            continue;
+        };
+
+        let notification = notification.unwrap();
+        let reference = reference_for(&notification);
+        complete(state, &notification, AttemptResult::Delivered { reference });
+        delivered.push(notification);
+    }
+    delivered
+}
+
+fn next_due(state: &State) -> Option<NotificationId> {
+    let receivers = state.pending_receivers();
+    receivers
+        .flat_map(|receiver| state.due(receiver, state.now(), 100))
+        .min()
+}
+
+fn reference_for(notification: &Notification) -> Option<tiercel_alert::Text> {
+    let earlier = notification
+        .reference
+        .clone()
+        .or(notification.thread.clone());
+    match &*notification.receiver {
+        "slack" | "hook" => Some(earlier.unwrap_or_else(|| format!("m{}", notification.id).into())),
+        "pager" | "chat" => Some("".into()),
+        _ => None,
+    }
+}
+
+fn complete(state: &mut State, notification: &Notification, result: AttemptResult) {
+    let completion = Completion {
+        id: notification.id,
+        attempt: notification.attempt,
+        result,
+    };
+    state.apply(Command::Complete {
+        at: state.now(),
+        owner: LEADER,
+        completions: vec![completion],
+    });
 }

@@ -5,9 +5,8 @@ use expect_test::expect;
 use super::*;
 
 /// The receiver is down, and the same finding returns in each deduplication window of 300 s, which
-/// would notify again. While notification 1 is pending after a failure, alerts 2 and 4 are merged
-/// into it (`coalesced 2`). After a timeout it may have arrived and must not change, so alert 5
-/// gets notification 2.
+/// would notify again. While notification 1 is pending, the later alerts wait as one finding. They
+/// become notification 2 when the receiver is back.
 ///
 /// The expected text repeats each command, followed by its indented results.
 /// * `admit NODE GENERATION FIRST RULE...` is a batch with one alert for each RULE, numbered from
@@ -20,8 +19,7 @@ use super::*;
 ///   Both are retried after 10 s.
 /// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
 ///   `notification` line is one that is not delivered yet. Its `suppressed` counts the earlier
-///   alerts that it stands for. An alert ID ends with the number of the alert, and `finding` is a
-///   deduplication window, named by its fingerprint in hex.
+///   alerts that it stands for. An alert ID ends with the number of the alert.
 #[test]
 fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
     check(
@@ -36,6 +34,9 @@ fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
         603s timeout 1/2
         903s admit web-1 1 5 a
         903s show
+        904s claim 1
+        904s delivered 1/3
+        904s show
         ",
         expect![[r#"
             0s admit web-1 1 1 a
@@ -54,17 +55,19 @@ fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
               4 a notified hook
             cluster - at 602.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 4
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 902.000s
-            5 rate limits in use
-            notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-4 suppressed 3, due at 11.000s after no route to host, 1 attempts
+            incident a: open, 1 findings, 4 alerts
+            0 rate limits in use
+            waiting for hook until 301.000s: 1 findings
+            notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 11.000s after no route to host, 1 attempts
             last error of hook at 1.000s: no route to host
             accepted 4
             duplicates 1
             notified 3
             routed 3
-            routed notified 3
+            routed notified 1
+            routed grouped 1
+            routed known 1
             notifications 1
-            coalesced 2
             attempts 1
             retries 1
             603s claim 1
@@ -72,23 +75,45 @@ fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
             603s timeout 1/2
             903s admit web-1 1 5 a
               Accepted { through: Sequence(5) }
-              enqueued for hook
               5 a notified hook
             cluster - at 903.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 5
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 1203.000s
-            5 rate limits in use
-            notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-4 suppressed 3, due at 613.000s after timed out, 2 attempts, possible duplicate
-            notification 2 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-5 suppressed 0, due at 903.000s, 0 attempts
+            incident a: open, 1 findings, 5 alerts
+            0 rate limits in use
+            waiting for hook until 301.000s: 1 findings
+            notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 613.000s after timed out, 2 attempts, possible duplicate
             last error of hook at 603.000s: timed out
             accepted 5
             duplicates 1
             notified 4
             routed 4
-            routed notified 4
-            notifications 2
-            coalesced 2
+            routed notified 1
+            routed grouped 1
+            routed known 2
+            notifications 1
             attempts 2
+            retries 2
+            904s claim 1
+              granted [1/3]
+            904s delivered 1/3
+              enqueued for hook
+            cluster - at 904.000s
+            producer 7765622d310000000000000000000000/1/1 web-1 through 5
+            incident a: open, 1 findings, 5 alerts
+            0 rate limits in use
+            notification 2 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-5 suppressed 3, due at 904.000s, 0 attempts
+            last error of hook at 603.000s: timed out
+            accepted 5
+            duplicates 1
+            notified 4
+            routed 4
+            routed notified 1
+            routed grouped 1
+            routed known 2
+            routed sent later 1
+            notifications 2
+            delivered 1
+            attempts 3
             retries 2
         "#]],
     );
@@ -133,28 +158,6 @@ fn requested_retry_does_not_wait_and_deliveries_are_counted() {
     );
 }
 
-/// Regression test: the notification that later alerts are merged into once depended on data that a
-/// snapshot does not contain.
-#[test]
-fn restored_replica_merges_into_the_same_notification() {
-    let (mut leader, mut output) = (State::default(), String::new());
-    // The first notification fails when a second one about the same finding is already pending.
-    for line in [
-        "0s admit web-1 1 1 a",
-        "1s claim 1",
-        "301s admit web-1 1 2 a",
-        "302s failed 1/1",
-    ] {
-        run(&mut leader, line, &mut output);
-    }
-    let mut follower = restored(&leader);
-    for state in [&mut leader, &mut follower] {
-        run(state, "602s admit web-1 1 3 a", &mut output);
-    }
-    assert_eq!(leader.counters().coalesced, 1);
-    assert_eq!(leader.render(), follower.render());
-}
-
 /// Two notifications become dead letters: the receiver rejects 1, and the result of 2 is unknown.
 /// At 4s a user resends both, and the unknown ID 3 is ignored. A `resend` without any dead letter
 /// (5s) is rejected. Notification 1 is then delivered. Notification 2 is still being sent at the
@@ -171,8 +174,7 @@ fn restored_replica_merges_into_the_same_notification() {
 ///   one whose claim has expired, for a receiver with at-most-once delivery.
 /// * `show` prints the state, from the line `cluster` to the counters that are not 0.
 ///   `failed 1 to hook` is a dead letter, and a `notification` line is one that is not delivered
-///   yet. An alert ID ends with the number of the alert, and `finding` is a deduplication window,
-///   named by its fingerprint in hex.
+///   yet. An alert ID ends with the number of the alert.
 #[test]
 fn dead_letters_can_be_resent() {
     check(
@@ -201,8 +203,8 @@ fn dead_letters_can_be_resent() {
             3s fail-claim 2/1
             cluster - at 3.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 2
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
-            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            incident a: open, 1 findings, 1 alerts
+            incident b: open, 1 findings, 1 alerts
             4 rate limits in use
             failed 1 to hook: a, rejected at 2.000s: 404
             failed 2 to hook: b, result_unknown at 3.000s: the leader that sent it failed before it recorded the result
@@ -226,8 +228,8 @@ fn dead_letters_can_be_resent() {
             7s delivered 1/2
             cluster - at 7.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 2
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
-            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            incident a: open, 1 findings, 1 alerts
+            incident b: open, 1 findings, 1 alerts
             2 rate limits in use
             notification 2 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, attempt 2 claimed at 6.000s by node 1 in term 1, possible duplicate
             last error of hook at 2.000s: 404
@@ -247,8 +249,8 @@ fn dead_letters_can_be_resent() {
 }
 
 /// The leader sends three watchdogs to the receiver `hook`. The first becomes notification 1
-/// (`enqueued for hook`). The second is merged into it while it is pending (`suppressed 1`,
-/// `coalesced 1`). At 121s its delivery begins, so the third becomes notification 2. A watchdog is
+/// (`enqueued for hook`). The second replaces it while it is pending.
+/// At 121s its delivery begins, so the third becomes notification 2. A watchdog is
 /// no alert: it has the placeholder ID `0-0-1-0`, and there is no counter `accepted`.
 ///
 /// The expected text repeats each command, followed by its indented results.
@@ -274,10 +276,9 @@ fn at_most_one_watchdog_is_pending_and_it_is_no_alert() {
               enqueued for hook
             cluster - at 122.000s
             0 rate limits in use
-            notification 1 to hook: watchdog 0-0-1-0 suppressed 1, attempt 1 claimed at 121.000s by node 1 in term 1
+            notification 1 to hook: watchdog 0-0-1-0 suppressed 0, attempt 1 claimed at 121.000s by node 1 in term 1
             notification 2 to hook: watchdog 0-0-1-0 suppressed 0, due at 122.000s, 0 attempts
             notifications 2
-            coalesced 1
             attempts 1
         "#]],
     );
@@ -294,7 +295,7 @@ fn at_most_one_watchdog_is_pending_and_it_is_no_alert() {
 ///   means that a notification has become pending.
 /// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
 ///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
-///   alert, and `finding` is a deduplication window, named by its fingerprint in hex.
+///   alert.
 #[test]
 fn receiver_notified_without_quorum_is_not_notified_again() {
     check(
@@ -317,8 +318,8 @@ fn receiver_notified_without_quorum_is_not_notified_again() {
               3 a duplicate of 1, seen 2
             cluster - at 3.000s
             direct through 3
-            finding 61 first 0-0-1-1 duplicates 1 until 301.000s
-            finding 62 first 0-0-1-2 duplicates 0 until 302.000s
+            incident a: open, 1 findings, 2 alerts
+            incident b: open, 1 findings, 1 alerts
             2 rate limits in use
             notification 1 to hook: a 0-0-1-1 suppressed 0, due at 1.000s, 0 attempts
             accepted 3
@@ -368,48 +369,6 @@ fn dead_letters_are_limited() {
         (total - 3, 3)
     );
     assert_eq!(state.imbalance(), 0);
-}
-
-/// The receiver `hook` gets nothing delivered. First 100 findings with alerts of one byte become
-/// pending notifications. Then the same findings return with alerts of 1 MiB, which replace the
-/// small ones until the limit is reached. `imbalance` is 0 if the counters add up.
-#[test]
-fn pending_bytes_of_a_receiver_are_limited() {
-    let mut state = State::default();
-
-    // Admits the same 100 findings with bodies of `body` bytes at `at` milliseconds, and returns
-    // the number and the bytes of the pending notifications.
-    let mut admit = |at: u64, body: usize| {
-        let items = (0..100).map(|number| {
-            let body = Bytes::from(vec![0; body]);
-            Item::Alert(StoredAlert {
-                body,
-                ..alert(&format!("r{number}-1"), "hook")
-            })
-        });
-        let batch = Batch {
-            origin: Origin::Direct,
-            items: items.collect(),
-        };
-        state.apply(super::admit(UnixMillis(at), vec![batch]));
-        let (_, load) = state.outbox.loads().next().unwrap();
-        (load.rows, load.bytes)
-    };
-    assert_eq!(admit(0, 1), (100, 100));
-
-    // After 400 s the deduplication windows have ended, so no alert is a duplicate. The alerts
-    // without room are only counted in summaries. The last alert that fits may exceed the limit.
-    let bound = crate::delivery::outbox::BYTES_PER_RECEIVER_MAX;
-    let (_, bytes) = admit(400_000, 1 << 20);
-    assert!((bound..bound + (1 << 20)).contains(&bytes), "{bytes} bytes");
-    assert_eq!(state.imbalance(), 0);
-
-    // The limit of 64 MiB has room for 64 of the alerts of 1 MiB.
-    let open: u64 = state
-        .open_summaries()
-        .map(|summary| summary.summary.alerts)
-        .sum();
-    assert_eq!(open, 100 - 64);
 }
 
 /// A state with undelivered notifications continues as a new cluster. A restore first decides about

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::delivery::outbox::PendingContent;
+use crate::delivery::conversation::SubjectKey;
 
 /// A step of a random script. Agents send in order, retransmit and skip alerts; notifications are
 /// claimed and completed at random.
@@ -43,7 +43,6 @@ enum Step {
     },
     Acknowledge {
         rule: String,
-        idle_timeout: u64,
     },
     Reopen {
         rule: String,
@@ -69,7 +68,7 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
     // One item of a batch. Most are alerts, written `FINDING@RECEIVERS`. The others take part in an
     // inhibition, stand for alerts that the agent dropped (`skip`), or are invalid (`bad`).
     let word = prop_oneof![
-        8 => (0_u8..12, finding, prop::sample::select(vec!["hook", "hook,mail", "chat", "mail,desk", "chat,desk", "none"]))
+        8 => (0_u8..12, finding, prop::sample::select(vec!["hook", "hook,mail", "chat", "mail,desk", "chat,desk", "pager", "none"]))
             .prop_map(|(rule, finding, receivers)| format!("{}{finding}@{receivers}", name(rule))),
         1 => prop::sample::select(vec!["cause", "effect@chat", "both@mail"]).prop_map(str::to_owned),
         1 => (1_u64..9).prop_map(|count| format!("skip:{count}")),
@@ -101,7 +100,7 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
         1 => (1_u64..5, 0_u64..900, 0_u64..600, matchers)
             .prop_map(|(number, from, length, matcher)| Step::Silence { number, from, length, matcher }),
         1 => (1_u64..5).prop_map(|number| Step::ExpireSilence { number }),
-        1 => (0_u8..12, 1_u64..300).prop_map(|(rule, idle_timeout)| Step::Acknowledge { rule: name(rule), idle_timeout }),
+        1 => (0_u8..12).prop_map(|rule| Step::Acknowledge { rule: name(rule) }),
         1 => (0_u8..12).prop_map(|rule| Step::Reopen { rule: name(rule) }),
         1 => (1_u64..80, 1_u64..9).prop_map(|(first, count)| Step::Resend { first, count }),
         1 => Just(Step::Tick),
@@ -116,13 +115,16 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
 fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
     let mut now = UnixMillis(0);
 
+    // A decision needs the ID of its incident, which only the state knows.
+    let mut state = State::default();
+
     // All items so far: those that each node has sent, and those that came without a spool.
     let mut sent: BTreeMap<usize, Vec<String>> = BTreeMap::new();
     let (mut direct, mut commands) = (Vec::new(), Vec::new());
     for (passed_ms, step) in steps {
         now = now.plus_ms(*passed_ms);
         let attempt_word = |id: &u64, attempt: &u32| format!("{id}/{attempt}");
-        commands.push(match step {
+        let next = match step {
             Step::Send { node, back, items } => {
                 // The batch repeats the last `back` items of its node, as after a lost ack.
                 let sent = sent.entry(*node).or_default();
@@ -182,10 +184,8 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
             Step::ExpireSilence { number } => {
                 command(now, "expire-silence", &[&number.to_string()])
             }
-            Step::Acknowledge { rule, idle_timeout } => {
-                command(now, "acknowledge", &[rule, &idle_timeout.to_string()])
-            }
-            Step::Reopen { rule } => command(now, "reopen", &[rule]),
+            Step::Acknowledge { rule } => command_for(&state, now, "acknowledge", &[rule]),
+            Step::Reopen { rule } => command_for(&state, now, "reopen", &[rule]),
             Step::Resend { first, count } => {
                 let ids: Vec<String> = (*first..first + count).map(|id| id.to_string()).collect();
                 command(
@@ -195,7 +195,9 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
                 )
             }
             Step::Tick => command(now, "tick", &[]),
-        });
+        };
+        state.apply(next.clone());
+        commands.push(next);
     }
 
     let (mut alerts, mut skipped) = (0, 0);
@@ -239,7 +241,7 @@ proptest! {
     /// The predicted outcome of an alert is the real one, and its receivers get a notification with
     /// it at the predicted time and not earlier.
     #[test]
-    fn predictions_come_true(steps in steps(), rule in 0_u8..12, end in "[+^]?", receivers in "(hook|chat|desk)(,mail)?") {
+    fn predictions_come_true(steps in steps(), rule in 0_u8..12, end in "[+^]?", receivers in "(hook|chat|desk|pager)(,mail)?") {
         // Predict the outcome of one more alert in a random state, and then really admit the alert.
         let mut state = State::default();
         commands(&steps).0.into_iter().for_each(|command| drop(state.apply(command)));
@@ -248,7 +250,7 @@ proptest! {
         let alert = alert(&format!("{}{}", name(rule), end.replace('+', "+web-9")), &receivers);
         let now = state.now().plus_ms(1_000);
         let predicted = state.explain(&alert, &POLICY, now);
-        let applied = state.apply(admit(now, vec![Batch { origin: Origin::Direct, items: vec![Item::Alert(alert.clone())] }]));
+        let applied = state.apply(admit(now, vec![Batch { numbering: Numbering::Direct, items: vec![Item::Alert(alert.clone())] }]));
         let record = applied.effects.iter().find_map(|effect| match effect {
             Effect::Record(record) => Some(record),
             Effect::NotificationPending { .. } => None,
@@ -257,33 +259,34 @@ proptest! {
         prop_assert_eq!(&predicted.outcome, outcome);
 
         // A millisecond before its predicted time, a receiver must have no notification with this
-        // alert in the outbox. At that time, it must have one that covers the alert.
+        // alert. At that time it must have one, if it accepts everything at once.
         for (receiver, at) in predicted.notified_at {
-            let is_pending = |state: &State| state.outbox.iter().any(|(_, row)| {
-                row.receiver == receiver && match &row.content {
-                    PendingContent::Finding(finding) | PendingContent::Update(finding) => {
-                        finding.alert.fingerprint == alert.fingerprint
-                    }
-                    PendingContent::Group(group) => group.contains(alert.fingerprint),
-                    PendingContent::GroupUpdate(_) => false,
-                    PendingContent::RateLimitSummary(summary) => summary.rule == alert.rule && summary.until == now,
-                }
+            let has_alert = |state: &State, is_exact: bool| state.outbox.iter().any(|(_, row)| {
+                let is_summarised = row.subject.key == SubjectKey::Limit(alert.rule.clone()) && row.digest.until == now;
+                let is_named = row.digest.named().any(|entry| {
+                    if is_exact { entry.alert_id == id } else { entry.fingerprint == alert.fingerprint }
+                });
+                row.receiver == receiver && !row.is_update() && (is_named || is_summarised)
             });
+
             let mut later = state.clone();
             if at > now {
                 later.apply(Command::Tick { at: UnixMillis(at.0 - 1) });
-                let is_enqueued = later.outbox.iter().any(|(_, row)| {
-                    row.receiver == receiver
-                        && matches!(&row.content, PendingContent::Finding(finding) if finding.alert_id == id)
-                });
-                prop_assert!(!is_enqueued, "{receiver} before {at}:\n{}", later.render());
+                prop_assert!(!has_alert(&later, true), "{receiver} before {at}:\n{}", later.render());
             }
             later.apply(Command::Tick { at });
+            let earlier: Vec<_> = later.outbox.iter().map(|(id, row)| (*id, row.clone())).collect();
+            for (id, row) in earlier {
+                if !has_alert(&later, false) {
+                    later.outbox.take(id);
+                    later.continue_after(&row, &mut Vec::new());
+                }
+            }
             // A silence that starts in the meantime cancels the notification.
             let is_cancelled = later.silences().any(|silence| {
                 silence.starts_at > now && silence.starts_at <= at && silence.matchers.hold(&alert)
             });
-            prop_assert!(is_cancelled || is_pending(&later), "{receiver} at {at}:\n{}", later.render());
+            prop_assert!(is_cancelled || has_alert(&later, false), "{receiver} at {at}:\n{}", later.render());
         }
     }
 

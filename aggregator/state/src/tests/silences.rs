@@ -17,7 +17,7 @@ use super::*;
 ///   `enqueued for hook` means that a notification has become pending.
 /// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
 ///   `silence` line ends with the alerts that it has counted. An alert ID ends with the number of
-///   the alert, and `finding` is a deduplication window, named by its fingerprint in hex.
+///   the alert.
 #[test]
 fn silence_counts_its_alerts_and_expires() {
     check(
@@ -47,8 +47,8 @@ fn silence_counts_its_alerts_and_expires() {
               5 a notified hook
             cluster - at 60.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 5
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 360.000s
-            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 301.000s
+            incident b: open, 1 findings, 1 alerts
+            incident a: open, 1 findings, 1 alerts
             5 rate limits in use
             silence 00000000-0000-0000-0000-000000000001 expired [rule=a] 0.000s to 60.000s: 2 alerts
             silence 00000000-0000-0000-0000-000000000002 active [rule=b] 30.000s to 90.000s: 1 alerts
@@ -79,7 +79,7 @@ fn silence_counts_its_alerts_and_expires() {
 /// * `silence ID FROM UNTIL MATCHER...` sets a silence, with times in seconds.
 /// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
 ///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
-///   alert, and `finding` is a deduplication window, named by its fingerprint in hex.
+///   alert.
 #[test]
 fn silence_cancels_pending_notifications_but_no_running_attempts() {
     check(
@@ -108,9 +108,9 @@ fn silence_cancels_pending_notifications_but_no_running_attempts() {
               granted [3/1]
             cluster - at 14.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
-            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
-            finding 612d32 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            incident a: open, 1 findings, 1 alerts
+            incident a-2: open, 1 findings, 1 alerts
+            incident b: open, 1 findings, 1 alerts
             0 rate limits in use
             silence 00000000-0000-0000-0000-000000000001 active [rule=a] 2.000s to 60.000s: 0 alerts
             notification 3 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, attempt 1 claimed at 14.000s by node 1 in term 1
@@ -141,7 +141,7 @@ fn silence_cancels_pending_notifications_but_no_running_attempts() {
 /// * `tick` only advances the time.
 /// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
 ///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
-///   alert, and `finding` is a deduplication window, named by its fingerprint in hex.
+///   alert.
 #[test]
 fn future_silence_cancels_notifications_when_it_starts() {
     check(
@@ -162,7 +162,7 @@ fn future_silence_cancels_notifications_when_it_starts() {
             9s tick
             cluster - at 9.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 1
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 301.000s
+            incident a: open, 1 findings, 1 alerts
             1 rate limits in use
             silence 00000000-0000-0000-0000-000000000001 pending [rule=a] 10.000s to 60.000s: 0 alerts
             notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 1.000s, 0 attempts
@@ -174,7 +174,7 @@ fn future_silence_cancels_notifications_when_it_starts() {
             10s tick
             cluster - at 10.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 1
-            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 301.000s
+            incident a: open, 1 findings, 1 alerts
             1 rate limits in use
             silence 00000000-0000-0000-0000-000000000001 active [rule=a] 10.000s to 60.000s: 0 alerts
             accepted 1
@@ -189,8 +189,8 @@ fn future_silence_cancels_notifications_when_it_starts() {
 
 /// The rate limit lets three of five findings of the rule `burst` through. Their notifications 1 to
 /// 3 are already being sent when a silence for the rule starts, so they stay. The summary of the
-/// other two findings becomes notification 4 at 60s. The silence cancels it when it is claimed:
-/// `granted []` and `cancelled 1`.
+/// other two findings is cancelled while it waits (`routed cancelled 2`), so nothing is enqueued at
+/// 60s.
 ///
 /// The expected text repeats each command, followed by its indented results.
 /// * `admit NODE GENERATION FIRST RULE...` is a batch with one alert for each RULE, numbered from
@@ -204,7 +204,7 @@ fn future_silence_cancels_notifications_when_it_starts() {
 ///   the time.
 /// * `show` prints the state, from the line `cluster` to the counters that are not 0. Each
 ///   `notification` line is one that is not delivered yet. An alert ID ends with the number of the
-///   alert, and `finding` is a deduplication window, named by its fingerprint in hex.
+///   alert.
 #[test]
 fn silence_cancels_rate_limit_summaries_of_its_rule() {
     check(
@@ -213,7 +213,6 @@ fn silence_cancels_rate_limit_summaries_of_its_rule() {
         1s claim 1 2 3
         2s silence 1 0 600 rule=burst hostname=~web-.*
         60s tick
-        61s claim 4
         61s show
         ",
         expect![[r#"
@@ -231,16 +230,13 @@ fn silence_cancels_rate_limit_summaries_of_its_rule() {
               granted [1/1 2/1 3/1]
             2s silence 1 0 600 rule=burst hostname=~web-.*
             60s tick
-              enqueued for hook
-            61s claim 4
-              granted []
-            cluster - at 61.000s
+            cluster - at 60.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 5
-            finding 62757273742d31 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
-            finding 62757273742d32 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
-            finding 62757273742d33 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
-            finding 62757273742d34 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 300.000s
-            finding 62757273742d35 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 300.000s
+            incident burst-1: open, 1 findings, 1 alerts
+            incident burst-2: open, 1 findings, 1 alerts
+            incident burst-3: open, 1 findings, 1 alerts
+            incident burst-4: open, 1 findings, 1 alerts
+            incident burst-5: open, 1 findings, 1 alerts
             0 rate limits in use
             silence 00000000-0000-0000-0000-000000000001 active [rule=burst, hostname=~web-.*] 2.000s to 600.000s: 0 alerts
             notification 1 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, attempt 1 claimed at 1.000s by node 1 in term 1
@@ -252,9 +248,8 @@ fn silence_cancels_rate_limit_summaries_of_its_rule() {
             routed 5
             routed notified 3
             routed rate limited 2
-            routed summarised 2
-            notifications 4
-            cancelled 1
+            routed cancelled 2
+            notifications 3
             attempts 3
         "#]],
     );
@@ -412,14 +407,11 @@ fn silence_for_one_host_keeps_a_finding_that_others_have() {
         for (second_host, seconds) in [("web-1", 1), ("web-1", 700), ("web-2", 1), ("web-2", 700)] {
             let mut state = State::default();
             for (hostname, at) in [("web-1", 0), (second_host, seconds)] {
-                let items = vec![Item::Alert(StoredAlert {
-                    hostname: hostname.into(),
-                    ..alert("a", "hook")
-                })];
+                let items = vec![item(&format!("a+={hostname}"))];
                 state.apply(admit(
                     UnixMillis(at * 1_000),
                     vec![Batch {
-                        origin: Origin::Direct,
+                        numbering: Numbering::Direct,
                         items,
                     }],
                 ));
@@ -526,9 +518,8 @@ fn findings_in_a_cancelled_summary_are_notified_after_the_silence() {
         ("rule=burst", true),
         ("hostname=web-1", true),
         ("rule=~bu.* hostname!=web-2", true),
-        // A summary does not know all priorities or any other fields of its alerts, so matchers for
-        // these cannot cancel it.
-        ("rule=burst priority=warning", false),
+        ("rule=burst priority=warning", true),
+        // A summary knows no other fields of its alerts, so matchers for these cannot cancel it.
         ("rule=burst source=syscall", false),
         ("hostname=web-2", false),
     ] {
@@ -581,33 +572,12 @@ fn author_is_the_one_who_sent_the_request() {
     let mut state = State::default();
     run(&mut state, "0s admit web-1 1 1 a", &mut String::new());
 
-    // `silence` fills in "mallory" as the author, but ada sends both actions.
-    for action in [
-        UserAction::SetSilence(silence(&["1", "0", "60", "rule = a"])),
-        UserAction::SetStatus {
-            fingerprints: vec![fingerprint("a")],
-            status: NewStatus::Acknowledged {
-                note: "mine".into(),
-                idle_timeout_ms: 1,
-            },
-        },
-    ] {
-        state.apply(Command::UserAction {
-            at: UnixMillis(0),
-            author: ada(),
-            action,
-        });
-    }
+    // The command `silence` fills in "mallory" as the author, but ada sends both actions.
+    run(&mut state, "0s silence 1 0 60 rule=a", &mut String::new());
+    run(&mut state, "0s acknowledge a", &mut String::new());
     assert_eq!(&*state.silences().next().unwrap().author, "ada");
-    assert_eq!(
-        &*state
-            .tracked_finding(fingerprint("a"))
-            .unwrap()
-            .acknowledgement(UnixMillis(0))
-            .unwrap()
-            .owner,
-        "ada"
-    );
+    let incident = latest_incident(&state, "a").unwrap();
+    assert_eq!(incident.assignee.as_deref(), Some("ada"));
 
     // The audit log lists the newest entry first.
     let entries: Vec<_> = state
@@ -617,30 +587,67 @@ fn author_is_the_one_who_sent_the_request() {
     assert_eq!(
         entries,
         [
-            ("acknowledge findings", "ada".to_owned()),
+            ("acknowledge incident", "ada".to_owned()),
             ("create silence", "ada".to_owned())
         ]
     );
 }
 
+/// A notification does not know on which other hosts the findings have occurred that it only
+/// counts. So a silence for one host cancels them only if they cannot have other hosts.
 #[test]
-fn silence_for_one_host_keeps_counted_findings_that_have_duplicates_on_another() {
-    let rate_limited = "burst-1 burst-2 burst-3 burst-4".to_owned();
-    let omitted = (1..=600)
-        .map(|number| format!("loud-{number}@chat"))
-        .collect::<Vec<_>>()
-        .join(" ");
-    for (alerts, duplicate) in [
-        (rate_limited, "burst-4+=web-2"),
-        (omitted, "loud-600+=web-2@chat"),
-    ] {
-        for (duplicate, pending) in [("", 0), (duplicate, 1)] {
+fn silence_for_one_host_keeps_counted_findings_of_a_workload() {
+    for (rule, count, receiver) in [("burst", 4, "hook"), ("loud", 600, "chat")] {
+        for (host, pending) in [("web-1", 0), ("=web-1", 1)] {
+            let alerts: Vec<String> = (1..=count)
+                .map(|number| format!("{rule}-{number}+{host}@{receiver}"))
+                .collect();
+
             let mut state = State::default();
-            let admit = format!("0s admit web-1 1 1 {alerts} {duplicate}");
+            let admit = format!("0s admit web-1 1 1 {}", alerts.join(" "));
             for command in [&*admit, "61s tick", "62s silence 1 0 70 hostname=web-1"] {
                 run(&mut state, command, &mut String::new());
             }
-            assert_eq!(state.outbox_len(), pending, "{duplicate}");
+            assert_eq!(state.outbox_len(), pending, "{rule} on {host}");
         }
     }
+}
+
+#[test]
+fn recurring_silence_is_active_only_in_its_periods() {
+    let mut state = State::default();
+
+    // The silence runs from 5 s to 300 s, and is active for the first 10 s of every 100 s.
+    let recurrence = Some(Recurrence {
+        every_ms: 100_000.try_into().unwrap(),
+        duration_ms: 10_000,
+    });
+    let action = UserAction::SetSilence(Silence {
+        recurrence,
+        ..silence(&["1", "5", "300", "rule=a"])
+    });
+    let set = Command::UserAction {
+        at: UnixMillis(50_000),
+        author: ada(),
+        action,
+    };
+    state.apply(Command::from_format(FORMAT, &set.to_format(FORMAT).unwrap()).unwrap());
+    let state = restored(&state);
+
+    // The times are seconds around the period from 105 to 115, then in the next period, and after
+    // the end.
+    let states = [104, 105, 114, 115, 205, 305].map(|at| {
+        state
+            .silences()
+            .next()
+            .unwrap()
+            .state(UnixMillis(at * 1000))
+            .name()
+    });
+    assert_eq!(
+        states,
+        [
+            "pending", "active", "active", "pending", "active", "expired"
+        ]
+    );
 }

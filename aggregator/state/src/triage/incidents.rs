@@ -1,164 +1,75 @@
-//! Incidents: the findings of one scope, such as a login or a workload, that follow each other
-//! within an hour.
+//! The table of incidents: which incident an alert belongs to, and what happens when a sender has
+//! used up its share.
+//!
+//! A flood never evicts anything. A sender without room gets one *overflow incident* with one
+//! finding for each rule, which counts all its alerts that would have been new findings. Room is
+//! made only once an hour, by removing the sender's own old incidents.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Fingerprint, Priority, ScopeKey, Tactics, Text};
-use tiercel_proto::AlertId;
+use tiercel_alert::{Fingerprint, Origin, OriginKey, RowKey, SpreadKey, Text};
+use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence};
 
-use super::findings::TrackedFindings;
+use super::finding::Finding;
+use super::incident::Novelty;
 use crate::collections::persistent_map::PersistentMap;
-use crate::{Decision, IncidentLabels, Sender, StoredAlert, UnixMillis};
+use crate::collections::shares::{ShareLimits, Shares};
+use crate::keys::hash_texts;
+use crate::policy::OTHER_RULES;
+use crate::{DIRECT_SPOOL, Incident, IncidentStatus, Sender, StoredAlert, UnixMillis};
 
 const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// A record (an incident or a candidate for one) ends this long after its last alert that counts,
-/// which is one that matters enough to open a record.
-const IDLE_MS: u64 = HOUR_MS;
-/// A record ends at the latest this long after its first alert, so that a noisy scope does not have
-/// one incident for ever.
-pub(crate) const LENGTH_MS_MAX: u64 = 24 * HOUR_MS;
-/// How long an incident is kept: as long as its findings.
-const KEPT_MS: u64 = 30 * 24 * HOUR_MS;
+/// Limits for incidents and their findings, in bytes. One sender can have about 34,000 incidents or
+/// 150,000 findings, which is enough for a proxy in front of the HTTP input with a thousand hosts
+/// behind it.
+const LIMITS: ShareLimits = ShareLimits {
+    pool: 256 << 20,
+    sender: 48 << 20,
+};
 
-/// Limit for running records, at 300 bytes to 3 KiB each. Beyond it, the oldest records of the
-/// senders with the most records are ended.
-const RUNNING_MAX: usize = 65_536;
-/// How many records are ended at once. Ending many saves sorting them each time.
-const EVICTED_AT_ONCE: usize = RUNNING_MAX / 16;
-/// Limit for incidents that have ended. Beyond it, resolved ones are evicted first, then those with
-/// the lowest priority.
-const ENDED_MAX: usize = 10_000;
-/// Limit for the findings of a record. The most severe ones are kept.
-const FINDINGS_MAX: usize = 64;
-/// Limit for the pairs of host and pod that a record lists.
-const PLACES_MAX: usize = 16;
+/// A resolved or expired incident is kept this long after it was closed.
+const CLOSED_KEPT_MS: u64 = 90 * DAY_MS;
+/// An incident makes room for others only if it has had no alert and no decision for this long, so
+/// that a flood cannot push out the attack that came just before it.
+const PROTECTED_MS: u64 = DAY_MS;
+/// Limit for expired incidents, which count against no share. Beyond it, the least severe ones of
+/// the senders that have the most are removed.
+const EXPIRED_MAX: usize = 10_000;
 
-/// The findings of one scope. It is only a candidate until it [becomes an
-/// incident](Self::is_incident). This module says "record" for both.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Incident {
-    /// The ID of its first alert.
-    pub id: AlertId,
-    /// The name of its scope.
-    pub name: Text,
-    /// When the first alert was received.
-    pub first_at: UnixMillis,
-    /// When the latest alert that counts was received.
-    pub last_at: UnixMillis,
-    /// The most severe priority of the alerts that count.
-    pub priority: Priority,
-    pub tactics: Tactics,
-    /// All alerts of the scope while the record was running, also those that do not count.
-    pub alerts: u64,
-    /// In the order of their first alerts.
-    pub findings: Vec<IncidentFinding>,
-    /// Whether it has further findings, which only the history knows.
-    pub has_more_findings: bool,
-    /// The first pairs of host name and pod.
-    pub places: Vec<(Text, Text)>,
-    sender: Sender,
-}
+/// Limit for the latest changes. A client that missed more of them reads its lists again.
+const CHANGES_MAX: usize = 4_096;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IncidentFinding {
-    pub fingerprint: Fingerprint,
-    /// The most severe priority within the incident.
-    pub priority: Priority,
-    /// When its first alert within the incident was received.
-    pub first_at: UnixMillis,
-}
-
-/// The incident or candidate that an alert was added to.
-#[derive(Debug, Clone)]
-pub(crate) struct Placement {
-    pub(crate) id: AlertId,
-    pub(crate) labels: Arc<IncidentLabels>,
-    /// Whether the record has reached another pod or host with this alert.
-    pub(crate) is_new_place: bool,
-}
-
-impl Incident {
-    /// Whether it has two findings, one of them a warning or more severe.
-    pub fn is_incident(&self) -> bool {
-        self.findings.len() >= 2 && self.priority <= Priority::Warning
-    }
-
-    /// Alerts from this time on belong to the next record.
-    pub fn ends_at(&self) -> UnixMillis {
-        self.last_at
-            .plus_ms(IDLE_MS)
-            .min(self.first_at.plus_ms(LENGTH_MS_MAX))
-    }
-
-    fn new(id: AlertId, alert: &StoredAlert, labels: &IncidentLabels, now: UnixMillis) -> Self {
-        Self {
-            id,
-            name: labels.scope.name.clone(),
-            first_at: now,
-            last_at: now,
-            priority: alert.priority,
-            tactics: Tactics::default(),
-            alerts: 0,
-            findings: Vec::with_capacity(1),
-            has_more_findings: false,
-            places: vec![(alert.hostname.clone(), labels.scope.pod.clone())],
-            sender: alert.sender.clone(),
-        }
-    }
-
-    /// Adds an alert that counts, and returns whether its place is new.
-    fn count(&mut self, alert: &StoredAlert, labels: &IncidentLabels, now: UnixMillis) -> bool {
-        self.last_at = now;
-        self.priority = self.priority.min(alert.priority);
-        self.tactics = self.tactics.union(labels.tactics);
-        self.add_finding(IncidentFinding {
-            fingerprint: alert.fingerprint,
-            priority: alert.priority,
-            first_at: now,
-        });
-        let is_known = |(hostname, pod): &(Text, Text)| {
-            *hostname == alert.hostname && *pod == labels.scope.pod
-        };
-        let is_new = self.places.len() < PLACES_MAX && !self.places.iter().any(is_known);
-        self.places
-            .extend(is_new.then(|| (alert.hostname.clone(), labels.scope.pod.clone())));
-        is_new
-    }
-
-    fn add_finding(&mut self, finding: IncidentFinding) {
-        if let Some(known) = self
-            .findings
-            .iter_mut()
-            .find(|known| known.fingerprint == finding.fingerprint)
-        {
-            known.priority = known.priority.min(finding.priority);
-            return;
-        }
-        self.findings.push(finding);
-        if self.findings.len() > FINDINGS_MAX {
-            // Drop the least severe finding. On a tie, keep the new finding, because it must reopen
-            // an acknowledged incident.
-            let least = (0..FINDINGS_MAX)
-                .max_by_key(|index| self.findings[*index].priority)
-                .unwrap_or_default();
-            let is_least = finding.priority > self.findings[least].priority;
-            self.findings
-                .remove(if is_least { FINDINGS_MAX } else { least });
-            self.has_more_findings = true;
-        }
-    }
-}
-
-/// The running records, and the incidents that have ended.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Incidents {
     by_id: PersistentMap<AlertId, Arc<Incident>>,
-    /// The ID of the running record of each scope. An entry stays for up to an hour after its
-    /// record has ended.
-    running: PersistentMap<ScopeKey, AlertId>,
+    /// The latest incident of each origin. An entry stays for up to an hour after the incident's end.
+    latest: PersistentMap<OriginKey, AlertId>,
+    shares: Shares,
+    /// The number of incidents that could not take the ID of their first alert.
+    spare_ids: u64,
+    /// The senders that had no room within the last hours, and when they last had none.
+    overflows: BTreeMap<Sender, UnixMillis>,
+    /// When an incident last expired.
+    expired_at: Option<UnixMillis>,
+    /// The incidents of the latest changes, the oldest first, and the number of the last change.
+    changes: VecDeque<AlertId>,
+    last_change: u64,
+}
+
+/// The incident that an alert was added to.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Placement {
+    pub(crate) incident: AlertId,
+    pub(crate) novelty: Novelty,
+    /// Whether the alert has put the incident into the queue.
+    pub(crate) is_first_warning: bool,
+    /// Whether the alert has opened an acknowledged incident again.
+    pub(crate) has_reopened: bool,
 }
 
 impl Incidents {
@@ -167,152 +78,324 @@ impl Incidents {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Incident>> {
-        self.by_id.iter().map(|(_, record)| record)
+        self.by_id.iter().map(|(_, incident)| incident)
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.running.len() >= RUNNING_MAX
+    /// Returns the incident to which an alert of this origin would be added now.
+    pub(crate) fn running(&self, origin: OriginKey, now: UnixMillis) -> Option<&Arc<Incident>> {
+        let incident = self.get(*self.latest.get(origin)?)?;
+        (now < incident.ends_at).then_some(incident)
     }
 
-    /// Adds an alert to the running record of its scope. A record is an incident or a candidate for
-    /// one. `counts` says whether the alert matters enough to open a record or to prolong one.
-    /// `incidents_total` is increased if the record becomes an incident. Returns `None` if no
-    /// record is running and the alert does not open one.
-    pub(crate) fn add(
+    pub(crate) fn finding(&self, incident: AlertId, fingerprint: Fingerprint) -> Option<&Finding> {
+        self.get(incident)?.finding(fingerprint)
+    }
+
+    pub(crate) fn finding_mut(
         &mut self,
-        (alert_id, alert): (AlertId, &StoredAlert),
-        labels: Arc<IncidentLabels>,
-        counts: bool,
-        now: UnixMillis,
-        incidents_total: &mut u64,
-    ) -> Option<Placement> {
-        let scope = labels.scope.key;
-        let running = self.running.get(scope).copied().filter(|id| {
-            self.by_id
-                .get(*id)
-                .is_some_and(|record| now < record.ends_at())
-        });
-        let id = match running {
-            Some(running) => running,
-            None if counts => {
-                // The scope may still list a record whose time is over. The new record takes the ID
-                // of its first alert.
-                self.end(scope);
-                self.running.insert(scope, alert_id);
-                let record = Incident::new(alert_id, alert, &labels, now);
-                self.by_id.insert(alert_id, Arc::new(record));
-                alert_id
-            }
-            None => return None,
+        incident: AlertId,
+        fingerprint: Fingerprint,
+    ) -> Option<&mut Finding> {
+        Arc::make_mut(self.by_id.get_mut(incident)?).finding_mut(fingerprint)
+    }
+
+    /// Returns `None` if there is room for the alert. Otherwise returns the alert that stands for it
+    /// in the overflow incident of its sender.
+    pub(crate) fn overflow(&mut self, alert: &StoredAlert, now: UnixMillis) -> Option<StoredAlert> {
+        let sender = alert.originator();
+        let running = self.running(alert.origin.key, now);
+        let is_known =
+            running.is_some_and(|incident| incident.finding(alert.fingerprint).is_some());
+        let fits = running.is_none_or(|incident| incident.has_room_for(&alert.rule));
+        if is_known || (fits && self.shares.has_room(&sender, LIMITS)) {
+            return None;
+        }
+
+        // Overflow incidents take room too. If none is left, all senders of a kind share one.
+        let mut sender = sender;
+        if self.shares.is_exhausted(sender.kind, LIMITS) {
+            sender.name = Text::default();
+        }
+        let origin = Origin::overflow(sender.kind.name(), &sender.name);
+        self.overflows.insert(sender, now);
+
+        let has_too_many_rules = self
+            .running(origin.key, now)
+            .is_some_and(|incident| !incident.has_room_for(&alert.rule));
+        let rule = if has_too_many_rules {
+            OTHER_RULES.into()
+        } else {
+            alert.rule.clone()
         };
 
-        let record = Arc::make_mut(self.by_id.get_mut(id)?);
-        let was_incident = record.is_incident();
-        record.alerts += 1;
-
-        // `count` adds the finding and prolongs the record. A place is a pair of host and pod.
-        let is_new_place = counts && record.count(alert, &labels, now);
-        *incidents_total += u64::from(record.is_incident() && !was_incident);
-        Some(Placement {
-            id,
-            labels,
-            is_new_place,
+        let fingerprint = hash_texts(origin.key.0, [&*rule]);
+        Some(StoredAlert {
+            rule,
+            row: RowKey(origin.key.0),
+            fingerprint: Fingerprint(fingerprint),
+            spread_key: SpreadKey(fingerprint),
+            origin,
+            ..alert.clone()
         })
     }
 
-    /// Ends the records whose time is over, and applies the limits. Returns how many were ended or
-    /// removed too early.
-    pub(crate) fn expire(&mut self, now: UnixMillis, findings: &TrackedFindings) -> u64 {
-        let is_full = self.is_full();
-        let records = self
-            .running
-            .iter()
-            .filter_map(|(scope, id)| Some((*scope, self.by_id.get(*id)?)));
-        let (over, running): (Vec<_>, Vec<_>) =
-            records.partition(|(_, record)| record.ends_at() <= now);
-        let evicted = if is_full {
-            unfair(running, EVICTED_AT_ONCE.saturating_sub(over.len()))
+    /// Adds an alert to the running incident of its origin, or begins a new incident with it.
+    /// `window_ms` is the deduplication window.
+    pub(crate) fn add(
+        &mut self,
+        alert_id: AlertId,
+        alert: &StoredAlert,
+        now: UnixMillis,
+        window_ms: u64,
+    ) -> Placement {
+        let sender = alert.originator();
+        let running = self.running(alert.origin.key, now);
+        let needed_decision = running.is_some_and(|incident| incident.needs_decision());
+        let id = match running {
+            Some(incident) => incident.id,
+            None => self.begin(alert_id, alert, &sender, now),
+        };
+
+        let incident = self.by_id.get_mut(id).expect("the incident is running");
+        let incident = Arc::make_mut(incident);
+        let status_before = incident.status;
+        let revision_before = incident.revision;
+        let novelty = incident.add(alert_id, alert, &sender, &mut self.shares, now, window_ms);
+
+        let placement = Placement {
+            incident: id,
+            novelty,
+            is_first_warning: incident.needs_decision() && !needed_decision,
+            has_reopened: incident.status != status_before,
+        };
+        if incident.revision != revision_before && incident.is_listed() {
+            self.record_change(id);
+        }
+        placement
+    }
+
+    fn begin(
+        &mut self,
+        alert_id: AlertId,
+        alert: &StoredAlert,
+        sender: &Sender,
+        now: UnixMillis,
+    ) -> AlertId {
+        // An alert ID can repeat after the cluster has forgotten its spool. The alert must not end
+        // up in the earlier incident then, which may be resolved.
+        let id = if self.get(alert_id).is_some() {
+            self.spare_ids += 1;
+            spare_id(self.spare_ids)
         } else {
-            Vec::new()
+            alert_id
         };
-        for scope in over
-            .iter()
-            .map(|(scope, _)| *scope)
-            .chain(evicted.iter().copied())
-            .collect::<Vec<_>>()
-        {
-            self.end(scope);
-        }
-        evicted.len() as u64 + self.remove_ended(now, findings)
+
+        let incident = Incident::new(id, alert, sender, &mut self.shares, now);
+        self.by_id.insert(id, Arc::new(incident));
+        self.latest.insert(alert.origin.key, id);
+        id
     }
 
-    fn end(&mut self, scope: ScopeKey) {
-        if let Some(id) = self
-            .running
-            .remove(scope)
-            .filter(|id| self.get(*id).is_some_and(|it| !it.is_incident()))
-        {
-            self.by_id.remove(id);
+    /// Changes the status, the assignee or the log of an incident.
+    pub(crate) fn change(&mut self, id: AlertId, change: impl FnOnce(&mut Incident)) {
+        let Some(incident) = self.by_id.get_mut(id) else {
+            return;
+        };
+        let incident = Arc::make_mut(incident);
+
+        // An expired incident counts against no share, until a person reopens or resolves it.
+        let was_expired = incident.status == IncidentStatus::Expired;
+        change(incident);
+        match (was_expired, incident.status == IncidentStatus::Expired) {
+            (false, true) => release(&mut self.shares, incident),
+            (true, false) => incident
+                .charges()
+                .for_each(|(sender, bytes)| self.shares.charge(sender, bytes)),
+            (true, true) | (false, false) => {}
+        }
+
+        if incident.is_listed() {
+            self.record_change(id);
         }
     }
 
-    /// Removes ended records that are older than `KEPT_MS`, and the least important ones beyond
-    /// `ENDED_MAX`. Returns how many were removed because of `ENDED_MAX`.
-    fn remove_ended(&mut self, now: UnixMillis, findings: &TrackedFindings) -> u64 {
-        let mut running: Vec<AlertId> = self.running.iter().map(|(_, id)| *id).collect();
-        running.sort_unstable();
+    /// Removes what ended incidents no longer need, and makes room for crowded senders. Returns the
+    /// incidents that have expired for that.
+    pub(crate) fn sweep(&mut self, now: UnixMillis) -> Vec<AlertId> {
+        self.overflows.retain(|_, at| now.since_ms(*at) < HOUR_MS);
 
-        // A smaller priority is more severe, so this means an unresolved warning or worse.
-        let needs_attention = |finding: &IncidentFinding| {
-            let tracked = findings
-                .get(finding.fingerprint)
-                .filter(|it| it.priority <= Priority::Warning);
-            tracked.is_some_and(|it| !matches!(it.decision, Some(Decision::Resolved(_))))
-        };
-
-        // Records that sort first are removed first: expired ones, then those that need no
-        // attention, then the least severe ones, then the oldest.
-        let order = |it: &Arc<Incident>| {
-            let is_kept = now.since_ms(it.last_at) < KEPT_MS;
-            (
-                is_kept,
-                it.findings.iter().any(needs_attention),
-                Reverse(it.priority),
-                it.last_at,
-                it.id,
-            )
-        };
-        let mut ended: Vec<_> = self
+        let ended_origins: Vec<OriginKey> = self
+            .latest
             .iter()
-            .filter(|it| running.binary_search(&it.id).is_err())
-            .map(order)
+            .map(|(origin, _)| *origin)
+            .filter(|origin| self.running(*origin, now).is_none())
             .collect();
-        ended.sort_unstable();
-
-        // All expired records are removed, and as many further ones as the limit demands.
-        let expired = ended.partition_point(|(is_kept, ..)| !is_kept);
-        let removed = expired.max(ended.len().saturating_sub(ENDED_MAX));
-        for (.., id) in &ended[..removed] {
-            self.by_id.remove(*id);
+        for origin in ended_origins {
+            self.latest.remove(origin);
         }
-        (removed - expired) as u64
+
+        let mut obsolete = Vec::new();
+        let mut with_findings = Vec::new();
+        for incident in self.iter().filter(|incident| incident.ends_at <= now) {
+            let is_too_old =
+                incident.status.is_closed() && now.since_ms(active_at(incident)) >= CLOSED_KEPT_MS;
+            if is_too_old || !incident.is_listed() {
+                obsolete.push(incident.id);
+            } else if incident.findings().next().is_some() {
+                with_findings.push(incident.id);
+            }
+        }
+        obsolete.into_iter().for_each(|id| self.remove(id));
+        with_findings
+            .into_iter()
+            .for_each(|id| self.drop_findings(id));
+
+        let expired = self.make_room(now);
+        self.limit_expired();
+        expired
+    }
+
+    /// Takes old incidents from crowded senders: first the resolved ones, then the open ones, and
+    /// of each the least severe and then the oldest. Returns the open ones, which have expired.
+    fn make_room(&mut self, now: UnixMillis) -> Vec<AlertId> {
+        let mut candidates: Vec<Arc<Incident>> = self
+            .iter()
+            .filter(|incident| {
+                matches!(
+                    incident.status,
+                    IncidentStatus::Open | IncidentStatus::Resolved
+                ) && now.since_ms(active_at(incident)) >= PROTECTED_MS
+                    && self.shares.is_crowded(&incident.sender, LIMITS)
+            })
+            .cloned()
+            .collect();
+
+        // An incident that other senders have a part in comes last, whatever its priority.
+        candidates.sort_by_key(|incident| {
+            (
+                incident.has_several_senders(),
+                incident.status == IncidentStatus::Open,
+                Reverse(incident.priority),
+                incident.last_at,
+            )
+        });
+
+        let mut expired = Vec::new();
+        for incident in candidates {
+            if !self.shares.is_crowded(&incident.sender, LIMITS) {
+                continue;
+            }
+            if incident.status == IncidentStatus::Resolved {
+                self.remove(incident.id);
+            } else {
+                self.drop_findings(incident.id);
+                self.change(incident.id, |incident| incident.expire(now));
+                self.expired_at = Some(now);
+                expired.push(incident.id);
+            }
+        }
+        expired
+    }
+
+    fn limit_expired(&mut self) {
+        let mut by_sender: BTreeMap<&Sender, Vec<&Arc<Incident>>> = BTreeMap::new();
+        for incident in self.iter() {
+            if incident.status == IncidentStatus::Expired {
+                by_sender
+                    .entry(&incident.sender)
+                    .or_default()
+                    .push(incident);
+            }
+        }
+
+        // The rank of an incident is its position among those of its sender, the most severe first.
+        let mut ranked = Vec::new();
+        for mut incidents in by_sender.into_values() {
+            incidents.sort_by_key(|incident| (incident.priority, Reverse(incident.last_at)));
+            ranked.extend(incidents.iter().map(|incident| incident.id).enumerate());
+        }
+        ranked.sort_unstable();
+
+        for (_, id) in ranked.into_iter().skip(EXPIRED_MAX) {
+            self.remove(id);
+        }
+    }
+
+    fn drop_findings(&mut self, id: AlertId) {
+        if let Some(incident) = self.by_id.get_mut(id) {
+            Arc::make_mut(incident).drop_findings(&mut self.shares);
+        }
+    }
+
+    fn remove(&mut self, id: AlertId) {
+        let removed = self.by_id.remove(id);
+        if let Some(incident) = removed.filter(|it| it.status != IncidentStatus::Expired) {
+            release(&mut self.shares, &incident);
+        }
+    }
+
+    /// Returns the senders that had no room within the last hour.
+    pub(crate) fn overflowing(&self, now: UnixMillis) -> impl Iterator<Item = &Sender> {
+        self.overflows
+            .iter()
+            .filter(move |(_, at)| now.since_ms(**at) < HOUR_MS)
+            .map(|(sender, _)| sender)
+    }
+
+    pub(crate) fn expired_at(&self) -> Option<UnixMillis> {
+        self.expired_at
+    }
+
+    /// Returns the number of the last change.
+    pub(crate) fn last_change(&self) -> u64 {
+        self.last_change
+    }
+
+    /// Returns the incidents that changed after the change with this number, the latest first.
+    /// Returns `None` if there were more changes than are kept.
+    pub(crate) fn changed_after(&self, change: u64) -> Option<impl Iterator<Item = AlertId>> {
+        let count = usize::try_from(self.last_change.saturating_sub(change)).ok()?;
+        (count <= self.changes.len()).then(|| self.changes.iter().rev().take(count).copied())
+    }
+
+    fn record_change(&mut self, id: AlertId) {
+        self.last_change += 1;
+        if self.changes.len() >= CHANGES_MAX {
+            self.changes.pop_front();
+        }
+        self.changes.push_back(id);
+    }
+
+    /// Returns whether the shares are what the incidents take.
+    #[cfg(test)]
+    pub(crate) fn are_shares_right(&self) -> bool {
+        let mut shares = Shares::default();
+        self.iter()
+            .filter(|incident| incident.status != IncidentStatus::Expired)
+            .flat_map(|incident| incident.charges())
+            .for_each(|(sender, bytes)| shares.charge(sender, bytes));
+        shares == self.shares
     }
 }
 
-/// Selects `count` records to evict, and returns their scopes. Each step takes the oldest record of
-/// the sender that has the most records left.
-fn unfair(mut records: Vec<(ScopeKey, &Arc<Incident>)>, count: usize) -> Vec<ScopeKey> {
-    records
-        .sort_unstable_by_key(|(scope, record)| (&record.sender, Reverse(record.last_at), *scope));
-    let by_sender = records.chunk_by(|(_, left), (_, right)| left.sender == right.sender);
-    let mut ranked: Vec<_> = by_sender
-        .flat_map(|records| records.iter().map(|(scope, _)| *scope).enumerate())
-        .collect();
-    ranked.sort_unstable();
-    ranked
-        .into_iter()
-        .rev()
-        .take(count)
-        .map(|(_, scope)| scope)
-        .collect()
+/// Returns an ID that no alert has: the state numbers alerts only in generation 0 of its spool.
+fn spare_id(number: u64) -> AlertId {
+    AlertId {
+        spool: DIRECT_SPOOL,
+        generation: Generation(1),
+        lane: Lane::Critical,
+        sequence: Sequence(number),
+    }
+}
+
+fn release(shares: &mut Shares, incident: &Incident) {
+    for (sender, bytes) in incident.charges() {
+        shares.release(sender, bytes);
+    }
+}
+
+/// Returns the time of the incident's last alert or the last entry in its log.
+fn active_at(incident: &Incident) -> UnixMillis {
+    let logged_at = incident.log.last().map(|entry| entry.at);
+    incident.last_at.max(logged_at.unwrap_or_default())
 }

@@ -1,7 +1,9 @@
-//! What people see and decide: findings with their status, notes and saved views.
+//! What people see and decide: incidents with their findings, exceptions, notes and saved views.
 
+pub(crate) mod decision;
 pub(crate) mod exceptions;
-pub(crate) mod findings;
+pub(crate) mod finding;
+pub(crate) mod incident;
 pub(crate) mod incidents;
 pub(crate) mod notes;
 pub(crate) mod views;

@@ -1,10 +1,10 @@
-//! Notes of operators, for example for the next shift.
+//! Notes of operators, for example for the next shift. Notes about an incident are in its log.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Fingerprint, Text};
+use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 
 use crate::UnixMillis;
@@ -26,8 +26,6 @@ pub struct Note {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoteSubject {
-    /// The finding with this fingerprint.
-    Finding(Fingerprint),
     Alert(AlertId),
     Host(Text),
     Shift,
@@ -37,7 +35,6 @@ impl NoteSubject {
     /// Returns the name of its kind, as in the REST API.
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::Finding(_) => "finding",
             Self::Alert(_) => "alert",
             Self::Host(_) => "host",
             Self::Shift => "shift",
@@ -46,10 +43,9 @@ impl NoteSubject {
 }
 
 impl fmt::Display for NoteSubject {
-    /// Writes the fingerprint, ID or name.
+    /// Writes the ID or name.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Finding(fingerprint) => fingerprint.fmt(formatter),
             Self::Alert(id) => id.fmt(formatter),
             Self::Host(hostname) => formatter.write_str(hostname),
             Self::Shift => Ok(()),

@@ -239,10 +239,9 @@ fn outcome(outcome: &Outcome) -> String {
         Outcome::Notified { receivers } => format!("notified {}", receivers.join(", ")),
         Outcome::Duplicate { duplicate_of } => format!("duplicate of {duplicate_of}"),
         Outcome::RateLimited => "rate limited, included in a summary".to_owned(),
-        Outcome::Acknowledged { by } => format!("suppressed: finding is acknowledged by {by}"),
+        Outcome::Acknowledged { by } => format!("suppressed: incident is acknowledged by {by}"),
         Outcome::Inhibited { by } => format!("inhibited by {by}"),
         Outcome::Silenced { by, author } => format!("silenced by {author}, silence {by}"),
-        Outcome::Expected { by } => format!("resolved as expected by {by}"),
         Outcome::Muted { by } => format!("muted by time interval {by}"),
         Outcome::NoRoute => "no matching route".to_owned(),
     }

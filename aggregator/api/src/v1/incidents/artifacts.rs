@@ -197,10 +197,10 @@ impl Artifact {
         let [first_at, _] = found.times?;
 
         // Only the hosts and workloads outside of the incident are reported.
-        for (hostname, _) in &incident.places {
-            found.hostnames.remove(&**hostname);
+        for place in &incident.places {
+            found.hostnames.remove(&*place.hostname);
         }
-        found.workloads.remove(&*incident.name);
+        found.workloads.remove(&*incident.origin.name);
 
         // An artifact is new if it first appeared during the incident. If it occurs on no other
         // host or workload, it may also have appeared up to `NEW_MS` earlier.

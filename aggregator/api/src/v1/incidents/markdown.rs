@@ -12,6 +12,17 @@ pub(crate) struct Markdown(String);
 impl Markdown {
     pub(super) fn of(details: &rest::IncidentDetails, artifacts: &rest::Artifacts) -> Self {
         let mut lines = summary(details);
+        add_section(
+            &mut lines,
+            "Log",
+            details.log.iter().map(log_line).collect(),
+        );
+        add_section(
+            &mut lines,
+            "What to do",
+            details.advice.iter().map(advice_line).collect(),
+        );
+        add_section(&mut lines, "Related incidents", related_lines(details));
 
         lines.push("\n## Timeline\n".to_owned());
         lines.push("| Time | Priority | Rule | User | Activity | Alerts |".to_owned());
@@ -25,11 +36,6 @@ impl Markdown {
             "Processes",
             process_lines(&details.tree.processes),
         );
-        add_section(
-            &mut lines,
-            "Notes",
-            details.notes.iter().map(note_line).collect(),
-        );
 
         Self(lines.join("\n") + "\n")
     }
@@ -38,28 +44,35 @@ impl Markdown {
 /// Returns the title of the file and the list of facts below it.
 fn summary(details: &rest::IncidentDetails) -> Vec<String> {
     let incident = &details.incident;
-    let owner = match &incident.owner {
-        Some(owner) => format!(" (last decision: {})", escape(owner)),
+    let verdict = match &incident.classification {
+        Some(classification) => format!(" as `{classification}`"),
+        None => String::new(),
+    };
+    let since = match &incident.status_since {
+        Some(time) => format!(" since {time}"),
         None => String::new(),
     };
     let tactics = incident.tactics.join(", ").replace('_', " ");
 
     let mut lines = vec![
         format!("# {}: {}\n", incident.priority, escape(&incident.name)),
-        format!("{}\n", escape(&details.origin)),
         format!("- Incident: {}", incident.id),
-        format!("- Status: {}{owner}", incident.status),
+        format!("- Status: {}{verdict}{since}", incident.status),
+    ];
+    if let Some(assignee) = &incident.assignee {
+        lines.push(format!("- Assignee: {}", escape(assignee)));
+    }
+    if !details.entry_point.is_empty() {
+        lines.push(format!("- Entry point: {}", escape(&details.entry_point)));
+    }
+    lines.extend([
         format!(
             "- Received: {} to {}",
             incident.first_seen, incident.last_seen
         ),
         format!("- Hosts: {}", escape(&incident.hostnames.join(", "))),
         format!("- Tactics: {tactics}"),
-    ];
-    for notified in &details.notified {
-        let receiver = escape(&notified.receiver);
-        lines.push(format!("- Notified: {receiver} at {}", notified.at));
-    }
+    ]);
     if let Some(reason) = &details.missing {
         lines.push(format!("- **Incomplete:** {reason}"));
     }
@@ -86,9 +99,38 @@ fn timeline_row(entry: &rest::TimelineEntry) -> String {
     )
 }
 
-fn note_line(note: &rest::Note) -> String {
-    let author = escape(&note.author);
-    format!("- {} {author}: {}", note.at, escape(&note.text))
+fn log_line(entry: &rest::LogEntry) -> String {
+    let line = format!("- {} {}", entry.at, escape(&entry.text));
+    if entry.note.is_empty() {
+        return line;
+    }
+    format!("{line}: {}", escape(&entry.note))
+}
+
+fn advice_line(advice: &rest::Advice) -> String {
+    format!("- **{}**: {}", escape(&advice.rule), escape(&advice.text))
+}
+
+fn related_lines(details: &rest::IncidentDetails) -> Vec<String> {
+    let mut lines = Vec::new();
+    for rest::RelatedIncident {
+        incident, reason, ..
+    } in &details.related
+    {
+        let name = escape(&incident.name);
+        lines.push(format!(
+            "- {name} ({}, {}): {}",
+            incident.id,
+            incident.status,
+            escape(reason)
+        ));
+    }
+
+    let more = details.related_total - details.related.len();
+    if more > 0 {
+        lines.push(format!("- and {more} more"));
+    }
+    lines
 }
 
 /// Returns the list item for a program, file or address: since when it occurs, and where else.

@@ -1,25 +1,30 @@
-//! `/api/v1/incidents`: the findings of one attack, as a list and as a report.
+//! `/api/v1/incidents`: the alerts of one origin, as a list and as a report, and the decisions
+//! about them.
 
+mod advice;
 mod artifacts;
+mod decisions;
+mod entry_point;
+mod log;
 mod markdown;
+mod related;
 mod report;
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tiercel_alert::RowKey;
 use tiercel_rest as rest;
-use tiercel_state::{NewStatus, UserAction};
+use tiercel_state::{Classification, Incident, IncidentStatus};
 
+pub(crate) use self::decisions::{decide, propose_silences};
 use self::markdown::Markdown;
 use self::report::Report;
 use crate::auth::Principal;
-use crate::resources::audit::apply_user_action;
-use crate::resources::findings::{
-    UNTIL_RESOLVED_MS, check_reach, new_status, parse_status, unresolved,
-};
-use crate::resources::incidents::{self, describe};
+use crate::resources::incidents;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
@@ -28,15 +33,33 @@ use crate::{Api, ApiError};
 /// Parameters in addition to those of a search.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct ListQuery {
-    /// Only incidents with this status.
-    #[schemars(extend("enum" = ["open", "acknowledged", "silenced", "resolved"]))]
+    /// Only incidents with this status: `open`, `acknowledged`, `resolved` or `expired`. Separate
+    /// several by commas.
     status: Option<String>,
+    /// Only incidents that were resolved with this verdict.
+    #[schemars(extend("enum" = ["true_positive", "benign", "false_positive"]))]
+    classification: Option<String>,
+    /// Only incidents with this assignee.
+    assignee: Option<String>,
+    /// Only incidents of the row with this key.
+    row: Option<String>,
+    /// Order: the latest alert first, or as in the queue. Default: `last_seen`.
+    #[schemars(extend("enum" = ["last_seen", "priority"]))]
+    sort: Option<String>,
     /// `next_cursor` of the previous page.
     cursor: Option<String>,
 }
 
-/// Lists incidents. With search parameters, only incidents with a matching alert are listed, and
-/// only the matching alerts are counted.
+/// The properties that the incidents of a list must have. `None` accepts any value.
+struct Wanted<'a> {
+    statuses: Option<Vec<IncidentStatus>>,
+    classification: Option<Classification>,
+    assignee: Option<&'a str>,
+    row: Option<RowKey>,
+}
+
+/// Lists incidents. With a condition, only incidents with a matching alert are listed, but each is
+/// shown with all of its alerts.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -46,43 +69,81 @@ pub(crate) async fn list(
 ) -> Result<Json<rest::Incidents>, ApiError> {
     consistency.wait(&api).await?;
 
-    let status = parameters
-        .status
-        .as_deref()
-        .filter(|text| !text.is_empty())
-        .map(parse_status)
-        .transpose()?;
+    let wanted = Wanted::parse(&parameters)?;
     let skipped = query::parse_offset(parameters.cursor.as_deref())?;
-    let now = api.view.now();
-    let query = query::parse_page(
-        pairs,
-        &["status", "cursor", "consistency"],
-        now,
-        principal.scope()?,
-    )?;
-    let (mut found, complete) = incidents::within(&api, &query).await?;
+    let own_names = [
+        "status",
+        "classification",
+        "assignee",
+        "row",
+        "sort",
+        "cursor",
+        "consistency",
+    ];
+    let query = query::parse_page(pairs, &own_names, api.view.now(), principal.scope()?)?;
 
-    let mut incidents = Vec::new();
-    api.view.read(&mut |state| {
-        if let Some(status) = status {
-            found.retain(|incident| state.status_of_incident(&incident.findings, now) == status);
-        }
-        let page = found.iter().skip(skipped).take(query.limit);
-        incidents.extend(page.map(|incident| describe(state, incident, now)));
-    });
+    let mut found = incidents::find(&api, &principal, &query, |incident| {
+        wanted.accepts(incident)
+    })
+    .await?;
+    sort(&mut found.incidents, given(&parameters.sort))?;
 
-    let end = skipped.saturating_add(incidents.len());
-    let next_cursor = (end < found.len()).then(|| end.to_string());
+    let total = found.incidents.len();
+    let end = skipped.saturating_add(query.limit);
+    let page = found.incidents.iter().skip(skipped).take(query.limit);
     Ok(Json(rest::Incidents {
-        incidents,
-        total: found.len(),
-        next_cursor,
-        complete,
+        incidents: page.map(|incident| incidents::describe(incident)).collect(),
+        total,
+        next_cursor: (end < total).then(|| end.to_string()),
+        complete: found.is_complete,
     }))
 }
 
-/// Shows an incident with its timeline and its processes. The ID may also belong to a candidate,
-/// which has only one finding so far.
+impl<'a> Wanted<'a> {
+    fn parse(parameters: &'a ListQuery) -> Result<Self, ApiError> {
+        let classification = given(&parameters.classification).map(incidents::parse_classification);
+        let row = given(&parameters.row).map(incidents::parse_row);
+
+        Ok(Self {
+            statuses: incidents::parse_statuses(parameters.status.as_deref())?,
+            classification: classification.transpose()?,
+            assignee: given(&parameters.assignee),
+            row: row.transpose()?,
+        })
+    }
+
+    fn accepts(&self, incident: &Incident) -> bool {
+        self.statuses
+            .as_ref()
+            .is_none_or(|statuses| statuses.contains(&incident.status))
+            && self
+                .classification
+                .is_none_or(|wanted| incident.classification == Some(wanted))
+            && self
+                .assignee
+                .is_none_or(|wanted| incident.assignee.as_deref() == Some(wanted))
+            && self.row.is_none_or(|wanted| incident.row == wanted)
+    }
+}
+
+/// Returns the text of a parameter unless it is empty, because forms send empty parameters.
+fn given(parameter: &Option<String>) -> Option<&str> {
+    parameter.as_deref().filter(|text| !text.is_empty())
+}
+
+fn sort(found: &mut [Arc<Incident>], order: Option<&str>) -> Result<(), ApiError> {
+    match order.unwrap_or("last_seen") {
+        "last_seen" => found.sort_by_key(|incident| (Reverse(incident.last_at), incident.id)),
+        "priority" => incidents::sort_by_urgency(found),
+        unknown => {
+            let reason = format!("`{unknown}` is unknown");
+            return Err(ApiError::parameter("sort", reason, "last_seen or priority"));
+        }
+    }
+    Ok(())
+}
+
+/// Shows an incident with its timeline, its processes, its log and its related incidents.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -128,65 +189,4 @@ pub(crate) async fn export(
     let artifacts = artifacts::find(&api, principal.filter()?, &report, None).await?;
     let details = report.details(&api, &principal).await?;
     Ok(Markdown::of(&details, &artifacts))
-}
-
-/// Acknowledges, resolves or reopens the present findings of an incident.
-pub(crate) async fn set_status(
-    State(api): State<Arc<Api>>,
-    principal: Principal,
-    Path(id): Path<String>,
-    Json(posted): Json<rest::IncidentStatus>,
-) -> Result<Json<rest::ChangedFindings>, ApiError> {
-    let status = posted.status;
-    let new_status = new_status(
-        &status,
-        posted.classification,
-        posted.note,
-        UNTIL_RESOLVED_MS,
-    )?;
-
-    api.operations.catch_up().await?;
-    let incident = incidents::by_id(&api, &id)?;
-
-    // An incident without findings in the scope of the user counts as unknown.
-    let mut fingerprints = incidents::fingerprints(&api, &incident, principal.filter()?).await?;
-    if fingerprints.is_empty() {
-        return Err(incidents::not_found(&id));
-    }
-
-    // Only reopening changes findings that are already resolved.
-    if new_status != NewStatus::Open {
-        fingerprints = unresolved(&api, fingerprints);
-    }
-    if fingerprints.is_empty() {
-        return Err(ApiError::Rejected {
-            message: "the incident is already resolved".to_owned(),
-            hint: "reopen it first: `tiercelctl incidents reopen`".to_owned(),
-        });
-    }
-
-    // A user with a scope must not stop notifications about alerts outside of that scope.
-    check_reach(&api, principal.filter()?, &fingerprints, &new_status).await?;
-
-    // The response names the rule of each changed finding.
-    let mut rules = Vec::new();
-    api.view.read(&mut |state| {
-        let findings = fingerprints
-            .iter()
-            .filter_map(|fingerprint| state.tracked_finding(*fingerprint));
-        rules.extend(findings.map(|finding| finding.rule.to_string()));
-    });
-
-    let action = UserAction::SetStatus {
-        fingerprints,
-        status: new_status,
-    };
-    apply_user_action(&api, &principal, action).await?;
-    tracing::info!(
-        status = status.as_str(),
-        incident = id.as_str(),
-        author = %principal.author,
-        "status of incident changed"
-    );
-    Ok(Json(rest::ChangedFindings { rules }))
 }

@@ -1,14 +1,16 @@
 //! Reads the alerts of an incident from the history, and builds its timeline and its process tree.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use tiercel_alert::{Alert, Fingerprint, Priority};
 use tiercel_history::{Backend, FindingCounts, HistoryAlert, HistoryError, IncidentCounts, Query};
 use tiercel_rest as rest;
-use tiercel_state::{Incident, Note, NoteSubject, State, UnixMillis, rfc3339};
+use tiercel_state::{Incident, UnixMillis};
 
+use super::{advice, entry_point, log, related};
 use crate::auth::Principal;
-use crate::resources::{alerts, incidents, notes, process_tree, search, to_rest};
+use crate::resources::{alerts, incidents, process_tree, search};
 use crate::{Api, ApiError};
 
 /// Limit for the findings of a timeline. Nobody could read a longer timeline.
@@ -19,7 +21,7 @@ const REPETITIONS_MAX: usize = 200;
 
 /// An incident with the alerts that a user may see.
 pub(super) struct Report {
-    pub(super) incident: Incident,
+    pub(super) incident: Arc<Incident>,
     /// The timeline, sorted by the time of the event.
     pub(super) entries: Vec<Entry>,
     /// The search for all alerts of the incident that the user may see.
@@ -44,7 +46,7 @@ impl Report {
     pub(super) async fn read(api: &Api, principal: &Principal, id: &str) -> Result<Self, ApiError> {
         let incident = incidents::by_id(api, id)?;
         let now = api.view.now();
-        let query = incidents::alerts_of(&incident, principal.filter()?);
+        let query = incidents::alerts_of(std::slice::from_ref(&incident), principal.filter()?);
         let has_scope = !principal.access.scope.is_empty();
 
         let stored = search::run(api, query.clone(), move |history, query| {
@@ -54,64 +56,47 @@ impl Report {
 
         // The incident in the replicated state includes alerts that a user with a scope may not
         // see.
-        let mut incident = if has_scope {
+        let incident = if has_scope {
             let visible = stored.visible.as_ref();
-            visible
-                .and_then(|counts| incidents::narrow(&incident, counts))
-                .ok_or_else(|| incidents::not_found(id))?
+            let narrowed = visible.and_then(|counts| incidents::narrow(&incident, counts));
+            Arc::new(narrowed.ok_or_else(|| incidents::not_found(incident.id))?)
         } else {
-            Incident::clone(&incident)
+            incident
         };
 
-        // The report shows the number of alerts that the history has. `missing` says why the
-        // timeline is incomplete, for example because the incident has counted more alerts.
-        let missing = stored.gap(incident.alerts);
-        incident.alerts = stored.count_alerts();
-
         Ok(Self {
-            incident,
+            missing: stored.gap(incident.alerts),
             entries: stored.timeline(),
+            incident,
             query,
-            missing,
         })
     }
 
-    /// Converts the report for the response, and adds the process tree, the notes and the
-    /// receivers that were notified.
+    /// Converts the report for the response, and adds the process tree, the advice of the rules and
+    /// the related incidents.
     pub(super) async fn details(
         self,
         api: &Api,
         principal: &Principal,
     ) -> Result<rest::IncidentDetails, ApiError> {
         let (tree, process_indexes) = self.process_tree(api).await?;
-        let mut details = rest::IncidentDetails {
-            origin: self.origin(),
+        let advice = advice::find(api, &self.incident).await?;
+        let related = related::find(api, principal, &self.incident).await?;
+
+        let entries = self.entries.iter().zip(process_indexes);
+        Ok(rest::IncidentDetails {
+            incident: incidents::describe(&self.incident),
+            entry_point: self.entry_point(),
+            advice,
+            log: log::describe(&self.incident, principal),
+            related: related.incidents,
+            related_total: related.total,
+            timeline: entries
+                .map(|(entry, process)| entry.describe(process))
+                .collect(),
             tree,
-            missing: self.missing.clone(),
-            ..rest::IncidentDetails::default()
-        };
-
-        let now = api.view.now();
-        api.view.read(&mut |state| {
-            details.incident = incidents::describe(state, &self.incident, now);
-            details.timeline = self
-                .entries
-                .iter()
-                .zip(&process_indexes)
-                .map(|(entry, process)| entry.describe(state, *process, now))
-                .collect();
-            details.notified = notified(state, &self.incident);
-
-            // A note can mention what is outside of a user's scope.
-            if principal.access.scope.is_empty() {
-                details.notes = state
-                    .notes()
-                    .filter(|(_, note)| self.is_subject_of(note))
-                    .map(notes::describe)
-                    .collect();
-            }
-        });
-        Ok(details)
+            missing: self.missing,
+        })
     }
 
     /// Returns the process tree, and for each entry of the timeline the index of its process.
@@ -152,46 +137,27 @@ impl Report {
         Ok((tree, indexes))
     }
 
-    /// Returns a sentence about how the incident began.
-    fn origin(&self) -> String {
-        // Before the first warning, a host can have notices that are unrelated to the incident.
+    fn entry_point(&self) -> String {
+        // Before the first warning, an origin can have notices that are unrelated to the attack.
         let first_warning = self
             .entries
             .iter()
-            .find(|entry| entry.alert.priority <= Priority::Warning);
+            .find(|entry| entry.alert.priority.is_at_least(Priority::Warning));
         let first = first_warning.or(self.entries.first());
         first
-            .map(|entry| describe_origin(&entry.alert))
+            .map(|entry| entry_point::describe(&self.incident.origin, &entry.alert))
             .unwrap_or_default()
-    }
-
-    /// Returns whether a note is about the incident or about a finding of its timeline.
-    fn is_subject_of(&self, note: &Note) -> bool {
-        note.subject == NoteSubject::Alert(self.incident.id)
-            || self
-                .entries
-                .iter()
-                .any(|entry| note.subject == NoteSubject::Finding(entry.stored.fingerprint))
     }
 }
 
 impl Entry {
-    fn describe(
-        &self,
-        state: &State,
-        process: Option<usize>,
-        now: UnixMillis,
-    ) -> rest::TimelineEntry {
-        let status = state
-            .tracked_finding(self.stored.fingerprint)
-            .and_then(|finding| state.status_of(finding, now));
+    fn describe(&self, process: Option<usize>) -> rest::TimelineEntry {
         rest::TimelineEntry {
             alert: alerts::describe(&self.stored),
             alerts: self.counts.alerts,
             last_time: self.last_time.clone(),
             activity: self.alert.activity(),
             user: self.alert.actor(),
-            status: status.map(to_rest::finding_status),
             process,
         }
     }
@@ -310,63 +276,4 @@ impl StoredFindings {
             last_time: alerts::describe(latest.unwrap_or(stored)).time,
         })
     }
-}
-
-/// Returns the receivers that were notified about an incident, each with its first delivery.
-fn notified(state: &State, incident: &Incident) -> Vec<rest::Notified> {
-    let mut first = BTreeMap::new();
-    for (receiver, at) in state.deliveries_about(incident) {
-        first.entry(receiver).or_insert(at);
-    }
-    first
-        .into_iter()
-        .map(|(receiver, at)| rest::Notified {
-            receiver: receiver.to_string(),
-            at: rfc3339(at),
-        })
-        .collect()
-}
-
-/// Says in which process and as which user an alert happened.
-fn describe_origin(alert: &Alert) -> String {
-    // The actor is the user who caused the alert, from its fields or else from its process.
-    let process = alert.processes.first();
-    let Some(actor) = alert.actor().or_else(|| Some(process?.user.to_string())) else {
-        return String::new();
-    };
-    if &*alert.source == "k8s_audit" {
-        return format!("Began with a request of {actor} to Kubernetes.");
-    }
-
-    // The processes begin with the alert's own, so the second is its parent.
-    let mut text = "Began".to_owned();
-    if let Some(parent) = alert.processes.get(1) {
-        let program = parent.command_line.split(' ').next().unwrap_or_default();
-        text += &format!(" in {program} (pid {})", parent.pid);
-    } else if let Some(parent) = alert.text("proc.pname") {
-        text += &format!(" in {parent}");
-    }
-
-    let login_user = alert.text("origin.user").unwrap_or_default();
-    let login = match (alert.text("origin.kind"), alert.text("origin.address")) {
-        (Some("login"), None) => format!(", in a login of {login_user}"),
-        (Some("login"), Some(address)) => format!(", in a login of {login_user} from {address}"),
-        (Some(_), _) => ", without a login".to_owned(),
-        (None, _) => String::new(),
-    };
-
-    // `actor` can name the login too, as in `root (login carol)`. It must not be named twice.
-    let user = match alert.text("user.name") {
-        Some(user) if !login.is_empty() => user,
-        _ => actor.as_str(),
-    };
-    text += &format!(" as {user}{login}.");
-
-    if let Some((_, pod)) = alert.pod() {
-        text += &format!(" Pod {pod} on {}.", alert.hostname);
-    }
-    if let Some(image) = alert.text("container.image.repository") {
-        text += &format!(" Image {image}.");
-    }
-    text
 }

@@ -18,7 +18,7 @@ const REFERENCE_BYTES_MAX: usize = 256;
 #[serde(deny_unknown_fields)]
 pub(crate) struct UpdateOptions {
     /// What the service gets as an update: `alert` if the finding repeats, and the changes `open`,
-    /// `acknowledged` and `resolved`.
+    /// `acknowledged`, `resolved` and `expired`.
     on: Vec<String>,
     /// The URL for updates, relative to the URL for new messages. By default they are the same.
     #[serde(default)]

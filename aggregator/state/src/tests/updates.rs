@@ -75,26 +75,21 @@ fn repeated_finding_updates_its_message() {
         "2 Alert None x1",
     );
 
-    // A higher priority (`^`), or a repetition after more than a day, becomes a reply.
+    // A higher priority (`^`) or a later incident needs a new message, which people notice.
     check(
         &format!("{first}\n301s admit web-1 1 2 a^"),
-        "2 Alert None x1 in C1",
+        "2 Alert None x1",
     );
     check(
         &format!("{first}\n90000s admit web-1 1 2 a"),
-        "2 Alert None x1 in C1",
-    );
-    // After a reply, the first message is updated too.
-    check(
-        &format!("{first}\n301s admit web-1 1 2 a^\n302s claim 2\n303s sent 2/1 C1"),
-        "3 Open Some(\"C1\") x2",
+        "2 Alert None x1",
     );
 
-    // A duplicate is only counted at first. The message gets the count when the deduplication
-    // window is removed, which is after twice its length of 300 s.
-    check(&format!("{first}\n3s admit web-1 1 2 a\n599s tick"), "");
+    // A duplicate is only counted at first. The message gets the count two windows after its
+    // delivery.
+    check(&format!("{first}\n3s admit web-1 1 2 a\n601s tick"), "");
     check(
-        &format!("{first}\n3s admit web-1 1 2 a\n600s tick"),
+        &format!("{first}\n3s admit web-1 1 2 a\n602s tick"),
         "2 Open Some(\"C1\") x2",
     );
 }
@@ -102,49 +97,30 @@ fn repeated_finding_updates_its_message() {
 #[test]
 fn status_is_sent_to_receivers_that_can_update_their_message() {
     // `admit NODE GENERATION SEQUENCE RULE` is an alert, and `sent ID/ATTEMPT MESSAGE` a delivery.
-    // `acknowledge RULE SECONDS` has an idle timeout. An expectation is the next notification,
+    // An expectation is the next notification,
     // `ID EVENT EDITED_MESSAGE xALERTS [in THREAD]`, or "" if nothing is due.
     let acknowledged = "Acknowledged { by: \"ada\", note: \"mine\" }";
     let first = "0s admit web-1 1 1 a
         1s claim 1";
 
     // A receiver that returned no reference to its message gets no status.
-    check(
-        &format!("{first}\n2s delivered 1/1\n3s acknowledge a 600"),
-        "",
-    );
+    check(&format!("{first}\n2s delivered 1/1\n3s acknowledge a"), "");
 
     // With the reference C1, the status edits the message and replies to it.
-    let sent = format!("{first}\n2s sent 1/1 C1\n3s acknowledge a 600");
+    let sent = format!("{first}\n2s sent 1/1 C1\n3s acknowledge a");
     check(&sent, &format!("2 {acknowledged} Some(\"C1\") x1 in C1"));
-    // An update that is still pending contains the latest status.
-    check(&format!("{sent}\n4s reopen a"), "2 Open Some(\"C1\") x1");
-    // The acknowledgement expires after ten minutes without alerts, which is noticed once an hour.
-    check(
-        &format!("{sent}\n4s claim 2\n5s sent 2/1 C1\n3601s tick"),
-        "3 Open Some(\"C1\") x1",
-    );
 
-    // A resolution is sent too. Later alerts of a benign finding send nothing.
-    let resolved = format!("{sent}\n4s resolve a benign");
+    // A resolution is sent too. Whatever its verdict, the next alert gets a new message.
+    let resolved = format!("{sent}\n4s claim 2\n4s sent 2/1 C1\n4s resolve a benign");
     check(
         &resolved,
-        "2 Resolved { by: \"ada\", note: \"known\" } Some(\"C1\") x1 in C1",
+        "3 Resolved { by: \"ada\", note: \"known\" } Some(\"C1\") x1 in C1",
     );
     check(
-        &format!("{resolved}\n5s claim 2\n6s sent 2/1 C1\n7s admit web-1 1 2 a"),
-        "",
+        &format!("{resolved}\n5s claim 3\n6s sent 3/1 C1\n7s admit web-1 1 2 a"),
+        "4 Alert None x1",
     );
-    // An attack gets a new message when it recurs.
-    let recurred = format!(
-        "{sent}\n4s resolve a true_positive\n5s claim 2\n6s sent 2/1 C1\n7s admit web-1 1 2 a"
-    );
-    check(&recurred, "3 Alert None x1 in C1");
-    // The new alert was already a reply, so the update of the first message adds no second reply.
-    check(
-        &format!("{recurred}\n8s claim 3\n9s sent 3/1 C1"),
-        "4 Open Some(\"C1\") x1",
-    );
+
     // An update waits until the update before it is delivered, so that both arrive in order.
     let sending = format!("{sent}\n4s claim 2\n5s reopen a");
     check(&sending, "");
@@ -158,18 +134,17 @@ fn status_is_sent_to_receivers_that_can_update_their_message() {
 fn status_that_changed_before_the_delivery_follows_it() {
     let acknowledged = "Acknowledged { by: \"ada\", note: \"mine\" } Some(\"C1\") x1 in C1";
     check(
-        "0s admit web-1 1 1 a\n1s acknowledge a 600\n2s claim 1\n3s sent 1/1 C1",
+        "0s admit web-1 1 1 a\n1s acknowledge a\n2s claim 1\n3s sent 1/1 C1",
         &format!("2 {acknowledged}"),
     );
     check(
-        "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a 600\n3s sent 1/1 C1",
+        "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a\n3s sent 1/1 C1",
         &format!("2 {acknowledged}"),
     );
-    // An alert with a higher priority triggers a notification, and must not be acknowledged
-    // automatically.
+    // An alert with a higher priority triggers a notification, and opens the incident again.
     check(
-        "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a 600\n3s sent 1/1 C1\n4s admit web-1 1 2 a^\n5s claim 2\n6s sent 2/1 C2",
-        "",
+        "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a\n3s sent 1/1 C1\n4s admit web-1 1 2 a^\n5s claim 2\n6s sent 2/1 C1",
+        "3 Alert None x1\n4 Open Some(\"C1\") x2",
     );
 }
 
@@ -191,6 +166,7 @@ fn group_events(script: &str) -> String {
         while let Some(id) = state.due(&"chat".into(), state.now(), 1).pop() {
             let Notification {
                 content: Content::Group(group),
+                message,
                 event,
                 reference,
                 ..
@@ -205,10 +181,10 @@ fn group_events(script: &str) -> String {
                 (event != NotificationEvent::Alert).then_some("G")
             );
 
-            if !keys.contains(&group.key) {
-                keys.push(group.key);
+            if !keys.contains(&message) {
+                keys.push(message);
             }
-            let key = ["X", "Y", "Z"][keys.iter().position(|key| *key == group.key).unwrap()];
+            let key = ["X", "Y", "Z"][keys.iter().position(|key| *key == message).unwrap()];
             events.push(format!(
                 "{at} {} {key}",
                 format!("{event:?}").split(' ').next().unwrap()
@@ -221,11 +197,11 @@ fn group_events(script: &str) -> String {
                 &mut String::new(),
             );
 
-            // The state must remember all findings of the delivered message, to update it later.
-            let findings = state.findings_in_message("chat", group.key);
-            assert!(
-                findings.len() > 1 && findings == group.fingerprints,
-                "{findings:?}"
+            // The state must remember all incidents of the delivered message, to update it later.
+            let known = state.incidents_in_message("chat", message);
+            assert_eq!(
+                Vec::from_iter(known.iter().map(|it| it.id)),
+                group.incidents
             );
         }
         assert_eq!(state.imbalance(), 0, "after `{line}`");
@@ -242,14 +218,14 @@ fn incident_of_a_group_ends_with_its_last_finding_and_hides_no_later_one() {
     // `chat` is sent at most once a minute, and its `repeat_interval` is ten minutes.
     let first = "0s direct a@chat b@chat; 10s tick";
     for (script, expected) in [
-        // An incident has the least advanced status of its findings.
+        // A message has the least advanced status of its incidents.
         ("11s resolve a benign", ""),
         (
             "11s resolve a benign; 12s resolve b true_positive",
             "; 12s Resolved X",
         ),
         (
-            "11s acknowledge a 600; 12s resolve b benign; 13s reopen a",
+            "11s acknowledge a; 12s resolve b benign; 13s reopen a",
             "; 12s Acknowledged X; 13s Open X",
         ),
         // Other findings open another incident.
@@ -272,10 +248,10 @@ fn incident_of_a_group_ends_with_its_last_finding_and_hides_no_later_one() {
             "20s direct c@chat d@chat; 21s resolve c benign; 22s resolve d benign; 70s tick",
             "; 70s Alert Y; 70s Resolved Y",
         ),
-        // If the same attacks return, they open their resolved incident again.
+        // If the same attacks return, they are new incidents, also for the receiver.
         (
             "11s resolve a true_positive; 12s resolve b true_positive; 13s direct a@chat b@chat; 70s tick; 71s resolve a benign; 72s resolve b benign",
-            "; 12s Resolved X; 70s Alert X; 72s Resolved X",
+            "; 12s Resolved X; 70s Alert Y; 72s Resolved Y",
         ),
     ] {
         assert_eq!(

@@ -1,0 +1,750 @@
+//! The queue, the pages of incidents and the decisions about them.
+
+use std::time::Instant;
+
+use tiercel_alert::Alert;
+
+use super::scenario::{Scenario, alert, each, items, text};
+use super::*;
+
+pub(super) const READ: &str = "Sensitive file read";
+
+/// Returns the fields of `cat FILE` in a login of alice from this address.
+pub(super) fn login(address: &str, file: &str) -> Value {
+    json!({
+        "origin.kind": "login", "origin.user": "alice", "origin.address": address, "user.name": "root",
+        "proc.exepath": "/usr/bin/cat", "proc.cmdline": format!("cat {file}"), "fd.name": file,
+    })
+}
+
+/// Returns the fields of a backup that a scheduled job runs, when it reads this file.
+pub(super) fn backup(file: &str) -> Value {
+    json!({
+        "origin.kind": "job", "origin.user": "root", "origin.name": "tar czf /backup/etc.tgz /etc", "user.name": "root",
+        "proc.exepath": "/usr/bin/tar", "proc.cmdline": "tar czf /backup/etc.tgz /etc", "fd.name": file,
+    })
+}
+
+/// Returns the alerts of one night's backup on these hosts. It reads three files on each.
+pub(super) fn backups(seconds_ago: u64, hosts: &[&str]) -> Vec<Alert> {
+    let files = ["/etc/shadow", "/etc/sudoers", "/etc/gshadow"];
+    let on_host = |host| files.map(|file| alert(seconds_ago, host, "Warning", READ, &backup(file)));
+    hosts.iter().copied().flat_map(on_host).collect()
+}
+
+fn web_shell(seconds_ago: u64, host: &str) -> Alert {
+    let fields = json!({
+        "origin.kind": "service", "origin.name": "apache2.service", "origin.entry": "CGI program lookup",
+        "user.name": "www-data", "proc.pname": "sh", "proc.exepath": "/usr/bin/id", "proc.cmdline": "id",
+    });
+    alert(seconds_ago, host, "Critical", "Web shell", &fields)
+}
+
+async fn rows(scenario: &Scenario) -> Vec<Value> {
+    items(&scenario.get("/queue", &[]).await["rows"]).to_vec()
+}
+
+#[tokio::test]
+async fn login_from_a_new_address_inherits_no_decision_and_is_found_by_that_address() {
+    let mut scenario = Scenario::new();
+    let read_from = |address| {
+        [alert(
+            0,
+            "db-1",
+            "Warning",
+            READ,
+            &login(address, "/etc/shadow"),
+        )]
+    };
+
+    scenario.send(&read_from("192.0.2.1"));
+    let owner = [scenario.incident("origin.address = 192.0.2.1").await];
+    scenario
+        .decide(&owner, json!({"action": "acknowledge"}))
+        .await;
+    scenario.send(&read_from("192.0.2.2"));
+    scenario.resolve(&owner, "benign").await;
+    scenario.send(&read_from("2001:db8::3"));
+
+    assert_eq!(scenario.pages(), 3);
+    for address in ["192.0.2.2", "2001:db8::3"] {
+        let thief = scenario
+            .incident(&format!("origin.address = {address}"))
+            .await;
+        assert_eq!(
+            json!([thief["name"], thief["status"], thief["assignee"]]),
+            json!([format!("db-1, login of alice from {address}"), "open", null])
+        );
+    }
+}
+
+#[tokio::test]
+async fn origin_fields_are_completed_and_are_matchers_without_a_warning() {
+    let mut scenario = Scenario::new();
+    scenario.send(&[
+        alert(
+            2,
+            "db-1",
+            "Warning",
+            READ,
+            &login("192.0.2.1", "/etc/shadow"),
+        ),
+        web_shell(1, "web-1"),
+    ]);
+    let fields = each(
+        items(&scenario.get("/fields", &[]).await["fields"]),
+        "/name",
+    );
+
+    for (field, value) in [
+        ("origin.kind", "login"),
+        ("origin.user", "alice"),
+        ("origin.address", "192.0.2.1"),
+        ("origin.name", "apache2.service"),
+        ("origin.entry", "CGI program lookup"),
+    ] {
+        assert_eq!(
+            items(&fields).iter().filter(|name| *name == field).count(),
+            1,
+            "{field}"
+        );
+
+        let facets = scenario.get("/facets", &[("field", field)]).await;
+        let values = each(items(&facets["facets"][0]["values"]), "/value");
+        assert!(items(&values).contains(&json!(value)), "{field}: {values}");
+
+        let test = format!("{field} = \"{value}\"");
+        let preview = scenario.get("/silences/preview", &[("match", &test)]).await;
+        assert_eq!(
+            json!([preview["alerts"], preview["warnings"]]),
+            json!([1, []]),
+            "{field}"
+        );
+        assert_eq!(
+            scenario.list_alerts(&[("condition", &test)]).await.len(),
+            1,
+            "{field}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn single_critical_finding_comes_before_a_later_warning_with_many_findings() {
+    let mut scenario = Scenario::new();
+    scenario.send(&[web_shell(600, "web-1")]);
+    scenario.send(&backups(60, &["db-1", "db-2"]));
+
+    assert_eq!(
+        each(&rows(&scenario).await, "/name"),
+        json!([
+            "web-1, service apache2",
+            "2 hosts, scheduled job of root: tar czf /backup/etc.tgz /etc"
+        ])
+    );
+}
+
+#[tokio::test]
+async fn rows_of_one_priority_are_sorted_by_tactics_then_by_time_and_acknowledged_ones_follow() {
+    let mut scenario = Scenario::new();
+    let read = |seconds_ago, address| {
+        alert(
+            seconds_ago,
+            "db-1",
+            "Warning",
+            READ,
+            &login(address, "/etc/shadow"),
+        )
+    };
+    let with_tactic = Alert {
+        tags: ["mitre_credential_access".into()].into(),
+        ..read(40, "192.0.2.1")
+    };
+    let notice = alert(
+        10,
+        "db-1",
+        "Notice",
+        READ,
+        &login("192.0.2.4", "/etc/passwd"),
+    );
+    scenario.send(&[
+        with_tactic,
+        read(30, "192.0.2.2"),
+        read(20, "192.0.2.3"),
+        notice,
+        web_shell(5, "web-1"),
+    ]);
+
+    let shell = [scenario.incident("hostname = web-1").await];
+    scenario
+        .decide(&shell, json!({"action": "acknowledge"}))
+        .await;
+
+    let rows = rows(&scenario).await;
+    assert_eq!(
+        each(&rows, "/name"),
+        json!([
+            "db-1, login of alice from 192.0.2.1",
+            "db-1, login of alice from 192.0.2.3",
+            "db-1, login of alice from 192.0.2.2",
+            "web-1, service apache2",
+        ])
+    );
+    assert_eq!(
+        json!([rows[3]["status"], rows[3]["assignees"]]),
+        json!(["acknowledged", ["admin"]])
+    );
+}
+
+#[tokio::test]
+async fn backup_on_three_hosts_is_one_row_and_one_thread() {
+    let mut scenario = Scenario::new();
+    scenario.send(&backups(600, &["db-1", "db-2", "db-3"]));
+    scenario.run_timers(NOW);
+
+    let rows = rows(&scenario).await;
+    assert_eq!(
+        json!([rows.len(), rows[0]["total"], rows[0]["findings"]]),
+        json!([1, 3, 9])
+    );
+    assert_eq!(
+        rows[0]["activity"],
+        "tar czf /backup/etc.tgz /etc → /etc/shadow"
+    );
+
+    let messages: HashSet<_> = scenario.notifications.iter().map(|it| it.message).collect();
+    assert_eq!(messages.len(), 1);
+}
+
+#[tokio::test]
+async fn row_names_the_incident_that_has_a_rule_that_the_others_lack() {
+    let mut scenario = Scenario::new();
+    scenario.send(&backups(60, &["db-1", "db-2"]));
+    scenario.send(&[alert(
+        50,
+        "db-2",
+        "Warning",
+        "Login key added",
+        &backup("/root/.ssh/authorized_keys"),
+    )]);
+    scenario.send(&backups(40, &["db-3"]));
+
+    let row = &rows(&scenario).await[0];
+    let incidents = items(&row["incidents"]);
+    assert_eq!(each(incidents, "/place"), json!(["db-2", "db-3", "db-1"]));
+    assert_eq!(
+        each(incidents, "/further_rules"),
+        json!([["Login key added"], [], []])
+    );
+    assert_eq!(each(items(&row["rules"]), "/incidents"), json!([3, 1]));
+}
+
+/// Half of the flood are rows of their own. The other half claims many hosts, and joins the row of
+/// another sender. The last few thousand alerts exceed the share of their sender.
+#[tokio::test]
+async fn flood_of_one_sender_leaves_the_others_on_the_first_page() {
+    const FLOOD: usize = 40_000;
+
+    let mut scenario = Scenario::new();
+    let warning = alert(
+        900,
+        "db-1",
+        "Warning",
+        READ,
+        &login("192.0.2.1", "/etc/shadow"),
+    );
+    scenario.send(&[warning, web_shell(800, "web-1")]);
+
+    let flood = (0..FLOOD / 2).flat_map(|number| {
+        let job = json!({"origin.kind": "job", "origin.name": format!("job-{number}")});
+        [
+            alert(60, "lab-7", "Critical", "Miner", &job),
+            web_shell(60, &format!("fake-{number}")),
+        ]
+    });
+    for batch in Vec::from_iter(flood).chunks(1_000) {
+        scenario.admit(&testing::agent("lab-7"), batch);
+    }
+    scenario.flush();
+
+    let started = Instant::now();
+    let queue = scenario.get("/queue", &[]).await;
+    let bytes = queue.to_string().len();
+    eprintln!(
+        "the queue has {bytes} bytes and took {:?}: {}",
+        started.elapsed(),
+        queue["open"]
+    );
+    assert!(bytes < 150_000, "{bytes}");
+    assert!(
+        queue["open"]["incidents"].as_u64() > Some(30_000),
+        "{}",
+        queue["open"]
+    );
+
+    let rows = items(&queue["rows"]);
+    assert_eq!(rows.len(), 50);
+    assert_eq!(rows[49]["name"], "db-1, login of alice from 192.0.2.1");
+    assert_eq!(
+        each(items(&queue["omitted"]), "/sender/name"),
+        json!(["lab-7"])
+    );
+
+    let shared = rows
+        .iter()
+        .find(|row| row["rules"][0]["name"] == "Web shell")
+        .unwrap();
+    assert!(items(&each(items(&shared["incidents"]), "/place")).contains(&json!("web-1")));
+}
+
+#[tokio::test]
+async fn verdict_time_and_note_are_on_the_page_in_the_export_and_in_the_audit_log() {
+    let mut scenario = Scenario::new();
+    scenario.send(&[web_shell(60, "web-1")]);
+    let incident = scenario.incident("hostname = web-1").await;
+    let id = text(&incident["id"]);
+
+    let resolve =
+        json!({"action": "resolve", "classification": "true_positive", "note": "host reinstalled"});
+    scenario
+        .decide(std::slice::from_ref(&incident), resolve)
+        .await;
+
+    let details = scenario.details(&incident).await;
+    assert_eq!(
+        details["entry_point"],
+        "apache2, CGI program lookup, as www-data"
+    );
+    assert_eq!(details["log"][0]["text"], "pagerduty was notified");
+    assert_eq!(
+        details["log"][1],
+        json!({
+            "at": "2026-11-23T10:33:54.000Z", "kind": "resolved", "text": "admin resolved it as an attack",
+            "author": "admin", "classification": "true_positive", "note": "host reinstalled",
+        })
+    );
+
+    let export = scenario.request(Method::GET, &format!("/incidents/{id}/export"), &[]);
+    let export = export.send().await.unwrap().text().await.unwrap();
+    for line in [
+        "- Status: resolved as `true_positive` since 2026-11-23T10:33:54.000Z\n",
+        "- 2026-11-23T10:33:54.000Z admin resolved it as an attack: host reinstalled\n",
+    ] {
+        assert!(export.contains(line), "{export}");
+    }
+
+    let audit = scenario.get("/audit", &[]).await.to_string();
+    assert!(
+        audit.contains(id) && audit.contains("host reinstalled"),
+        "{audit}"
+    );
+}
+
+#[tokio::test]
+async fn past_incidents_are_listed_by_status_verdict_assignee_row_and_time() {
+    let mut scenario = Scenario::new();
+    scenario.send(&[web_shell(7_200, "web-1"), web_shell(60, "web-2")]);
+    scenario.send(&backups(30, &["db-1"]));
+
+    let attack = scenario.incident("hostname = web-1").await;
+    let row = text(&attack["row"]).to_owned();
+    scenario.resolve(&[attack], "true_positive").await;
+    scenario
+        .resolve(&[scenario.incident("hostname = db-1").await], "benign")
+        .await;
+    let assign = json!({"action": "assign", "assignee": "zoe"});
+    scenario
+        .decide(&[scenario.incident("hostname = web-2").await], assign)
+        .await;
+
+    for (parameter, hosts) in [
+        (("sort", ""), json!(["db-1", "web-2", "web-1"])),
+        (("sort", "priority"), json!(["web-2", "web-1", "db-1"])),
+        (("status", "resolved"), json!(["db-1", "web-1"])),
+        (("status", "open,expired"), json!(["web-2"])),
+        (("classification", "true_positive"), json!(["web-1"])),
+        (("assignee", "zoe"), json!(["web-2"])),
+        (("row", &row), json!(["web-2", "web-1"])),
+        (("since", "1h"), json!(["db-1", "web-2"])),
+        (("until", "1h"), json!(["web-1"])),
+    ] {
+        let incidents = scenario.incidents(&[parameter]).await;
+        assert_eq!(each(&incidents, "/origin/host"), hosts, "{parameter:?}");
+    }
+}
+
+#[tokio::test]
+async fn decision_does_not_cover_findings_that_its_author_has_not_seen() {
+    let mut scenario = Scenario::new();
+    scenario.send(&backups(60, &["db-1", "db-2"]));
+    let seen = items(&rows(&scenario).await[0]["incidents"]).to_vec();
+    scenario.send(&[alert(
+        0,
+        "db-2",
+        "Warning",
+        "Login key added",
+        &backup("/root/.ssh/authorized_keys"),
+    )]);
+
+    // The resolution fails as a whole, and names the incident.
+    let resolve = json!({"action": "resolve", "classification": "benign"});
+    let (status, error) = scenario.try_decide(&seen, resolve.clone()).await;
+    assert_eq!(
+        (status, text(&error["error"]["code"])),
+        (StatusCode::CONFLICT, "unseen_findings")
+    );
+    assert!(text(&error["error"]["message"]).contains("db-2"), "{error}");
+    assert_eq!(scenario.incidents(&[("status", "open")]).await.len(), 2);
+
+    // The acknowledgement holds only for the incident that has not changed.
+    scenario
+        .decide(&seen, json!({"action": "acknowledge"}))
+        .await;
+    let open = scenario.incidents(&[("status", "open")]).await;
+    assert_eq!(each(&open, "/origin/host"), json!(["db-2"]));
+
+    // Without a revision the decision is about what is there, and the response says what that was.
+    let resolved = scenario
+        .decide(&[json!({"id": open[0]["id"]})], resolve)
+        .await;
+    assert_eq!(resolved[0]["status"], "resolved");
+    assert_eq!(
+        each(items(&resolved[0]["rules"]), "/name"),
+        json!([READ, "Login key added"])
+    );
+}
+
+#[tokio::test]
+async fn invalid_decision_changes_nothing() {
+    let mut scenario = Scenario::new();
+    scenario.send(&[web_shell(60, "web-1")]);
+    let incident = scenario.incident("hostname = web-1").await;
+    let one = [incident.clone()];
+    let acknowledge = json!({"action": "acknowledge"});
+
+    let partly_unknown = [
+        incident.clone(),
+        json!({"id": testing::alert_id(9).to_string()}),
+    ];
+    let (status, _) = scenario
+        .try_decide(&partly_unknown, acknowledge.clone())
+        .await;
+    assert_eq!(status, StatusCode::NOT_FOUND);
+
+    for (incidents, decision) in [
+        (&[][..], acknowledge.clone()),
+        (&[incident.clone(), incident.clone()], acknowledge),
+        (&one, json!({"action": "resolve"})),
+        (&one, json!({"action": "comment", "note": " "})),
+        (&one, json!({"action": "silence"})),
+    ] {
+        let (status, error) = scenario.try_decide(incidents, decision).await;
+        assert_eq!(status, StatusCode::BAD_REQUEST, "{error}");
+    }
+    assert_eq!(scenario.incident("hostname = web-1").await, incident);
+}
+
+#[tokio::test]
+async fn acknowledged_incident_is_reopened_and_its_log_has_each_step() {
+    let mut scenario = Scenario::new();
+    scenario.send(&[web_shell(60, "web-1")]);
+    let incident = [scenario.incident("hostname = web-1").await];
+
+    for (decision, expected) in [
+        (
+            json!({"action": "acknowledge"}),
+            json!(["acknowledged", "admin"]),
+        ),
+        (
+            json!({"action": "assign", "assignee": "zoe"}),
+            json!(["acknowledged", "zoe"]),
+        ),
+        (
+            json!({"action": "comment", "note": "isolated"}),
+            json!(["acknowledged", "zoe"]),
+        ),
+        (json!({"action": "reopen"}), json!(["open", null])),
+    ] {
+        let after = &scenario.decide(&incident, decision).await[0];
+        assert_eq!(json!([after["status"], after["assignee"]]), expected);
+    }
+
+    let details = scenario.details(&incident[0]).await;
+    assert_eq!(
+        each(items(&details["log"]), "/kind"),
+        json!([
+            "notified",
+            "acknowledged",
+            "assigned",
+            "commented",
+            "reopened"
+        ])
+    );
+}
+
+/// The workload has a warning on the user's node, and a critical alert on another node.
+#[tokio::test]
+async fn user_with_a_scope_neither_reads_nor_decides_the_hidden_part_of_an_incident() {
+    let mut scenario = Scenario::new();
+    let in_pod = |pod| json!({"k8s.ns.name": "shop", "k8s.pod.name": pod, "proc.cmdline": pod});
+    scenario.send(&[alert(60, "node-1", "Warning", READ, &in_pod("cart-0"))]);
+
+    let incident = [scenario.incident("hostname = node-1").await];
+    scenario
+        .decide(
+            &incident,
+            json!({"action": "acknowledge", "note": "hidden note"}),
+        )
+        .await;
+    scenario.send(&[alert(
+        0,
+        "hidden-node",
+        "Critical",
+        "hidden rule",
+        &in_pod("cart-1"),
+    )]);
+
+    scenario.use_scope("hostname = node-1");
+    let details = scenario.details(&incident[0]).await;
+    assert_eq!(
+        each(items(&details["log"]), "/kind"),
+        json!(["notified", "acknowledged", "new_findings"])
+    );
+    assert_eq!(
+        json!([
+            details["incident"]["priority"],
+            details["incident"]["alerts"]
+        ]),
+        json!(["Warning", 1])
+    );
+
+    let mut responses = vec![details.clone()];
+    for path in ["/queue", "/incidents", "/findings"] {
+        responses.push(scenario.get(path, &[]).await);
+    }
+    for response in responses.iter().map(Value::to_string) {
+        assert!(
+            response.contains("shop/cart") && !response.contains("hidden"),
+            "{response}"
+        );
+    }
+
+    let current = [details["incident"].clone()];
+    for decision in [
+        json!({"action": "acknowledge"}),
+        json!({"action": "resolve", "classification": "true_positive"}),
+    ] {
+        let (status, error) = scenario.try_decide(&current, decision).await;
+        assert_eq!(
+            (status, text(&error["error"]["code"])),
+            (StatusCode::CONFLICT, "rejected")
+        );
+    }
+
+    // A user who sees every alert can decide, and reads only the own note.
+    scenario.use_scope("k8s.ns.name = shop");
+    scenario
+        .decide(&current, json!({"action": "acknowledge", "note": "mine"}))
+        .await;
+    let details = scenario.details(&current[0]).await;
+    assert_eq!(
+        each(items(&details["log"]), "/note"),
+        json!(["", "", "", "mine"])
+    );
+}
+
+/// Lets each agent report these addresses.
+fn report_addresses(scenario: &Scenario, agents: &[(&str, &[&str])]) {
+    let names: Vec<_> = agents.iter().map(|(name, _)| (*name, "")).collect();
+    let Command::UpdateAgents(mut command) = heartbeats(&names) else {
+        unreachable!("heartbeats update agents");
+    };
+
+    for (update, (_, addresses)) in command.updates.iter_mut().zip(agents) {
+        update.change = AgentChange::Heartbeat(AgentReport {
+            addresses: addresses.iter().map(|address| (*address).into()).collect(),
+            ..AgentReport::default()
+        });
+    }
+    scenario
+        .server
+        .cluster
+        .state
+        .lock()
+        .unwrap()
+        .apply(Command::UpdateAgents(command));
+}
+
+/// Returns the host and the reason of each incident that is related to the one with this condition.
+async fn related(scenario: &Scenario, condition: &str) -> Vec<String> {
+    let details = scenario.details(&scenario.incident(condition).await).await;
+    let related = items(&details["related"]).iter();
+    related
+        .map(|it| {
+            format!(
+                "{}: {}",
+                text(&it["incident"]["origin"]["host"]),
+                text(&it["reason"])
+            )
+        })
+        .collect()
+}
+
+/// An intruder in the web server of `web-1` logs in to `db-1` and `db-2`.
+#[tokio::test]
+async fn hops_of_an_intrusion_are_related_in_both_directions_and_are_decided_together() {
+    let mut scenario = Scenario::new();
+    let read = |seconds_ago, host, address| {
+        alert(
+            seconds_ago,
+            host,
+            "Warning",
+            READ,
+            &login(address, "/etc/shadow"),
+        )
+    };
+    scenario.send(&[
+        read(3 * 24 * 3_600, "long-ago", "192.0.2.10"),
+        web_shell(100, "web-1"),
+        read(90, "db-1", "192.0.2.10"),
+        read(80, "db-2", "::ffff:192.0.2.10"),
+        // Each node has this address on its own bridge, so this login did not come from `web-1`.
+        read(70, "db-3", "172.17.0.1"),
+    ]);
+    report_addresses(
+        &scenario,
+        &[
+            ("web-1", &["192.0.2.10", "172.17.0.1"]),
+            ("db-3", &["172.17.0.1"]),
+        ],
+    );
+
+    assert_eq!(
+        related(&scenario, "hostname = web-1").await,
+        [
+            "db-2: a login that came from web-1 (192.0.2.10)",
+            "db-1: a login that came from web-1 (192.0.2.10)"
+        ]
+    );
+    assert_eq!(
+        related(&scenario, "hostname = db-1").await,
+        [
+            "web-1: this login came from web-1 (192.0.2.10)",
+            "db-2: also a login from 192.0.2.10"
+        ]
+    );
+
+    let details = scenario
+        .details(&scenario.incident("hostname = db-1").await)
+        .await;
+    let others = each(items(&details["related"]), "/incident");
+    scenario
+        .resolve(
+            &[items(&others), &[details["incident"].clone()]].concat(),
+            "true_positive",
+        )
+        .await;
+    let open = scenario.incidents(&[("status", "open")]).await;
+    assert_eq!(each(&open, "/origin/host"), json!(["db-3", "long-ago"]));
+
+    scenario.use_scope("hostname glob db-*");
+    assert_eq!(
+        related(&scenario, "hostname = db-1").await,
+        ["db-2: also a login from 192.0.2.10"]
+    );
+}
+
+#[tokio::test]
+async fn same_activity_on_another_host_is_related_if_it_is_near_in_time() {
+    let mut scenario = Scenario::new();
+    scenario.send(&backups(3 * 3_600, &["db-1"]));
+    scenario.send(&backups(60, &["db-2", "db-3"]));
+
+    assert_eq!(
+        related(&scenario, "hostname = db-2").await,
+        ["db-3: began with the same rule and program"]
+    );
+}
+
+#[tokio::test]
+async fn entry_point_in_a_container_is_the_nearest_ancestor_that_is_no_shell() {
+    let mut scenario = Scenario::new();
+    let fields = json!({
+        "k8s.ns.name": "shop", "k8s.pod.name": "cart-0", "user.name": "app", "proc.pname": "sh", "proc.aname[2]": "java",
+    });
+    scenario.post_from_falco(&[alert(1, "node-1", "Warning", READ, &fields)]);
+
+    let details = scenario
+        .details(&scenario.incident("hostname = node-1").await)
+        .await;
+    assert_eq!(
+        details["entry_point"],
+        "java, as app, in pod cart-0 on node-1"
+    );
+}
+
+#[tokio::test]
+async fn incident_shows_the_advice_of_its_rules_and_rules_show_their_verdicts() {
+    let mut scenario = Scenario::new();
+    scenario.send(&backups(60, &["db-1", "db-2", "db-3"]));
+    scenario.send(&[alert(50, "db-1", "Critical", "Miner", &backup("/tmp/x"))]);
+
+    let cluster = &scenario.server.cluster;
+    let rules = UserAction::StoreRules(rule_set("one", &[(READ, 1, "a"), ("Miner", 2, "b")]));
+    let stored = cluster.apply_user_action(Author::new(AuthorKind::Agent, "db-1"), rules);
+    stored.await.unwrap().unwrap();
+    cluster
+        .state
+        .lock()
+        .unwrap()
+        .apply(heartbeats(&[("db-1", "one")]));
+
+    let attack = scenario.incident("rule = Miner").await;
+    assert_eq!(
+        each(items(&scenario.details(&attack).await["advice"]), "/text"),
+        json!([
+            "check Miner. Then relax.",
+            "check Sensitive file read. Then relax."
+        ])
+    );
+
+    scenario
+        .resolve(&scenario.incidents(&[]).await, "benign")
+        .await;
+    scenario.resolve(&[attack], "true_positive").await;
+    let rules = scenario.get("/rules", &[]).await;
+    assert_eq!(
+        each(items(&rules["rules"]), "/verdicts"),
+        json!([
+            {"true_positive": 1, "benign": 0, "false_positive": 0},
+            {"true_positive": 1, "benign": 2, "false_positive": 0},
+        ])
+    );
+}
+
+#[tokio::test]
+async fn stream_reports_a_decision() {
+    let mut scenario = Scenario::new();
+    scenario.send(&[web_shell(60, "web-1")]);
+    let head = scenario.get("/findings", &[]).await["head"].take();
+    scenario
+        .decide(
+            &scenario.incidents(&[]).await,
+            json!({"action": "acknowledge"}),
+        )
+        .await;
+
+    let stream = scenario.request(Method::GET, "/stream", &[("after", text(&head))]);
+    let mut stream = stream
+        .timeout(Duration::from_secs(10))
+        .send()
+        .await
+        .unwrap();
+    let mut events = String::new();
+    while !events.contains("open_incidents") {
+        events += &String::from_utf8_lossy(&stream.chunk().await.unwrap().unwrap());
+    }
+
+    let data = events.strip_prefix("event: incident\ndata: ").unwrap();
+    let incident: Value = serde_json::from_str(data.lines().next().unwrap()).unwrap();
+    assert_eq!(incident["status"], "acknowledged");
+}

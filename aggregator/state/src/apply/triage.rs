@@ -1,0 +1,195 @@
+//! Changes the status of incidents, and lets the receivers know.
+
+use std::collections::BTreeSet;
+
+use tiercel_alert::Text;
+use tiercel_proto::AlertId;
+
+use crate::{
+    Author, AuthorKind, Change, Decision, Effect, MessageKey, SeenIncident, State, StoredAlert,
+    UserActionError,
+};
+
+impl State {
+    /// Applies the decision of a person to all of the incidents or to none. Returns its description
+    /// for the audit log, or `None` if nothing had to change.
+    pub(super) fn decide_incidents(
+        &mut self,
+        seen: &[SeenIncident],
+        decision: &Decision,
+        note: &Text,
+        author: &Author,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Option<Change>, UserActionError> {
+        self.check_decision(seen, decision)?;
+
+        let author: Text = author.to_string().into();
+        let now = self.now;
+        let mut changed = BTreeSet::new();
+        for SeenIncident { id, revision } in seen {
+            let must_change = self
+                .incidents
+                .get(*id)
+                .is_some_and(|incident| incident.is_changed_by(decision, &author));
+            if must_change && changed.insert(*id) {
+                self.incidents.change(*id, |incident| {
+                    incident.decide(decision, &author, note, *revision, now);
+                });
+            }
+        }
+        if changed.is_empty() {
+            return Ok(None);
+        }
+
+        match decision {
+            Decision::Acknowledge => self.announce_decision(&changed, effects),
+            Decision::Resolve(_) => {
+                self.cancel_resolved(&changed);
+                self.announce_decision(&changed, effects);
+            }
+            Decision::Reopen => self.update_messages_about(&changed, effects),
+            Decision::Assign(_) | Decision::Comment => {}
+        }
+        Ok(Some(self.describe_decision(&changed, decision, note)))
+    }
+
+    fn check_decision(
+        &self,
+        seen: &[SeenIncident],
+        decision: &Decision,
+    ) -> Result<(), UserActionError> {
+        let mut exists = false;
+        for SeenIncident { id, revision } in seen {
+            let Some(incident) = self.incidents.get(*id) else {
+                continue;
+            };
+            exists = true;
+
+            if matches!(decision, Decision::Resolve(_)) && incident.has_news_since(*revision) {
+                return Err(UserActionError::UnseenFindings);
+            }
+            if *decision == Decision::Comment && !incident.has_room_for_comment() {
+                return Err(UserActionError::TooMany);
+            }
+        }
+
+        if exists {
+            Ok(())
+        } else {
+            Err(UserActionError::Unknown)
+        }
+    }
+
+    fn describe_decision(
+        &self,
+        incidents: &BTreeSet<AlertId>,
+        decision: &Decision,
+        note: &Text,
+    ) -> Change {
+        let (action, result) = match decision {
+            Decision::Acknowledge => ("acknowledge incident", ""),
+            Decision::Resolve(classification) => ("resolve incident", classification.name()),
+            Decision::Reopen => ("reopen incident", ""),
+            Decision::Assign(assignee) => ("assign incident", assignee.as_deref().unwrap_or("")),
+            Decision::Comment => ("comment on incident", ""),
+        };
+        let separator = if result.is_empty() || note.is_empty() {
+            ""
+        } else {
+            ": "
+        };
+        self.describe_change(action, incidents, &format!("{result}{separator}{note}"))
+    }
+
+    /// Describes a change for the audit log, with the IDs as its object and the origins as "before".
+    fn describe_change(&self, action: &str, incidents: &BTreeSet<AlertId>, after: &str) -> Change {
+        // The audit log cuts its texts after a few names.
+        const NAMED_MAX: usize = 20;
+
+        let named = incidents.iter().take(NAMED_MAX);
+        let ids: Vec<String> = named.clone().map(ToString::to_string).collect();
+        let origins: Vec<String> = named
+            .filter_map(|id| self.incidents.get(*id))
+            .map(|incident| incident.origin.to_string())
+            .collect();
+        Change::new(action, ids.join(", "), origins.join("; "), after)
+    }
+
+    /// Resolves the incident of the component whose recovery the alert reports.
+    pub(super) fn resolve_recovered(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
+        let now = self.now;
+        let running = self.incidents.running(alert.origin.key, now);
+        let Some(id) = running.filter(|it| it.needs_decision()).map(|it| it.id) else {
+            return;
+        };
+
+        self.incidents.change(id, |incident| incident.recover(now));
+        let recovered = BTreeSet::from([id]);
+        self.cancel_resolved(&recovered);
+        self.announce_decision(&recovered, effects);
+    }
+
+    /// Removes what ended incidents no longer need, and reports those that have expired.
+    pub(super) fn sweep_incidents(&mut self, effects: &mut Vec<Effect>) {
+        let expired = BTreeSet::from_iter(self.incidents.sweep(self.now));
+        if !expired.is_empty() {
+            self.counters.incidents_expired += expired.len() as u64;
+            let reason = format!("{} without a decision, to make room", expired.len());
+            let change = self.describe_change("expire incident", &expired, &reason);
+            self.record_change(Author::new(AuthorKind::Member, "leader"), change);
+            self.mark_decided(&expired);
+        }
+
+        // A message may also have been kept open by an incident of notices that is gone now.
+        self.update_messages(|_| true, effects);
+    }
+
+    fn announce_decision(&mut self, incidents: &BTreeSet<AlertId>, effects: &mut Vec<Effect>) {
+        self.mark_decided(incidents);
+        self.update_messages_about(incidents, effects);
+    }
+
+    fn mark_decided(&mut self, incidents: &BTreeSet<AlertId>) {
+        for (_, receiver) in self.conversations.receivers_mut() {
+            for message in receiver.messages.values_mut() {
+                message.is_decided |= !message.incidents.is_disjoint(incidents);
+            }
+        }
+    }
+
+    /// Returns the incidents of a message, as somebody has seen them who reads only that message and
+    /// its replies. The result is empty if the message is too old.
+    ///
+    /// An incident has a revision of 0 if this person has not seen all of it: the incident is more
+    /// severe than the message, or further findings wait for the receiver or are in a later message.
+    pub fn incidents_in_message(&self, receiver: &str, key: MessageKey) -> Vec<SeenIncident> {
+        let receiver: Text = receiver.into();
+        let Some(told) = self.conversations.receiver(&receiver) else {
+            return Vec::new();
+        };
+        let Some(message) = told.messages.get(&key) else {
+            return Vec::new();
+        };
+
+        let mut elsewhere: BTreeSet<AlertId> = self
+            .undelivered_digests()
+            .filter(|(_, to)| **to == receiver)
+            .flat_map(|(digest, _)| digest.incidents.keys().copied())
+            .collect();
+        for later in told.messages.values().filter(|it| it.post > message.post) {
+            elsewhere.extend(&later.incidents);
+        }
+
+        let incidents = message.incidents.iter().filter_map(|id| self.incident(*id));
+        incidents
+            .map(|incident| {
+                let is_more_severe = incident.priority.is_above(message.digest.priority);
+                let has_seen_all = !is_more_severe && !elsewhere.contains(&incident.id);
+                SeenIncident {
+                    id: incident.id,
+                    revision: Some(if has_seen_all { incident.revision } else { 0 }),
+                }
+            })
+            .collect()
+    }
+}

@@ -1,0 +1,248 @@
+//! One sender that floods the state changes nothing for the others.
+
+use super::*;
+use crate::triage::incident::FINDINGS_PER_RULE_MAX;
+
+const DAY_MS: u64 = 86_400_000;
+
+/// Admits `count` critical alerts of the agent `lab-7`, which are all different findings. `vary`
+/// changes each of them further, and gets its number.
+fn flood(state: &mut State, count: u128, receivers: &str, vary: impl Fn(&mut StoredAlert, u128)) {
+    let template = alert("flood/noise+lab-7^", receivers);
+    let first = u128::from(state.counters().accepted);
+
+    for batch in (first..first + count).step_by(1_000) {
+        let items = (batch..(batch + 1_000).min(first + count)).map(|number| {
+            let mut alert = template.clone();
+            alert.fingerprint = Fingerprint(number);
+            alert.spread_key = SpreadKey(number);
+            vary(&mut alert, number);
+            Item::Alert(alert)
+        });
+        let batch = Batch {
+            numbering: Numbering::Direct,
+            items: items.collect(),
+        };
+        state.apply(admit(state.now().plus_ms(20), vec![batch]));
+    }
+    assert_eq!(state.imbalance(), 0);
+    assert!(state.incidents.are_shares_right());
+}
+
+fn with_new_origin(alert: &mut StoredAlert, number: u128) {
+    alert.origin.key = OriginKey(number);
+    alert.row = RowKey(number);
+    alert.hostname = format!("host-{number}").into();
+    alert.resource = alert.hostname.clone();
+}
+
+fn overflow_incident(state: &State) -> &Arc<Incident> {
+    let mut incidents = state.incidents();
+    let overflow = incidents.find(|incident| incident.origin.kind == OriginKind::Overflow);
+    overflow.expect("the flood has overflowed")
+}
+
+#[test]
+fn million_findings_of_one_sender_change_nothing_of_another() {
+    let mut state = State::default();
+    for line in [
+        "0s direct open/a+db-1^@pager taken/a+db-1@pager known/a+db-1@pager",
+        "1s acknowledge taken+db-1",
+        "1s resolve known+db-1 benign",
+    ] {
+        run(&mut state, line, &mut String::new());
+        deliver_all(&mut state);
+    }
+    let before: Vec<Arc<Incident>> = state.incidents().cloned().collect();
+
+    // The findings have one origin, then each has its own, and then its own rule too.
+    flood(&mut state, 400_000, "pager", |_, _| {});
+    flood(&mut state, 400_000, "pager", with_new_origin);
+    flood(&mut state, 200_000, "pager", |alert, number| {
+        with_new_origin(alert, number);
+        alert.rule = format!("rule {number}").into();
+    });
+
+    for incident in &before {
+        assert_eq!(state.incident(incident.id), Some(incident));
+    }
+    let overflowing = Vec::from_iter(state.overflowing_senders(state.now()).map(|it| &*it.name));
+    assert_eq!(overflowing, ["lab-7"]);
+    assert!(state.incidents().count() < 50_000);
+    assert!(state.to_format(FORMAT).unwrap().len() < 20 << 20);
+
+    // The other sender's next attack is an incident of its own, and is sent at once. Its earlier
+    // message still follows its incident.
+    deliver_all(&mut state);
+    run(
+        &mut state,
+        "30s direct new/noise+db-1^@pager",
+        &mut String::new(),
+    );
+    run(
+        &mut state,
+        "30s resolve open+db-1 true_positive",
+        &mut String::new(),
+    );
+    let sent = deliver_all(&mut state)
+        .into_iter()
+        .filter_map(|notification| {
+            let origin = notification.incident?.incident.origin.name.to_string();
+            origin
+                .ends_with("db-1")
+                .then_some((origin, notification.event.status()))
+        });
+    assert_eq!(
+        Vec::from_iter(sent),
+        [
+            ("new+db-1".to_owned(), IncidentStatus::Open),
+            ("open+db-1".to_owned(), IncidentStatus::Resolved)
+        ]
+    );
+}
+
+#[test]
+fn further_findings_of_a_rule_are_one_visible_finding_and_hide_no_other_rule() {
+    let mut state = State::default();
+    flood(
+        &mut state,
+        u128::from(FINDINGS_PER_RULE_MAX) + 500,
+        "inbox",
+        |_, _| {},
+    );
+    run(
+        &mut state,
+        "5s direct flood/theft+lab-7^@inbox",
+        &mut String::new(),
+    );
+
+    let overflow = overflow_incident(&state);
+    assert_eq!((overflow.findings_len(), overflow.alerts), (1, 500));
+    assert_eq!(overflow.origin.to_string(), "lab-7, too many findings");
+    assert_eq!(state.counters().overflowed, 500);
+
+    let incident = latest_incident(&state, "flood+lab-7").unwrap();
+    assert_eq!(&*incident.rules[1].name, "theft");
+
+    // The receiver learns of the first of these alerts in a message, and of the rest in a summary.
+    run(&mut state, "100s tick", &mut String::new());
+    let summarised = deliver_all(&mut state)
+        .into_iter()
+        .find_map(|it| match it.content {
+            Content::RateLimitSummary(summary) => Some(summary.alerts),
+            Content::Finding(_) | Content::Group(_) => None,
+        });
+    assert_eq!(summarised, Some(499));
+}
+
+#[test]
+fn crowded_sender_loses_its_least_severe_incidents_after_a_day_and_they_are_expired() {
+    let mut state = State::default();
+    run(
+        &mut state,
+        "0s direct mild/a+lab-7@slack other/a+db-1@slack",
+        &mut String::new(),
+    );
+    deliver_all(&mut state);
+    flood(&mut state, 45_000, "none", with_new_origin);
+    let status = |state: &State, origin| latest_incident(state, origin).unwrap().status;
+
+    state.apply(command(UnixMillis(DAY_MS / 2), "tick", &[]));
+    assert_eq!(state.counters().incidents_expired, 0);
+
+    state.apply(command(UnixMillis(2 * DAY_MS), "tick", &[]));
+    assert_eq!(status(&state, "mild+lab-7"), IncidentStatus::Expired);
+    assert_eq!(status(&state, "other+db-1"), IncidentStatus::Open);
+    assert_eq!(
+        state.incidents_by_status()[3],
+        (IncidentStatus::Resolved, 0)
+    );
+    assert!(state.incidents.are_shares_right());
+
+    // The expiry is reported to the receiver, to health and in the audit log.
+    let events = Vec::from_iter(deliver_all(&mut state).into_iter().map(|it| it.event));
+    assert_eq!(events, [NotificationEvent::Expired]);
+    assert_eq!(state.last_expiry_at(), Some(state.now()));
+    assert_eq!(
+        &*state.audit_log().next().unwrap().change.action,
+        "expire incident"
+    );
+
+    // The sender has room again, and a person can still decide about an expired incident.
+    run(
+        &mut state,
+        "172801s direct next/a+lab-7",
+        &mut String::new(),
+    );
+    run(
+        &mut state,
+        "172801s resolve mild+lab-7 benign",
+        &mut String::new(),
+    );
+    assert_eq!(status(&state, "next+lab-7"), IncidentStatus::Open);
+    assert_eq!(status(&state, "mild+lab-7"), IncidentStatus::Resolved);
+}
+
+#[test]
+fn receiver_that_is_down_gets_summaries_of_a_flood_and_takes_nothing_from_others() {
+    // Each alert has 256 KiB and its own rule, so that only the share limits the notifications.
+    let mut state = State::default();
+    let body = Bytes::from(vec![0; 256 << 10]);
+    flood(&mut state, 100, "down", |alert, number| {
+        alert.rule = format!("rule {number}").into();
+        alert.body = body.clone();
+    });
+
+    // The share of one sender is 16 MiB.
+    let counters = state.counters();
+    assert_eq!(
+        (counters.routed_notified, counters.routed_overflowed),
+        (64, 36)
+    );
+
+    // Another sender still has room at this receiver, and the flooding one at another receiver.
+    run(
+        &mut state,
+        "1s direct a+db-1@down a+lab-7@hook",
+        &mut String::new(),
+    );
+    assert_eq!(state.counters().routed_notified, 66);
+}
+
+#[test]
+fn flood_of_inhibition_sources_leaves_room_for_other_senders() {
+    let mut state = State::default();
+    flood(&mut state, 20_000, "none", |alert, number| {
+        let source = Inhibition {
+            key: InhibitionKey(number + 8),
+            source_for_ms: Some(60_000),
+            is_target: false,
+        };
+        alert.inhibitions = [source].into();
+    });
+    run(&mut state, "1s direct cause effect", &mut String::new());
+
+    let counters = state.counters();
+    assert_eq!(
+        (counters.inhibition_sources_dropped, counters.inhibited),
+        (15_000, 1)
+    );
+}
+
+#[test]
+fn dead_letters_of_a_flood_evict_none_of_another_sender() {
+    let mut state = State::default();
+    for number in 1..=crate::delivery::dead_letters::LETTERS_MAX + 5 {
+        let host = if number == 1 { "db-1" } else { "lab-7" };
+        for line in [
+            format!("{number}s direct a{number}+{host}"),
+            format!("{number}s claim {number}"),
+            format!("{number}s rejected {number}/1"),
+        ] {
+            run(&mut state, &line, &mut String::new());
+        }
+    }
+
+    let first_left = Vec::from_iter(state.notifications().take(2).map(|it| it.id.0));
+    assert_eq!(first_left, [1, 7]);
+}

@@ -1,0 +1,99 @@
+//! A finding: the alerts of one incident that have the same fingerprint. It has counts and times
+//! but no status, and it decides which of its alerts are duplicates.
+
+use serde::{Deserialize, Serialize};
+use tiercel_alert::{Priority, Text};
+use tiercel_proto::AlertId;
+
+use crate::{Sender, UnixMillis};
+
+/// What a finding takes of the share of its sender, including its part of the table and the marks
+/// of two receivers.
+pub(crate) const FINDING_BYTES: usize = 320;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Finding {
+    /// The sender of the first alert, whose share the finding counts against.
+    pub(crate) sender: Sender,
+    /// Whether a second sender has reported the finding too.
+    pub(crate) has_second_sender: bool,
+    /// The most severe priority.
+    pub(crate) priority: Priority,
+    /// When the latest alert was received.
+    pub(crate) last_at: UnixMillis,
+    pub(crate) alerts: u64,
+    /// The latest alert that was no duplicate.
+    pub(crate) reported: Option<Reported>,
+    /// One mark for each receiver that was notified about the finding, or will be.
+    pub(crate) marks: Vec<Mark>,
+}
+
+/// The alert of a finding of which the following ones are duplicates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reported {
+    pub(crate) alert: AlertId,
+    /// The number of the alert among those of its finding, from 1.
+    pub(crate) number: u64,
+    pub(crate) at: UnixMillis,
+}
+
+/// Says that a receiver knows a finding, so that further alerts are duplicates for that receiver.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    pub(crate) receiver: Text,
+    /// The priority that the receiver knows. A more severe alert is no duplicate.
+    pub(crate) priority: Priority,
+    /// When the receiver is to be notified again.
+    pub(crate) until: UnixMillis,
+    /// The number of the alert that the receiver knows, as in [`Reported`].
+    pub(crate) number: u64,
+    /// Set if a notification only counts the alert instead of listing it. Such a notification
+    /// cannot name the finding when a silence cancels it. So the state counts these cancellations,
+    /// and the mark is valid only while their number is still this one.
+    pub(crate) cancellations: Option<u32>,
+}
+
+impl Finding {
+    /// Creates a finding without alerts.
+    pub(crate) fn new(sender: Sender, priority: Priority, now: UnixMillis) -> Self {
+        Self {
+            sender,
+            has_second_sender: false,
+            priority,
+            last_at: now,
+            alerts: 0,
+            reported: None,
+            marks: Vec::new(),
+        }
+    }
+
+    /// Returns the number of alerts since the last one that was no duplicate, including that one.
+    pub(crate) fn seen(&self) -> u64 {
+        self.reported
+            .map_or(1, |reported| 1 + self.alerts - reported.number)
+    }
+
+    pub(crate) fn mark_of(&self, receiver: &Text) -> Option<&Mark> {
+        self.marks.iter().find(|mark| mark.receiver == *receiver)
+    }
+
+    /// Adds a mark, or replaces the one of the same receiver.
+    pub(crate) fn set_mark(&mut self, mark: Mark) {
+        self.remove_mark(&mark.receiver);
+        self.marks.reserve_exact(1);
+        self.marks.push(mark);
+    }
+
+    /// Removes the mark of a receiver, so that the next alert notifies it.
+    pub(crate) fn remove_mark(&mut self, receiver: &Text) {
+        self.marks.retain(|mark| mark.receiver != *receiver);
+    }
+}
+
+impl Mark {
+    /// Returns whether an alert of this priority is a duplicate for the receiver now.
+    pub(crate) fn covers(&self, priority: Priority, now: UnixMillis, cancellations: u32) -> bool {
+        let was_cancelled = self.cancellations.is_some_and(|then| then != cancellations);
+        now < self.until && !priority.is_above(self.priority) && !was_cancelled
+    }
+}

@@ -1,0 +1,289 @@
+//! `incidents acknowledge`, `resolve`, `reopen`, `assign` and `comment`.
+
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context as _, bail, ensure};
+use clap::Args;
+use tiercel_rest::{
+    Classification, Decided, DecisionAction, Incident, IncidentStatus, Incidents, NewDecision,
+    NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded, SilenceProposal,
+};
+
+use super::INCIDENTS;
+use crate::client::Client;
+use crate::commands::silences::{SILENCES, format_end};
+use crate::output::{Output, message, warn};
+
+/// Limit for the incidents of one decision, as on the server.
+const DECIDED_MAX: usize = 1_000;
+
+#[derive(Debug, Args)]
+pub(crate) struct DecisionArguments {
+    /// IDs, as shown by `incidents list`. With ID@REVISION, as shown by `incidents show`, the
+    /// decision does not cover findings that have arrived since.
+    #[arg(value_name = "ID", value_parser = parse_seen, required_unless_present = "row", conflicts_with = "row")]
+    incidents: Vec<SeenIncident>,
+
+    /// Decide about the incidents of this row, as shown by `incidents queue`.
+    #[arg(long, value_name = "KEY")]
+    row: Option<String>,
+
+    /// Note for the log of each incident.
+    #[arg(long, short, default_value = "")]
+    note: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ResolveArguments {
+    #[command(flatten)]
+    decision: DecisionArguments,
+
+    /// An attack, a permitted activity, or a wrong rule.
+    #[arg(long, value_parser = ["true_positive", "benign", "false_positive"])]
+    classification: String,
+
+    /// Also silence these rules from these origins for this time, such as 30days.
+    #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
+    silence: Option<Duration>,
+
+    /// Let the silence apply on all hosts, and not only on those of the incidents.
+    #[arg(long, requires = "silence")]
+    all_hosts: bool,
+}
+
+fn parse_seen(text: &str) -> Result<SeenIncident, String> {
+    let (id, revision) = match text.trim().split_once('@') {
+        Some((id, revision)) => {
+            let invalid = |_| format!("`{revision}` is not a revision; expected ID or ID@NUMBER");
+            (id, Some(revision.parse().map_err(invalid)?))
+        }
+        None => (text.trim(), None),
+    };
+    Ok(SeenIncident {
+        id: id.to_owned(),
+        revision,
+    })
+}
+
+impl DecisionArguments {
+    /// Returns the decision with this action about the selected incidents.
+    pub(super) async fn prepare(
+        &self,
+        client: &Client,
+        action: DecisionAction,
+    ) -> anyhow::Result<NewDecision> {
+        let incidents = match &self.row {
+            Some(row) => incidents_of_row(client, row, &action).await?,
+            None => self.incidents.clone(),
+        };
+        Ok(NewDecision {
+            incidents,
+            action,
+            note: self.note.clone(),
+            ..NewDecision::default()
+        })
+    }
+}
+
+/// Returns the incidents that a row of the queue has now, and that the action applies to.
+async fn incidents_of_row(
+    client: &Client,
+    row: &str,
+    action: &DecisionAction,
+) -> anyhow::Result<Vec<SeenIncident>> {
+    let status = if *action == DecisionAction::Acknowledge {
+        "open"
+    } else if *action == DecisionAction::Reopen {
+        "acknowledged"
+    } else {
+        "open,acknowledged"
+    };
+    ensure!(
+        !row.trim().is_empty(),
+        "--row is empty; `tiercelctl incidents queue` shows the keys"
+    );
+
+    let query = [
+        ("row", row.trim().to_owned()),
+        ("status", status.to_owned()),
+        ("sort", "priority".to_owned()),
+        ("limit", DECIDED_MAX.to_string()),
+    ];
+    let page: Incidents = client.get(INCIDENTS, &query).await?;
+    if page.incidents.is_empty() {
+        let status = status.replace(',', " or ");
+        bail!("row {row} has no {status} incident; `tiercelctl incidents queue` shows the rows");
+    }
+    if page.total > page.incidents.len() {
+        let rest = page.total - page.incidents.len();
+        warn(&[format!(
+            "the row has {rest} more incidents; repeat the command for them"
+        )]);
+    }
+
+    let seen = page.incidents.into_iter().map(|incident| SeenIncident {
+        id: incident.id,
+        revision: None,
+    });
+    Ok(seen.collect())
+}
+
+/// Sends a decision, and prints what each of its incidents contains.
+pub(super) async fn send(
+    client: &Client,
+    decision: &NewDecision,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let decided: Decided = client
+        .post(&format!("{INCIDENTS}/decisions"), decision)
+        .await?;
+    output.document(&decided, |decided| {
+        decided.incidents.iter().flat_map(describe).collect()
+    })?;
+
+    let is_open = |incident: &Incident| incident.status == IncidentStatus::Open;
+    if decision.action == DecisionAction::Acknowledge && decided.incidents.iter().any(is_open) {
+        warn(&["an incident has newer findings, so it is still open".to_owned()]);
+    }
+    Ok(())
+}
+
+/// Resolves incidents, and silences their rules if that was requested.
+pub(super) async fn resolve(
+    client: &Client,
+    arguments: &ResolveArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let classification = Classification::from(arguments.classification.as_str());
+    let is_attack = classification == Classification::TruePositive;
+
+    let mut decision = arguments
+        .decision
+        .prepare(client, DecisionAction::Resolve)
+        .await?;
+    decision.classification = Some(classification);
+    let Some(duration) = arguments.silence else {
+        return send(client, &decision, output).await;
+    };
+
+    ensure!(
+        !is_attack,
+        "--silence would hide the return of an attack; use it with benign or false_positive"
+    );
+    let ends_at =
+        format_end(SystemTime::now().checked_add(duration)).context("--silence is too long")?;
+
+    let request = NewSilenceProposal {
+        incidents: decision
+            .incidents
+            .iter()
+            .map(|seen| seen.id.clone())
+            .collect(),
+        all_hosts: arguments.all_hosts,
+    };
+    let proposal: SilenceProposal = client
+        .post(&format!("{INCIDENTS}/silence-proposal"), &request)
+        .await?;
+    warn(&proposal.omissions);
+    ensure!(
+        !proposal.silences.is_empty(),
+        "nothing has changed; resolve without --silence"
+    );
+
+    // The incidents are resolved first. If that fails because of new findings, nothing is silenced.
+    for (seen, proposed) in decision.incidents.iter_mut().zip(&proposal.incidents) {
+        seen.revision = seen.revision.or(proposed.revision);
+    }
+    send(client, &decision, output).await?;
+
+    for proposed in proposal.silences {
+        let silence = NewSilence {
+            matchers: proposed.matchers,
+            starts_at: None,
+            ends_at: ends_at.clone(),
+            comment: silence_comment(&decision.note),
+            recurrence: None,
+        };
+        let added: SilenceAdded = client.post(SILENCES, &silence).await.with_context(|| {
+            format!(
+                "the incidents are resolved, but failed to silence {}",
+                proposed.description
+            )
+        })?;
+
+        message(&format!(
+            "silenced until {ends_at}: {}",
+            proposed.description
+        ));
+        output.document(&added, |added| {
+            vec![format!(
+                "silence {}: {}",
+                added.silence_id,
+                silence.matchers.join(", ")
+            )]
+        })?;
+    }
+    Ok(())
+}
+
+fn silence_comment(note: &str) -> String {
+    if note.is_empty() {
+        "resolved as expected"
+    } else {
+        note
+    }
+    .to_owned()
+}
+
+/// Describes an incident after a decision: one line with its status, and one for each rule.
+fn describe(incident: &Incident) -> Vec<String> {
+    let mut lines = vec![format!(
+        "{}: {} ({})",
+        super::status(incident),
+        incident.name,
+        incident.id
+    )];
+    for rule in &incident.rules {
+        lines.push(format!(
+            "  {} {} (findings: {}, alerts: {})",
+            rule.priority, rule.name, rule.findings, rule.alerts
+        ));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn revision_follows_the_id_and_is_optional() {
+        let parsed = |text| parse_seen(text).map(|seen| (seen.id, seen.revision));
+
+        assert_eq!(parsed("a-1-1-7"), Ok(("a-1-1-7".to_owned(), None)));
+        assert_eq!(parsed("a-1-1-7@3"), Ok(("a-1-1-7".to_owned(), Some(3))));
+        assert!(parsed("a-1-1-7@").is_err());
+    }
+
+    #[test]
+    fn result_names_every_rule_that_the_decision_has_covered() {
+        let incident = from_value(json!({
+            "id": "a-1-1-7", "name": "db-1, service cron", "status": "resolved", "classification": "benign", "assignee": "ada",
+            "rules": [
+                {"name": "Read", "priority": "Warning", "findings": 2, "alerts": 9},
+                {"name": "Miner", "priority": "Critical", "findings": 1, "alerts": 1},
+            ],
+        }));
+
+        assert_eq!(
+            describe(&incident.unwrap()),
+            [
+                "resolved as benign, assigned to ada: db-1, service cron (a-1-1-7)",
+                "  Warning Read (findings: 2, alerts: 9)",
+                "  Critical Miner (findings: 1, alerts: 1)",
+            ]
+        );
+    }
+}

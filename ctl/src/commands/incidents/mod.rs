@@ -1,0 +1,453 @@
+//! `incidents ...`.
+
+mod decide;
+
+use std::io::Write as _;
+
+use clap::{Args, Subcommand};
+use tiercel_rest::{
+    DecisionAction, Incident, IncidentDetails, Incidents, Queue, QueueRow, TimelineEntry,
+};
+
+use self::decide::{DecisionArguments, ResolveArguments};
+use crate::client::{Client, query};
+use crate::output::{Output, optional, warn};
+use crate::table::Table;
+
+const INCIDENTS: &str = "/api/v1/incidents";
+
+const INCOMPLETE: &str = "a part of the history was not searched; narrow --condition";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum IncidentsCommand {
+    /// Show what needs a decision, the most urgent first. The same activity on several hosts is one
+    /// row.
+    Queue(QueueArguments),
+    /// List present and past incidents, the latest first.
+    List(ListArguments),
+    /// Show an incident with its log, its related incidents and its timeline.
+    Show(Selection),
+    /// Acknowledge incidents: their known findings trigger no more notifications, but a new finding
+    /// opens an incident again.
+    Acknowledge(DecisionArguments),
+    /// Resolve incidents. The next alert of an origin begins a new incident, unless you also use
+    /// --silence.
+    Resolve(ResolveArguments),
+    /// Reopen acknowledged, resolved or expired incidents.
+    Reopen(DecisionArguments),
+    /// Say who is responsible for incidents. Their status stays as it is.
+    Assign {
+        #[command(flatten)]
+        decision: DecisionArguments,
+        /// Name of the assignee. An empty name removes the assignee.
+        #[arg(long, value_name = "NAME")]
+        to: String,
+    },
+    /// Add the text of --note to the log of incidents.
+    Comment(DecisionArguments),
+    /// Print an incident as Markdown, or its alerts as NDJSON.
+    Export {
+        #[command(flatten)]
+        selection: Selection,
+        /// Format of the file.
+        #[arg(long, default_value = "markdown", value_parser = ["markdown", "ndjson"])]
+        format: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct QueueArguments {
+    /// Only incidents with an alert that matches this condition, such as 'hostname = web-3'.
+    #[arg(long)]
+    condition: Option<String>,
+    /// Maximum number of open rows, and of acknowledged rows, up to 1,000.
+    #[arg(long, default_value_t = 50)]
+    limit: u32,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ListArguments {
+    /// Only incidents with this status. Separate several by commas.
+    #[arg(long, value_delimiter = ',', value_parser = ["open", "acknowledged", "resolved", "expired"])]
+    status: Vec<String>,
+    /// Only incidents that were resolved with this verdict.
+    #[arg(long, value_parser = ["true_positive", "benign", "false_positive"])]
+    classification: Option<String>,
+    /// Only incidents with this assignee.
+    #[arg(long, value_name = "NAME")]
+    assignee: Option<String>,
+    /// Only incidents of this row, as shown by `incidents queue`.
+    #[arg(long, value_name = "KEY")]
+    row: Option<String>,
+    /// Only incidents with an alert that matches this condition, such as 'origin.address =
+    /// 192.0.2.7'.
+    #[arg(long)]
+    condition: Option<String>,
+    /// Only incidents that lasted until this time or longer: an age such as 24h, or an RFC 3339
+    /// time.
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Only incidents that began before this time.
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// Order: the latest alert first, or as in the queue.
+    #[arg(long, default_value = "last_seen", value_parser = ["last_seen", "priority"])]
+    sort: String,
+    /// Maximum number of incidents, up to 1,000.
+    #[arg(long, default_value_t = 100)]
+    limit: u32,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Selection {
+    /// ID, as shown by `incidents list`.
+    id: String,
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    command: &IncidentsCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let decision = match command {
+        IncidentsCommand::Queue(arguments) => return queue(client, arguments, output).await,
+        IncidentsCommand::List(arguments) => return list(client, arguments, output).await,
+        IncidentsCommand::Show(selection) => return show(client, selection, output).await,
+        IncidentsCommand::Export { selection, format } => {
+            return export(client, selection, format).await;
+        }
+        IncidentsCommand::Resolve(arguments) => {
+            return decide::resolve(client, arguments, output).await;
+        }
+        IncidentsCommand::Acknowledge(arguments) => {
+            arguments
+                .prepare(client, DecisionAction::Acknowledge)
+                .await?
+        }
+        IncidentsCommand::Reopen(arguments) => {
+            arguments.prepare(client, DecisionAction::Reopen).await?
+        }
+        IncidentsCommand::Comment(arguments) => {
+            arguments.prepare(client, DecisionAction::Comment).await?
+        }
+        IncidentsCommand::Assign { decision, to } => {
+            let mut decision = decision.prepare(client, DecisionAction::Assign).await?;
+            decision.assignee = Some(to.clone());
+            decision
+        }
+    };
+    decide::send(client, &decision, output).await
+}
+
+impl Selection {
+    /// Returns the path of the incident. A revision after the ID is ignored.
+    fn path(&self) -> String {
+        let id = self.id.trim().split('@').next().unwrap_or_default();
+        format!("{INCIDENTS}/{id}")
+    }
+}
+
+async fn queue(
+    client: &Client,
+    arguments: &QueueArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let parameters = query(&[
+        ("condition", arguments.condition.as_deref()),
+        ("limit", Some(&arguments.limit.to_string())),
+    ]);
+    let queue: Queue = client.get("/api/v1/queue", &parameters).await?;
+    if !queue.complete {
+        warn(&[INCOMPLETE.to_owned()]);
+    }
+
+    output.list(&queue.rows, queue_table, "nothing needs a decision")?;
+    let total = queue.open.rows + queue.acknowledged.rows;
+    if !output.is_data() && total > queue.rows.len() {
+        output.line(&format!("{} of {total} rows", queue.rows.len()))?;
+    }
+    Ok(())
+}
+
+fn queue_table(rows: &[QueueRow]) -> Table {
+    let mut table = Table::new(&[
+        "ROW",
+        "PRIORITY",
+        "STATUS",
+        "LAST SEEN",
+        "INCIDENTS",
+        "ORIGIN",
+        "RULES",
+    ])
+    .with_wide(&["ASSIGNEES", "FIRST INCIDENT", "ACTIVITY"]);
+
+    for row in rows {
+        table.row(&[
+            &row.key,
+            row.priority.as_str(),
+            row.status.as_str(),
+            &row.last_seen,
+            &row.total.to_string(),
+            &row.name,
+            &rules_of_row(row),
+            &row.assignees.join(", "),
+            &optional(row.incidents.first().map(|incident| &incident.id)),
+            &row.activity,
+        ]);
+    }
+    table
+}
+
+/// Lists the rules of a row, and says so if only some of its incidents have a rule.
+fn rules_of_row(row: &QueueRow) -> String {
+    let mut texts = Vec::new();
+    for rule in &row.rules {
+        if rule.incidents < row.total {
+            texts.push(format!(
+                "{} (only {} of {})",
+                rule.name, rule.incidents, row.total
+            ));
+        } else {
+            texts.push(rule.name.clone());
+        }
+    }
+
+    if row.rules_total > row.rules.len() {
+        texts.push(format!("and {} more", row.rules_total - row.rules.len()));
+    }
+    texts.join(", ")
+}
+
+async fn list(
+    client: &Client,
+    arguments: &ListArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let parameters = query(&[
+        ("status", Some(&arguments.status.join(","))),
+        ("classification", arguments.classification.as_deref()),
+        ("assignee", arguments.assignee.as_deref()),
+        ("row", arguments.row.as_deref()),
+        ("condition", arguments.condition.as_deref()),
+        ("since", arguments.since.as_deref()),
+        ("until", arguments.until.as_deref()),
+        ("sort", Some(&arguments.sort)),
+        ("limit", Some(&arguments.limit.to_string())),
+    ]);
+    let page: Incidents = client.get(INCIDENTS, &parameters).await?;
+    if !page.complete {
+        warn(&[INCOMPLETE.to_owned()]);
+    }
+
+    output.list(&page.incidents, table, "no incidents")?;
+    if !output.is_data() && page.total > page.incidents.len() {
+        output.line(&format!(
+            "{} of {} incidents",
+            page.incidents.len(),
+            page.total
+        ))?;
+    }
+    Ok(())
+}
+
+fn table(incidents: &[Incident]) -> Table {
+    let mut table = Table::new(&[
+        "ID",
+        "PRIORITY",
+        "STATUS",
+        "VERDICT",
+        "ASSIGNEE",
+        "LAST SEEN",
+        "FINDINGS",
+        "ORIGIN",
+    ])
+    .with_wide(&["FIRST SEEN", "ALERTS", "TACTICS", "REVISION", "ROW"]);
+
+    for incident in incidents {
+        table.row(&[
+            &incident.id,
+            incident.priority.as_str(),
+            incident.status.as_str(),
+            &optional(incident.classification.as_ref()),
+            &optional(incident.assignee.as_ref()),
+            &incident.last_seen,
+            &incident.findings.to_string(),
+            &incident.name,
+            &incident.first_seen,
+            &incident.alerts.to_string(),
+            &incident.tactics.len().to_string(),
+            &incident.revision.to_string(),
+            &incident.row,
+        ]);
+    }
+    table
+}
+
+/// Describes the status of an incident with its verdict and its assignee.
+fn status(incident: &Incident) -> String {
+    let mut text = incident.status.to_string();
+    if let Some(classification) = &incident.classification {
+        text.push_str(&format!(" as {classification}"));
+    }
+    if let Some(assignee) = &incident.assignee {
+        text.push_str(&format!(", assigned to {assignee}"));
+    }
+    text
+}
+
+async fn show(client: &Client, selection: &Selection, output: &mut Output) -> anyhow::Result<()> {
+    let details: IncidentDetails = client.get(&selection.path(), &[]).await?;
+    warn(details.missing.as_slice());
+    output.document(&details, report)
+}
+
+/// Formats the summary, the timeline, the advice, the related incidents and the log of an incident.
+fn report(details: &IncidentDetails) -> Vec<String> {
+    let incident = &details.incident;
+    let mut lines = vec![
+        format!("{}: {}", incident.priority, incident.name),
+        format!("Incident: {}@{}", incident.id, incident.revision),
+        format!("Status: {}", status(incident)),
+    ];
+    if !details.entry_point.is_empty() {
+        lines.push(format!("Entry point: {}", details.entry_point));
+    }
+
+    lines.push(String::new());
+    lines.extend(timeline_table(&details.timeline).lines());
+
+    let advice = details
+        .advice
+        .iter()
+        .map(|advice| format!("{}: {}", advice.rule, advice.text));
+    add_section(&mut lines, "What to do", advice.collect());
+    add_section(&mut lines, "Related incidents", related_lines(details));
+
+    let log = details.log.iter().map(|entry| {
+        let separator = if entry.note.is_empty() { "" } else { ": " };
+        format!("{}  {}{separator}{}", entry.at, entry.text, entry.note)
+    });
+    add_section(&mut lines, "Log", log.collect());
+    lines
+}
+
+fn related_lines(details: &IncidentDetails) -> Vec<String> {
+    let mut lines = Vec::new();
+    for related in &details.related {
+        let Incident {
+            id, status, name, ..
+        } = &related.incident;
+        lines.push(format!("{id}  {name} ({status}): {}", related.reason));
+    }
+
+    if details.related_total > lines.len() {
+        lines.push(format!("and {} more", details.related_total - lines.len()));
+    }
+    lines
+}
+
+/// Adds a heading and its indented items, unless there are no items.
+fn add_section(lines: &mut Vec<String>, title: &str, items: Vec<String>) {
+    if !items.is_empty() {
+        lines.extend([String::new(), format!("{title}:")]);
+        lines.extend(items.into_iter().map(|item| format!("  {item}")));
+    }
+}
+
+fn timeline_table(timeline: &[TimelineEntry]) -> Table {
+    /// Length of an RFC 3339 time without the fraction of a second and the zone.
+    const TIME_CHARS: usize = "2026-01-01T00:00:00".len();
+
+    let mut table = Table::new(&["TIME", "PRIORITY", "ALERTS", "RULE", "USER", "ACTIVITY"]);
+    for entry in timeline {
+        table.row(&[
+            entry.alert.time.get(..TIME_CHARS).unwrap_or_default(),
+            entry.alert.priority.as_str(),
+            &entry.alerts.to_string(),
+            &entry.alert.rule,
+            &optional(entry.user.as_ref()),
+            &entry.activity,
+        ]);
+    }
+    table
+}
+
+/// Writes the report about an incident as Markdown, or its alerts as NDJSON, to standard output.
+async fn export(client: &Client, selection: &Selection, format: &str) -> anyhow::Result<()> {
+    let mut response = if format == "markdown" {
+        client
+            .download(&format!("{}/export", selection.path()), &[])
+            .await?
+    } else {
+        // The incident is read first, so that an unknown ID is an error and not an empty file.
+        let IncidentDetails {
+            incident, missing, ..
+        } = client.get(&selection.path(), &[]).await?;
+        warn(missing.as_slice());
+        let query = [
+            ("condition", format!("incident = {}", incident.id)),
+            ("since", incident.first_seen),
+            ("format", format.to_owned()),
+        ];
+        client.download("/api/v1/alerts/export", &query).await?
+    };
+
+    while let Some(chunk) = response.chunk().await? {
+        std::io::stdout().write_all(&chunk)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn report_of_a_resolved_incident_has_verdict_time_and_note() {
+        let details = from_value(json!({
+            "incident": {
+                "id": "a-1-1-7", "revision": 3, "name": "web-1, service apache2", "priority": "Critical",
+                "status": "resolved", "classification": "true_positive", "assignee": "ada",
+            },
+            "entry_point": "apache2, CGI program lookup, as www-data",
+            "related": [{"incident": {"id": "b-1-1-2", "name": "db-1", "status": "open"}, "reason": "a login that came from web-1"}],
+            "related_total": 2,
+            "log": [
+                {"at": "2026-11-23T10:00:00.000Z", "text": "pager was notified"},
+                {"at": "2026-11-23T10:30:00.000Z", "text": "ada resolved it as an attack", "note": "reinstalled"},
+            ],
+        }));
+
+        let expected = [
+            "Critical: web-1, service apache2",
+            "Incident: a-1-1-7@3",
+            "Status: resolved as true_positive, assigned to ada",
+            "Entry point: apache2, CGI program lookup, as www-data",
+            "",
+            "TIME  PRIORITY  ALERTS  RULE  USER  ACTIVITY",
+            "",
+            "Related incidents:",
+            "  b-1-1-2  db-1 (open): a login that came from web-1",
+            "  and 1 more",
+            "",
+            "Log:",
+            "  2026-11-23T10:00:00.000Z  pager was notified",
+            "  2026-11-23T10:30:00.000Z  ada resolved it as an attack: reinstalled",
+        ];
+        assert_eq!(report(&details.unwrap()), expected);
+    }
+
+    #[test]
+    fn row_says_which_rules_only_some_incidents_have() {
+        let row = from_value(json!({
+            "total": 12, "rules_total": 3,
+            "rules": [{"name": "Read", "incidents": 12}, {"name": "Miner", "incidents": 1}],
+        }));
+        assert_eq!(
+            rules_of_row(&row.unwrap()),
+            "Read, Miner (only 1 of 12), and 1 more"
+        );
+    }
+}
