@@ -139,6 +139,17 @@ fn analyst_finds_the_attacks_of_a_day_in_a_browser() {
     run(browser_tests("day", &cluster, &pki).env("TIERCEL_DAY", first_day));
 }
 
+/// Starts an empty cluster for `tests/browser/decisions.test.ts`, which has the assertions.
+#[test]
+fn analyst_decides_about_incidents_in_a_browser() {
+    let Some((_scratch, pki, _receiver, cluster)) =
+        start("analyst_decides_about_incidents_in_a_browser", 1)
+    else {
+        return;
+    };
+    run(&mut browser_tests("decisions", &cluster, &pki));
+}
+
 /// Starts three members and an agent for `tests/browser/pages.test.ts`, which has the assertions.
 #[test]
 fn web_ui_works_in_a_browser() {

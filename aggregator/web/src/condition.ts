@@ -39,7 +39,7 @@ const PROPERTIES = new Set([
   "notified",
   "outcome",
   "status",
-  "owner",
+  "assignee",
   "fingerprint",
   "incident",
   "tactic",

@@ -37,8 +37,9 @@ let prefix = { key: "", at: 0 };
 
 export function listenForKeys(): void {
   addEventListener("keydown", (event) => {
+    // A checkbox takes no text, so shortcuts work right after the user has selected something.
     const isField = (event.target as Element).matches?.(
-      "input, textarea, select, [contenteditable]",
+      "input:not([type=checkbox]), textarea, select, [contenteditable]",
     );
     if (event.ctrlKey || event.metaKey || event.altKey) return;
     const isModal = document.querySelector("dialog[open]") !== null;

@@ -14,7 +14,7 @@ import { useInterval } from "./api/data";
 import { loadSession, session } from "./api/session";
 import { Banners } from "./components/banners";
 import { CommandMenu } from "./components/command-menu";
-import { FindingDialogs } from "./components/finding-actions";
+import { DecisionDialogs } from "./components/decisions";
 import { applyTheme, Header, pageLink } from "./components/header";
 import { areShortcutsShown, Shortcuts } from "./components/shortcuts";
 import { Message } from "./components/states";
@@ -43,7 +43,7 @@ function App() {
       <GlobalKeys />
       <CommandMenu />
       <Shortcuts />
-      <FindingDialogs />
+      <DecisionDialogs />
       {isSessionExpired.value && <ExpiredSession />}
     </>
   );

@@ -70,20 +70,36 @@ export function link(path: string, params: URLSearchParams | Record<string, stri
   return encodeURI(path) + (query && `?${query}`);
 }
 
-/** Parameters that stay when switching between Overview and Alerts. */
+/** Parameters that stay when switching between Overview, Incidents and Alerts. */
 export function sharedParams(): Record<string, string> {
   const names = ["q", "since", "from", "to"];
   return Object.fromEntries(names.flatMap((name) => (param(name) ? [[name, param(name)]] : [])));
 }
 
-/** Time range of a page. Without parameters it is the last day. */
+/** Returns the time range of a page without parameters. Incidents are rarer than alerts. */
+export function defaultSince(): string {
+  return path.value === "/incidents" ? "30days" : "24h";
+}
+
+/** Returns the time range of the page. */
 export function timeRange(): { since: string; until: string } {
-  return { since: param("from") || param("since") || "24h", until: param("to") };
+  return { since: param("from") || param("since") || defaultSince(), until: param("to") };
 }
 
 /** Prepends the base path, as the `href` of a link needs it. */
 export function href(to: string): string {
   return basePath + to;
+}
+
+export function incidentUrl(id: string): string {
+  return `/incidents/${id}`;
+}
+
+/** Returns the URL of the form for a new silence, filled in with these values. */
+export function newSilenceUrl(matchers: string[], comment = ""): string {
+  const values = new URLSearchParams(matchers.map((matcher) => ["new", matcher]));
+  if (comment) values.set("comment", comment);
+  return link("/silences", values);
 }
 
 /** Returns the URL of the list with the alerts of one finding. */
@@ -107,12 +123,7 @@ export function redirectOf(path: string, hash: string): string | null {
   if (path === "/outbox" || path === "/notifications") return "/receivers";
 
   const old = new URLSearchParams(hash.slice(1));
-  if (path === "/silences" && old.has("match")) {
-    return link(
-      "/silences",
-      new URLSearchParams(old.getAll("match").map((matcher) => ["new", matcher])),
-    );
-  }
+  if (path === "/silences" && old.has("match")) return newSilenceUrl(old.getAll("match"));
 
   if (path === "/" && [...old].length > 0 && !old.has("link")) {
     const terms = [...old].filter(

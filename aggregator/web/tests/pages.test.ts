@@ -1,16 +1,27 @@
 import { expect, test } from "vitest";
-import { labelOf } from "../src/api/alerts";
+import { labelOf, silenceMatchers } from "../src/api/alerts";
 import type { Agent, Alert, Process } from "../src/api/types";
-import { silenceMatchers } from "../src/components/finding-actions";
 import { keptOf, railsOf } from "../src/components/process-tree";
 import { eventRate, stateOf } from "../src/pages/agents/state";
 import { keepPlaces, type Line } from "../src/pages/overview/queue";
 import { redirectOf, withParams } from "../src/url";
 
-test("rows of the queue keep their places and get their current content", () => {
-  const line = (key: string, alerts: number) => ({ key, row: { alerts } }) as Line;
+/** Returns a line of the queue whose incidents have these revisions, by their IDs. */
+function line(key: string, alerts: number, revisions: Record<string, number> = { first: 1 }): Line {
+  const incidents = Object.entries(revisions).map(([id, revision]) => ({ id, revision }));
+  return { key, row: { alerts, incidents } } as Line;
+}
+
+test("rows of the queue keep their places and get their current counts", () => {
   const kept = keepPlaces([line("a", 1), line("b", 1)], [line("new", 1), line("b", 2)]);
   expect(kept).toEqual([{ ...line("a", 1), isGone: true }, line("b", 2)]);
+});
+
+test.each([
+  ["finding", { first: 2 }],
+  ["incident", { first: 1, second: 1 }],
+])("a row of the queue with a new %s stays as the user has seen it", (_, revisions) => {
+  expect(keepPlaces([line("a", 1)], [line("a", 2, revisions)])).toEqual([line("a", 1)]);
 });
 
 test("a collapsed tree keeps the ancestors of the marked process, and every process with an alert", () => {
@@ -62,11 +73,13 @@ test.each([
     ["hostname", "container.name", "proc.name"],
   ],
   [{ "container.name": "app", "k8s.ns.name": "shop" }, ["k8s.ns.name"]],
-])("a silence for %j covers only its place", (output_fields, names) => {
-  const matchers = silenceMatchers({
-    rule: "a",
-    latest: { hostname: "db-1", output_fields } as unknown as Alert,
-  });
+  [
+    { "origin.kind": "login", "origin.user": "carol", "origin.address": "192.0.2.7" },
+    ["hostname", "origin.kind", "origin.user", "origin.address"],
+  ],
+])("a silence for %j covers only its place and its origin", (output_fields, names) => {
+  const alert = { rule: "a", hostname: "db-1", output_fields } as unknown as Alert;
+  const matchers = silenceMatchers(alert);
   expect(matchers.map((matcher) => matcher.split(" ")[0])).toEqual(["rule", ...names]);
 });
 

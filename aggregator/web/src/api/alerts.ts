@@ -1,5 +1,6 @@
 /** What lists show of an alert: where it happened, and what was done. */
-import type { Alert, Finding } from "./types";
+import { equals } from "../condition";
+import type { Alert } from "./types";
 
 export const PRIORITIES = [
   "Emergency",
@@ -94,12 +95,24 @@ export function outcomeOf(alert: Alert): string {
     : outcome.kind.replaceAll("_", " ");
 }
 
-/** Returns the text of a finding's column "Outcome": its status, or else its notifications. */
-export function notificationOf(finding: Finding): string {
-  if (finding.status && finding.status !== "open") return finding.status;
-  if (finding.undelivered.length > 0) return `not delivered: ${finding.undelivered.join(", ")}`;
-  if (finding.notified.length > 0) return finding.notified.join(", ");
-  return finding.latest ? outcomeOf(finding.latest) : "";
+/** The fields that tell the origins on one host apart. */
+const ORIGIN_FIELDS = ["origin.kind", "origin.user", "origin.address", "origin.name"];
+
+/**
+ * Returns the matchers that silence alerts like this one: its rule, its place, its origin and its
+ * program. The place is the Kubernetes namespace if there is one, and otherwise the host and the
+ * container.
+ */
+export function silenceMatchers(alert: Alert): string[] {
+  const namespace = knownField(alert, "k8s.ns.name");
+  const container = knownField(alert, "container.name");
+  const place = namespace
+    ? { "k8s.ns.name": namespace }
+    : { hostname: alert.hostname, "container.name": container === "host" ? "" : container };
+  const origin = Object.fromEntries(ORIGIN_FIELDS.map((name) => [name, field(alert, name)]));
+
+  const values = { rule: alert.rule, ...place, ...origin, "proc.name": field(alert, "proc.name") };
+  return Object.entries(values).flatMap(([name, value]) => (value ? [equals(name, value)] : []));
 }
 
 /** Class for the colours of a priority. */

@@ -110,7 +110,7 @@ async function send(path: string, options: RequestInit): Promise<Response> {
 }
 
 /** Turns a message of the aggregator, which has no capital and no period, into a sentence. */
-const sentence = (text: string) =>
+export const sentence = (text: string) =>
   text && text.charAt(0).toUpperCase() + text.slice(1) + (/[.?]$/.test(text) ? "" : ".");
 
 /**

@@ -29,7 +29,7 @@ export function Banners() {
         <Notice>
           <p>
             <b>The cluster has no leader.</b> Read-only until a majority of its nodes is available:
-            findings cannot be acknowledged or silenced.
+            incidents cannot be decided, and alerts cannot be silenced.
           </p>
           <a href={href("/cluster")}>Cluster</a>
         </Notice>

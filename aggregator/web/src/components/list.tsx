@@ -35,8 +35,6 @@ interface Props<T> {
   onEnd: () => void;
   /** Called when new rows can be added without moving others under the pointer. */
   onIdleAtTop?: () => void;
-  selected: Set<string>;
-  onSelect: (keys: Set<string>) => void;
 }
 
 type Item<T> = { row: T; index: number } | { heading: string };
@@ -53,7 +51,7 @@ const PRELOAD_ROWS = 40;
  * `g`) draws the priority, whose name only screen readers get (class `vh`).
  */
 export function List<T>(props: Props<T>) {
-  const { rows, columns, keyOf, opened, onOpen, selected, onSelect } = props;
+  const { rows, columns, keyOf, opened, onOpen } = props;
   const box = useRef<HTMLDivElement>(null);
   const [view, setView] = useState({ top: 0, height: 800 });
   // The keyboard cursor is the key of a row, because positions change when rows are added.
@@ -80,7 +78,7 @@ export function List<T>(props: Props<T>) {
   useEffect(() => {
     // Test the parent, so that hovering over the "new rows" button also counts as use.
     const isUsed = box.current?.parentElement?.matches(":hover, :focus-within");
-    const isIdle = box.current?.scrollTop === 0 && !isUsed && selected.size === 0;
+    const isIdle = box.current?.scrollTop === 0 && !isUsed;
     if (isIdle && !opened) props.onIdleAtTop?.();
   });
 
@@ -107,24 +105,14 @@ export function List<T>(props: Props<T>) {
     if (opened) onOpen(row);
   };
 
-  const toggleSelection = (index: number) => {
-    const row = rows[index];
-    if (!row) return;
-    const next = new Set(selected);
-    if (!next.delete(keyOf(row))) next.add(keyOf(row));
-    onSelect(next);
-  };
-
   // The index of the opened row, or else of the row with the cursor, or else 0.
   const current = Math.max(
     0,
     rows.findIndex((row) => keyOf(row) === (opened || cursor)),
   );
 
-  // Returns the handler for a key that moves the cursor. With Shift, it also toggles the selection
-  // of the row that the cursor leaves.
-  const step = (by: number) => (event: KeyboardEvent) => {
-    if (event.shiftKey) toggleSelection(current);
+  // Returns the handler for a key that moves the cursor.
+  const step = (by: number) => () => {
     // If the focus is outside the list, the first key press only focuses the current row.
     const isEntering = !opened && !box.current?.contains(document.activeElement);
     moveTo(isEntering ? current : current + by);
@@ -134,7 +122,6 @@ export function List<T>(props: Props<T>) {
     k: step(-1),
     ArrowDown: step(1),
     ArrowUp: step(-1),
-    x: () => toggleSelection(current),
     Home: () => moveTo(0),
     End: () => moveTo(rows.length - 1),
   });
@@ -158,8 +145,9 @@ export function List<T>(props: Props<T>) {
         data-index={index}
         tabIndex={index === current ? 0 : -1}
         aria-rowindex={index + 2} // ARIA counts from 1, and row 1 is the header.
-        aria-selected={key === opened || selected.has(key)}
-        onClick={() => {
+        aria-selected={key === opened}
+        onClick={(event) => {
+          if ((event.target as Element).closest("a")) return; // the link has its own target
           if (getSelection()?.toString()) return; // the click ended a selection of text
           setCursor(key);
           onOpen(row);

@@ -19,7 +19,6 @@ import "./notification-history.css";
 const NOT_APPLIED: Record<string, string> = {
   silence: "not silenced",
   acknowledgement: "not acknowledged",
-  resolution: "not resolved as expected",
   inhibition: "not inhibited",
   duplicate: "not a duplicate",
   time_interval: "not muted",
@@ -131,7 +130,6 @@ function Decision({ step }: { step: Step }) {
     );
   }
   if (step.kind === "acknowledgement") return <span>Acknowledged by {by}</span>;
-  if (step.kind === "resolution") return <span>Resolved as expected by {by}</span>;
   if (step.kind === "time_interval") return <span>Muted by the time interval {by}</span>;
   if (step.kind === "rate_limit") return <span>Rate-limited, included in the summary</span>;
   const verb =
@@ -152,8 +150,7 @@ function Delivery({ notification, alert }: { notification: AlertNotification; al
       </i>
       <span>
         {state === "delivered" ? "Notified" : `Notification ${state}:`} <b>{visible(receiver)}</b>
-        {about &&
-          `, ${about.startsWith("group incident=") ? "in a reply about its incident" : visible(about)}`}
+        {about && `, ${visible(about)}`}
         {last?.error && <code class="bad"> {visible(last.error)}</code>}
       </span>
       <span class="latency">{latency !== null && `after ${latencyText(latency)}`}</span>

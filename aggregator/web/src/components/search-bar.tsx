@@ -1,4 +1,4 @@
-/** Condition, time range and saved views above a list of alerts. */
+/** Condition, time range and saved views above a list of alerts or incidents. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { change, query } from "../api/client";
@@ -6,7 +6,7 @@ import { useData } from "../api/data";
 import type { Views } from "../api/types";
 import { fromInputTime, toInputTime, weekdayTime, zoneName } from "../format";
 import { useKeys } from "../keys";
-import { href, param, setParams, timeRange, withParams } from "../url";
+import { defaultSince, href, param, setParams, timeRange, withParams } from "../url";
 import { ConditionField } from "./condition";
 import { Menu } from "./menu";
 
@@ -52,8 +52,8 @@ export function selectRange(from: number, to: number): void {
 }
 
 /**
- * The menu for the time range. In the URL, the range is either relative (`since`, by default 24 h)
- * or absolute (`from` and `to`).
+ * The menu for the time range. In the URL, the range is either relative (`since`) or absolute
+ * (`from` and `to`).
  */
 export function TimeRange() {
   // Moves the range by a fraction of its length, but not into the future.
@@ -71,7 +71,7 @@ export function TimeRange() {
   useKeys({ "[": () => shift(-0.5), "]": () => shift(0.5), z: zoomOut });
 
   const from = param("from");
-  const since = param("since") || "24h";
+  const since = param("since") || defaultSince();
   const to = param("to");
   const absolute = from && `${weekdayTime(from)} – ${to ? weekdayTime(to) : "now"}`;
 
@@ -86,7 +86,9 @@ export function TimeRange() {
           type="button"
           data-close
           aria-pressed={!from && since === value}
-          onClick={() => setParams({ since: value === "24h" ? null : value, from: null, to: null })}
+          onClick={() =>
+            setParams({ since: value === defaultSince() ? null : value, from: null, to: null })
+          }
         >
           {name}
         </button>

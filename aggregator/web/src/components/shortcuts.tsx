@@ -7,11 +7,14 @@ export const areShortcutsShown = signal(false);
 const SHORTCUTS: [string, string][] = [
   ["/", "Condition field"],
   ["Ctrl K", "Go to a page, host, rule or saved view"],
-  ["G, then O A S G R U C", "Overview, Alerts, Silences, Agents, Receivers, Rules, Cluster"],
+  [
+    "G, then O I A S G R U C",
+    "Overview, Incidents, Alerts, Silences, Agents, Receivers, Rules, Cluster",
+  ],
   ["J K or arrows", "Next, previous"],
   ["Enter, Esc", "Open, close"],
-  ["X, Shift + arrows", "Select several"],
   ["A R S N", "Acknowledge, resolve, silence, note"],
+  ["I", "Open the incident of an alert"],
   ["L C", "Copy link, copy as JSON"],
   [".", "Show new rows"],
   ["[ ] Z", "Earlier, later, zoom out"],

@@ -6,6 +6,7 @@ import { AlertPage, AlertsPage } from "./alerts";
 import { AuditPage } from "./audit";
 import { ClusterPage } from "./cluster";
 import { IncidentPage } from "./incident";
+import { IncidentsPage } from "./incidents";
 import { OverviewPage } from "./overview";
 import { ReceiversPage } from "./receivers";
 import { RulesPage } from "./rules";
@@ -23,6 +24,7 @@ export interface Page {
 
 export const PAGES: Page[] = [
   { name: "Overview", path: "/", key: "o", component: OverviewPage, isSearch: true },
+  { name: "Incidents", path: "/incidents", key: "i", component: IncidentsPage, isSearch: true },
   { name: "Alerts", path: "/alerts", key: "a", component: AlertsPage, isSearch: true },
   { name: "Silences", path: "/silences", key: "s", component: SilencesPage },
   { name: "Agents", path: "/agents", key: "g", component: AgentsPage },
@@ -36,7 +38,7 @@ export function pageOf(path: string): Page | undefined {
   if (path.startsWith("/alerts/"))
     return { name: "Alert", path: "/alerts", key: "", component: AlertPage };
   if (path.startsWith("/incidents/"))
-    return { name: "Incident", path, key: "", component: IncidentPage };
+    return { name: "Incident", path: "/incidents", key: "", component: IncidentPage };
   if (path === "/audit") return { name: "Audit log", path, key: "", component: AuditPage };
   if (path === "/admin") return { name: "Admin", path, key: "", component: AdminPage };
   return PAGES.find(

@@ -1,12 +1,13 @@
 /**
  * Tests the UI as an analyst uses it, with the data of `tiercel-loadtest day`: 50 hosts, 20,000
- * alerts, three attacks.
+ * alerts, four attacks.
  */
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import type { Browser, Locator, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import {
+  checkAccessibility,
   DESKTOP,
   launch,
   logIn,
@@ -17,12 +18,10 @@ import {
   sendAlerts,
   takePicture,
   tiercelctl,
-  violations,
-  violationsInBothThemes,
 } from "./session";
 
-/** The hosts of the attacks. */
-const [web, db]: string[] = JSON.parse(process.env.TIERCEL_DAY ?? "").attacked;
+/** The hosts on which the attacks begin. The miner is known by its workload instead. */
+const [web, app, , quietHost]: string[] = JSON.parse(process.env.TIERCEL_DAY ?? "").attacked;
 
 let browser: Browser;
 let page: Page;
@@ -31,7 +30,7 @@ beforeAll(async () => {
   browser = await launch();
   page = await openPage(browser);
   await logIn(page, "analyst");
-  await page.locator("tbody.incidents tr").first().waitFor();
+  await page.locator("tbody.open tr").first().waitFor();
 });
 
 afterEach(async ({ task }) => {
@@ -46,14 +45,6 @@ const ctl = (...words: string[]) =>
     env: { ...process.env, TIERCEL_SERVER: member(0).url },
     encoding: "utf8",
   });
-
-async function checkAccessibility(name: string): Promise<void> {
-  expect(await violationsInBothThemes(page, name)).toEqual([]);
-  await page.setViewportSize(PHONE);
-  expect(await violations(page)).toEqual([]);
-  await takePicture(page, `${name}-phone`);
-  await page.setViewportSize(DESKTOP);
-}
 
 async function open(name: string): Promise<void> {
   await page.goto("/");
@@ -73,17 +64,28 @@ async function checkNumber(link: Locator, text?: string): Promise<void> {
 }
 
 describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
-  const login = `${db}, login of carol from 192.0.2.7`;
+  const webShell = `${web}, service apache2`;
+  const login = `${app}, login of alice from 198.51.100.30`;
+  const quietLogin = `${quietHost}, login of deploy from 198.51.100.40`;
 
-  test("the three attacks are the first three rows", async () => {
-    const names = await page.locator("tbody.incidents .rule").allInnerTexts();
-    expect(names.slice(0, 3)).toEqual([`${web}, service php-fpm8.2`, login, "shop/checkout"]);
-    await page.getByText("new: kworkerd, xmrig").waitFor();
-    await checkAccessibility("day-overview");
+  // The web shell moves on to the database host with the same number.
+  const db = web?.replace("web", "db");
+
+  test("the attacks with a critical alert are the first three rows, and the quiet one has a row", async () => {
+    // The web shell and the miner have equally many tactics, so the later one is first.
+    const names = await page.locator("tbody.open .rule").allInnerTexts();
+    expect(names.slice(0, 2).toSorted()).toEqual(["shop/checkout", webShell]);
+    expect(names[2]).toBe(login);
+    expect(names).toContain(`${db}, login of deploy from 10.77.0.11`);
+    expect(names).toContain(quietLogin);
+    await page.getByRole("row", { name: webShell }).getByText("new: update").waitFor();
+    await page.getByRole("row", { name: "shop/checkout" }).getByText("new: kthreadd").waitFor();
+
+    await checkAccessibility(page, "day-overview");
     const open = ctl("incidents", "list", "--status=open", "--limit=1000", "-ojson")
       .trim()
       .split("\n").length;
-    await page.getByRole("heading", { name: `${open} incidents` }).waitFor();
+    await page.getByRole("heading", { name: `${open} open incidents` }).waitFor();
     const places = page.locator(".queue details").first();
     await places.locator("summary").click();
     await places.getByRole("link").nth(1).waitFor();
@@ -93,36 +95,56 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
   });
 
   test.each([
-    [
-      `${web}, service php-fpm8.2`,
-      /Began in php-fpm8.2 \(pid \d+\) as www-data, without a login/,
-      /xmrig first seen, only here.*:4444 .*also on .* and in shop\/checkout/s,
-    ],
-    [
-      login,
-      /as root, in a login of carol from 192.0.2.7/,
-      /ld.so.preload written, first seen, only here/,
-    ],
-    [
-      "shop/checkout",
-      /Began in sh as app/,
-      new RegExp(`198.51.100.7:4444 (first seen, later|since .*,) also on ${web}`),
-    ],
+    {
+      name: webShell,
+      picture: "web-shell",
+      origin: /Entry point\s+apache2, CGI program lookup, as www-data/,
+      touched: [/\/tmp\/update first seen, only here/, /10.77.0.12:22 first seen, only here/],
+    },
+    {
+      name: login,
+      picture: "stolen-key",
+      origin: /Entry point\s+Login of alice from 198.51.100.30 on app-\d+, as root/,
+      touched: [
+        /ld.so.preload written, first seen, only here/,
+        new RegExp(`wtmp written, (first seen, later|since .*,) also on ${db}`),
+        /\/etc\/shadow .*also on .* and in shop\/checkout/,
+      ],
+    },
+    {
+      name: "shop/checkout",
+      picture: "miner",
+      origin: /Entry point\s+sh, as app, in pod checkout-/,
+      touched: [
+        /198.51.100.7:4444 first seen, only here/,
+        new RegExp(`/usr/bin/cat .*also on ${quietHost}`),
+      ],
+    },
+    {
+      name: quietLogin,
+      picture: "quiet",
+      origin: /Entry point\s+Login of deploy from 198.51.100.40 on web-\d+, as root/,
+      touched: [/deploy\/.ssh\/authorized_keys written, first seen, only here/],
+    },
   ])(
-    "one click says how %s began, who did it, and what it touched",
-    async (name, origin, touched) => {
+    "one click says how $name began, who did it, and what it touched",
+    async ({ name, picture, origin, touched }) => {
       await open(name);
       const text = await page.getByRole("main").innerText();
       expect(text).toMatch(origin);
-      expect(text).toMatch(touched);
-      await checkAccessibility(`day-incident-${name.slice(0, 2)}`);
+      for (const artifact of touched) expect(text).toMatch(artifact);
+      await checkAccessibility(page, `day-incident-${picture}`);
       await checkNumber(page.getByRole("heading", { name: "Timeline" }).getByRole("link"));
     },
   );
 
-  test("a click in the timeline marks the process, and one in the tree marks the finding", async () => {
-    await open(`${web}, service php-fpm8.2`);
-    expect((await page.locator(".tree").innerText()).match(/php-fpm8.2/g)).toHaveLength(4);
+  test("a click in the timeline marks the process, and one in the tree marks its findings", async () => {
+    // Seven requests have each started the CGI program, and share the two processes of the server.
+    await open(webShell);
+    const processes = await page.locator(".tree").innerText();
+    expect(processes.match(/apache2 -k start/g)).toHaveLength(2);
+    expect(processes.match(/cgi-bin\/lookup/g)).toHaveLength(7);
+
     await page.setViewportSize(PHONE);
     await page.locator(".tree").scrollIntoViewIfNeeded();
     await takePicture(page, "day-tree-phone");
@@ -130,10 +152,14 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
       await page.locator(".tree").evaluate((tree) => tree.scrollWidth - tree.clientWidth),
     ).toBe(0);
     await page.setViewportSize(DESKTOP);
+
     await page.locator(".entries code", { hasText: "uname -a" }).click();
     expect(await page.locator(".tree .alerted").innerText()).toContain("uname -a");
-    await page.locator(".tree").getByRole("link", { name: "SSH login key added" }).click();
-    expect(await page.locator(".entries .marked").innerText()).toContain("authorized_keys");
+    await page.locator(".tree").getByRole("link", { name: "Downloaded file run" }).click();
+    expect(await page.locator(".entries .marked").allInnerTexts()).toEqual([
+      expect.stringMatching(/Downloaded file run.*update 0/s),
+      expect.stringMatching(/Program run from a scratch directory.*update 0/s),
+    ]);
   });
 
   test("one decision covers an incident, on its page and on the command line", async () => {
@@ -149,42 +175,40 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     const download = page.waitForEvent("download");
     await page.getByText("Report as Markdown").click();
     const report = readFileSync(await (await download).path(), "utf8");
-    expect(report).toMatch(/^# Critical: db-.*Loader preload file changed.*Host isolated/s);
+    expect(report).toMatch(/^# Critical: app-.*Host isolated.*Loader preload file changed/s);
     expect(ctl("incidents", "export", id)).toBe(report);
     expect(ctl("incidents", "export", id, "--format=ndjson")).toContain("/etc/ld.so.preload");
     expect(ctl("incidents", "list", "--status=acknowledged")).toContain(id);
     ctl("incidents", "resolve", id, "--classification=true_positive");
-    expect(ctl("incidents", "show", id)).toMatch(/\(resolved\).*tee \/etc\/ld.so.preload/s);
+    expect(ctl("incidents", "show", id)).toMatch(
+      /Status: resolved as true_positive.*touch \/etc\/ld.so.preload/s,
+    );
     await page.goto("/");
     await page.getByRole("link", { name: "shop/checkout" }).waitFor();
-    await page.getByText("new: kworkerd, xmrig").waitFor();
+    await page.getByText("new: kthreadd").waitFor();
     expect(await page.getByText(login).count()).toBe(0);
   });
 
   test("an exception is tested before it is proposed, and an accepted one is a rule file", async () => {
     await page.goto("/?q=proc.name+%3D+ledger");
-    await page
-      .getByRole("link", { name: "payments/ledger" })
-      .or(page.locator("tbody.findings .rule"))
-      .first()
-      .focus();
+    await page.getByRole("link", { name: "payments/ledger" }).focus();
     await page.keyboard.press("r");
     await page.getByLabel("As expected").check();
     await page.getByLabel("Propose an exception").check();
     await page
       .getByText(
-        /Removes [\d,]+ alerts of \d+ findings? in the history. No other finding that is open or resolved as attack matches/,
+        /Removes [\d,]+ alerts of \d+ findings? in the history. No other incident that is undecided or an attack matches/,
       )
       .waitFor();
     await page.getByLabel("Reason").fill("The bank");
-    await checkAccessibility("day-exception");
+    await checkAccessibility(page, "day-exception");
     await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
     // The dialog closes only after the exception has been proposed too.
     await page.getByRole("dialog").waitFor({ state: "hidden" });
     await page.getByText("Nothing needs a decision").waitFor();
     await page.goto("/rules");
     await page.getByText("The bank").waitFor();
-    await checkAccessibility("day-rules");
+    await checkAccessibility(page, "day-rules");
     expect(ctl("rules", "exceptions")).toBe("[]\n");
     ctl(
       "rules",
@@ -197,74 +221,42 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a day", () => {
     );
   });
 
-  test.each(["queue", "page"])(
-    "a decision in the %s covers all that a large incident had by then",
-    async (rule) => {
-      const names = [..."ghijklmnopqrstu"].flatMap((first, _, all) =>
-        all.map((second) => first + second),
-      );
-      const get = async (path: string) =>
-        (await page.request.get(`/api/v1/${path}&condition=rule%3D${rule}`)).json();
-      const send = async (names: string[], total: number) => {
-        const alert = { priority: "Warning", rule, hostname: `large-${rule}`, tags: [] };
-        await sendAlerts(
-          names.map((name) => ({ ...alert, fields: { "proc.name": name, "proc.cmdline": name } })),
-          0,
-        );
-        await expect
-          .poll(async () => (await get("facets?field=rule")).alerts, { timeout: 20_000 })
-          .toBe(total);
-      };
-      await send(names, 225);
-      await page.goto(`/?q=large-${rule}`);
-      await page.getByRole("row", { name: />64 findings/ }).focus();
-      if (rule === "page") {
-        await page.keyboard.press("Enter");
-        await page.getByText("200 most severe of 225").waitFor();
-      }
-      await page.getByRole("button", { name: "Resolve…" }).first().click();
-      await page.getByLabel("As expected").check();
-      await send(["unseen"], 226);
-      await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
-      await page.getByRole("dialog").waitFor({ state: "detached" });
-      expect((await get("findings?status=open")).findings).toMatchObject([
-        { latest: { output_fields: { "proc.name": "unseen" } } },
-      ]);
-    },
-  );
-
-  test("another resolution of a large incident reaches all its findings, and says if the search was partial", async () => {
-    const get = async (path: string) =>
-      (await page.request.get(`/api/v1/${path}?rule=page&limit=1000`)).json();
-    const [{ id }] = (await get("incidents")).incidents;
-    ctl("incidents", "resolve", id, "--classification=benign");
-    await page.route(
-      /\/v1\/findings\?/,
-      async (route) =>
-        route.fulfill({ json: { ...(await (await route.fetch()).json()), complete: false } }),
-      { times: 1 },
+  test("one decision covers an incident with more findings than its page lists", async () => {
+    const names = [..."ghijklmnopqrstu"].flatMap((first, _, all) =>
+      all.map((second) => first + second),
     );
-    await page.goto(`/incidents/${id}`);
+    const alert = { priority: "Warning", rule: "large", hostname: "large-1", tags: [] };
+    await sendAlerts(
+      names.map((name) => ({ ...alert, fields: { "proc.name": name, "proc.cmdline": name } })),
+      0,
+    );
+    const findings = async (status: string) => {
+      const response = await page.request.get(`/api/v1/findings?rule=large&status=${status}`);
+      return (await response.json()).total;
+    };
+    await expect.poll(() => findings("open"), { timeout: 20_000 }).toBe(225);
+
+    await page.goto("/?q=large-1");
+    await page.getByRole("row", { name: /225 findings/ }).focus();
+    await page.keyboard.press("Enter");
+    await page.getByText("200 most severe of 225").waitFor();
     await page.getByRole("button", { name: "Resolve…" }).click();
-    await page.getByLabel("As attack").check();
+    await page.getByLabel("As expected").check();
     await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
     await page.getByRole("dialog").waitFor({ state: "detached" });
-    await page.getByText("Some findings may be unchanged").waitFor();
-    expect((await get("findings")).findings).toMatchObject(
-      Array(226).fill({ classification: "true_positive" }),
-    );
+    expect(await findings("resolved")).toBe(225);
   });
 
   test("a range is typed, words are searched as text, and the oldest alert can be the first", async () => {
-    await page.goto("/alerts?by=alert&q=198.51.100.7+curl");
+    await page.goto("/alerts?by=alert&q=203.0.113.80+deploy%40db");
     await page.getByText("Last 24 h").first().click();
     await page.getByLabel(/^From/).fill("2020-01-01T00:00");
-    await checkAccessibility("day-range");
+    await checkAccessibility(page, "day-range");
     await page.getByRole("button", { name: "Apply" }).click();
     await page.getByRole("button", { name: "Time" }).click();
     await expect
       .poll(() => page.locator("td.rule").allInnerTexts(), { timeout: 20_000 })
-      .toEqual(["Shell started by a web server", "Download piped into a shell"]);
+      .toEqual(["Shell started by a web server", "SSH connection of a service account"]);
     expect(page.url()).toContain("from=2020-01-01");
     expect(problems).toEqual([]);
   });
@@ -340,11 +332,7 @@ test.runIf(process.env.TIERCEL_BENCH)(
     };
     for (let row = 0; row < 40; row++) {
       await load("Overview", "from its URL", page.goto("/"));
-      await load(
-        "Incident",
-        "after a click",
-        page.locator("tbody.incidents a.rule").nth(row).click(),
-      );
+      await load("Incident", "after a click", page.locator("tbody.open a.rule").nth(row).click());
       await load("Incident", "from its URL", page.goto(page.url()));
       await load("Overview", "after a click", page.getByRole("link", { name: "Overview" }).click());
     }

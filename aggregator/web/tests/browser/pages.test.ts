@@ -5,6 +5,7 @@ import type { Browser, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { DAY_ALERTS } from "./alerts";
 import {
+  checkAccessibility,
   DESKTOP,
   launch,
   logIn,
@@ -48,7 +49,7 @@ test("ten wrong passwords delay the next login of this user only", async () => {
   }
   await message.getByText(/too many/i).waitFor();
   await logIn(page, "analyst");
-  await page.getByRole("heading", { name: /\d other findings?/ }).waitFor();
+  await page.getByRole("heading", { name: /\d open incidents?/ }).waitFor();
 });
 
 test("a finding is investigated, annotated and silenced with less than ten keys", async () => {
@@ -62,6 +63,9 @@ test("a finding is investigated, annotated and silenced with less than ten keys"
   await press("j");
   await page.locator("tr:focus", { hasText: "Sensitive file read" }).waitFor();
   await press("Enter");
+  await page.locator(".advice").getByText("What to do").waitFor();
+  await page.locator(".entries").getByText(/hook/).waitFor();
+  await takePictures(page, "incident");
   await page
     .getByRole("listitem")
     .filter({ hasText: "cat /etc/shadow" })
@@ -93,7 +97,7 @@ test("a link shows the same to somebody else, who cannot change it", async () =>
   await page.getByRole("article").getByText("Part of an exercise").waitFor();
   const viewer = await openPage(browser, 1);
   await logIn(viewer, "viewer");
-  await viewer.getByRole("heading", { name: /\d other findings?/ }).waitFor();
+  await viewer.getByRole("heading", { name: /\d open incidents?/ }).waitFor();
   await viewer.goto(page.url().replace(member(0).url, member(1).url));
   await viewer.getByRole("article").getByText("Part of an exercise").waitFor();
   const shown = async (window: Page) => [
@@ -102,17 +106,22 @@ test("a link shows the same to somebody else, who cannot change it", async () =>
     await window.getByRole("search").innerText(),
   ];
   expect(await shown(viewer)).toEqual(await shown(page));
-  const acknowledge = viewer.getByRole("button", { name: /Acknowledge/ });
-  expect(await acknowledge.isDisabled()).toBe(true);
-  expect(await acknowledge.getAttribute("title")).toBe(
-    "Requires the role analyst. You have the role viewer.",
-  );
+  const denied = "Requires the role analyst. You have the role viewer.";
+  const note = viewer.getByRole("button", { name: /Note/ });
+  expect(await note.isDisabled()).toBe(true);
+  expect(await note.getAttribute("title")).toBe(denied);
   const columns = [page, viewer].map(async (window) => {
     await window.keyboard.press("Escape");
     await window.getByRole("columnheader", { name: "proc.pname" }).waitFor();
     return window.getByRole("grid").innerText();
   });
   expect(await columns[1]).toBe(await columns[0]);
+
+  await viewer.getByRole("row", { name: /cat \/etc\/shadow/ }).click();
+  await viewer.getByRole("link", { name: "Open incident" }).click();
+  const acknowledge = viewer.getByRole("button", { name: /Acknowledge/ });
+  expect(await acknowledge.isDisabled()).toBe(true);
+  expect(await acknowledge.getAttribute("title")).toBe(denied);
   await viewer.context().close();
 });
 
@@ -129,7 +138,7 @@ test("rows do not move while 200 alerts arrive", async () => {
   await page.getByRole("row", { name: /New binary executed/ }).waitFor();
 });
 
-test("A acknowledges the focused finding although more severe ones have arrived", async () => {
+test("A acknowledges the focused row although more severe ones have arrived", async () => {
   await page.goto("/");
   const row = page.getByRole("row", { name: /Process traced with ptrace/ });
   await row.focus();
@@ -138,20 +147,26 @@ test("A acknowledges the focused finding although more severe ones have arrived"
   await sendAlerts([
     { priority: "Emergency", rule: "Nobody has seen this", hostname: "db-9", fields, tags: [] },
   ]);
-  await page.getByRole("button", { name: "1 new, emergency: show" }).waitFor({ timeout: 25_000 });
+  await page
+    .getByRole("button", { name: "1 new or changed, emergency: show" })
+    .waitFor({ timeout: 25_000 });
   expect(await row.boundingBox()).toEqual(before);
   await page.keyboard.press("a");
   await page.locator("tbody.acknowledged").getByText("Process traced with ptrace").waitFor();
-  await page.locator("tbody.findings").getByText("Nobody has seen this").waitFor();
+  await page.locator("tbody.open").getByText("Nobody has seen this").waitFor();
   expect(await page.locator("tbody.acknowledged tr:not(.heading)").count()).toBe(1);
 });
 
 test("a note that cannot be saved is kept", async () => {
   await page.getByRole("row", { name: /Nobody has seen this/ }).focus();
   const error = { code: "unavailable", message: "not the leader", hint: "" };
-  await page.route("**/api/v1/notes", (route) => route.fulfill({ status: 503, json: { error } }), {
-    times: 1,
-  });
+  await page.route(
+    "**/api/v1/incidents/decisions",
+    (route) => route.fulfill({ status: 503, json: { error } }),
+    {
+      times: 1,
+    },
+  );
   await page.keyboard.press("n");
   const dialog = page.getByRole("dialog");
   await dialog.getByRole("textbox").fill("An hour of work");
@@ -175,14 +190,16 @@ test("text from attackers is shown literally", async () => {
   await sendAlerts([
     { priority: "Critical", rule: HOSTILE, hostname: HOSTILE, tags: [HOSTILE], fields },
   ]);
-  for (const path of ["/", "/alerts?by=alert", "/alerts"]) {
+  for (const path of ["/", "/incidents", "/alerts?by=alert", "/alerts"]) {
     await page.goto(path);
     await page.getByText(SHOWN).filter({ visible: true }).first().waitFor();
   }
   await page.getByRole("row", { name: SHOWN }).first().click();
   const alert = page.getByRole("article");
   await alert.getByRole("heading", { name: SHOWN }).waitFor();
-  await page.keyboard.press("Escape");
+  await alert.getByRole("link", { name: "Open incident" }).click();
+  await page.locator(".summary").getByRole("link", { name: SHOWN }).waitFor();
+  await page.goto("/alerts");
   await page.getByText("Export", { exact: true }).click();
   const download = page.waitForEvent("download");
   await page.getByText("Visible columns as CSV").click();
@@ -327,6 +344,7 @@ async function takePictures(window: Page, name: string): Promise<void> {
 
 const PATHS = [
   "",
+  "incidents",
   "alerts",
   "silences",
   "agents",
@@ -341,11 +359,7 @@ test.each(PATHS)("/%s is accessible", async (path) => {
   await page.goto(`/${path}`);
   await page.getByRole("main").waitFor();
   await page.waitForTimeout(500); // sections load one by one
-  expect(await violationsInBothThemes(page, path || "overview")).toEqual([]);
-  await page.setViewportSize(PHONE);
-  expect(await violations(page)).toEqual([]);
-  await takePicture(page, `${path || "overview"}-phone`);
-  await page.setViewportSize(DESKTOP);
+  await checkAccessibility(page, path || "overview");
 });
 
 test("dialogs are accessible", async () => {
@@ -355,8 +369,9 @@ test("dialogs are accessible", async () => {
     .first()
     .click();
   await page.getByRole("article").getByText("Notified hook").waitFor();
-  expect(await violationsInBothThemes(page, "alert")).toEqual([]);
-  const dialogs = { r: "resolve", n: "note", "?": "shortcuts", "Control+k": "command-menu" };
+  await page.getByRole("link", { name: "Open incident" }).waitFor();
+  await checkAccessibility(page, "alert");
+  const dialogs = { n: "note", "?": "shortcuts", "Control+k": "command-menu" };
   for (const [key, name] of Object.entries(dialogs)) {
     await page.keyboard.press(key);
     await page.getByRole("dialog").waitFor();
@@ -366,6 +381,8 @@ test("dialogs are accessible", async () => {
 });
 
 test("a key right after Escape opens its dialog", async () => {
+  await page.getByRole("link", { name: "Open incident" }).click();
+  await page.getByRole("heading", { name: "Timeline" }).waitFor();
   for (const key of [{ key: "n" }, { key: "k", ctrlKey: true }]) {
     await page.keyboard.press(key.ctrlKey ? "Control+k" : "r");
     // A busy browser handles the next key before it fires `close`.

@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import { type Browser, type BrowserContextOptions, chromium, type Page } from "playwright-core";
+import { expect } from "vitest";
 
 function environment(name: string): string {
   const value = process.env[name];
@@ -158,4 +159,13 @@ export async function violationsInBothThemes(page: Page, name: string): Promise<
     await takePicture(page, `${name}-${colorScheme}`);
   }
   return found;
+}
+
+/** Checks the page in both themes and on a phone, and takes a picture of each. */
+export async function checkAccessibility(page: Page, name: string): Promise<void> {
+  expect(await violationsInBothThemes(page, name)).toEqual([]);
+  await page.setViewportSize(PHONE);
+  expect(await violations(page)).toEqual([]);
+  await takePicture(page, `${name}-phone`);
+  await page.setViewportSize(DESKTOP);
 }

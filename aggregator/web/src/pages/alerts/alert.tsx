@@ -1,31 +1,34 @@
 /** Everything that is known about one alert. There are no tabs, because readers overlook them. */
 import type { ComponentChildren } from "preact";
-import { field, priorityClass, stepsOf } from "../../api/alerts";
+import { field, priorityClass, silenceMatchers, stepsOf } from "../../api/alerts";
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
+import { needsNoDecision, statusText } from "../../api/incidents";
+import { may, missingPermission } from "../../api/session";
 import type {
   Alert as AlertType,
   Finding,
   Findings,
   Histogram,
   IncidentDetails,
-  Notes as NotesType,
   RuleDetails,
   ProcessTree as Tree,
 } from "../../api/types";
+import { openDialog } from "../../components/decisions";
 import { Fields } from "../../components/fields";
-import { FindingButtons, subjectOf, useFindingKeys } from "../../components/finding-actions";
-import { Notes } from "../../components/notes";
 import { NotificationHistory } from "../../components/notification-history";
 import { ProcessTree } from "../../components/process-tree";
 import { RuleText } from "../../components/rule-text";
 import { Loaded } from "../../components/states";
 import { Strip } from "../../components/strip";
 import { totalsOf } from "../../components/timeline";
-import { age, clock, day, moment, plural, visible } from "../../format";
+import { clock, day, moment, plural, visible } from "../../format";
 import { useKeys } from "../../keys";
-import { findingUrl, href, setParams } from "../../url";
+import { findingUrl, href, incidentUrl, navigate, newSilenceUrl, setParams } from "../../url";
 import "./alert.css";
+
+/** An alert shows this many of the latest notes of its incident. */
+const NOTES_MAX = 3;
 
 interface Props {
   id: string;
@@ -52,12 +55,33 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
   const findings = useData<Findings>(query("/v1/findings", { condition, since: "30days" }));
   const finding = findings.value?.findings[0] ?? null;
 
-  // The buttons and keys act on the finding of this alert, for which the alert itself stands in.
-  const subject = subjectOf([{ ...alert, latest: alert }]);
+  // Until the incident of this alert is loaded, `useData` still has that of the previous alert.
+  const loaded = useData<IncidentDetails>(
+    alert.incident ? `/v1/incidents/${alert.incident}` : null,
+  );
+  const report = loaded.value?.incident.id === alert.incident ? loaded.value : null;
+  // The buttons and keys work before the incident is loaded, unless it is no longer kept.
+  const incidentId = loaded.error?.status === 404 ? undefined : alert.incident;
+
+  // A decision covers the whole incident, so it is made only where the whole incident is shown. A
+  // note decides nothing, and needs no revision.
+  const addNote = () =>
+    incidentId &&
+    openDialog("note", {
+      name: report?.incident.name ?? "the incident",
+      incidents: [{ id: incidentId, revision: 0, last_seen: alert.received_at }],
+      rules: [alert.rule],
+    });
+  const silence = () => navigate(newSilenceUrl(silenceMatchers(alert)));
   const copyLink = () =>
     navigator.clipboard.writeText(`${location.origin}${href(`/alerts/${alert.id}`)}`);
-  useFindingKeys(subject);
-  useKeys({ l: copyLink, c: () => navigator.clipboard.writeText(JSON.stringify(alert, null, 2)) });
+  useKeys({
+    i: () => incidentId && navigate(incidentUrl(incidentId)),
+    n: () => may("acknowledge") && addNote(),
+    s: () => may("silence") && silence(),
+    l: copyLink,
+    c: () => navigator.clipboard.writeText(JSON.stringify(alert, null, 2)),
+  });
 
   // The time of receipt is shown only if it differs from the alert's time by more than a minute.
   const place = [alert.hostname, workload(alert)].filter(Boolean).join(", ");
@@ -82,7 +106,29 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
             `, ${plural(finding.alerts, "alert")} since ${moment(finding.first_seen)}`}
         </p>
         <div class="buttons">
-          <FindingButtons subject={subject} status={finding?.status ?? null} />
+          {incidentId && (
+            <a class="button main" href={href(incidentUrl(incidentId))}>
+              Open incident <kbd>I</kbd>
+            </a>
+          )}
+          <button
+            type="button"
+            disabled={!may("silence")}
+            title={missingPermission("silence")}
+            onClick={silence}
+          >
+            Silence… <kbd>S</kbd>
+          </button>
+          {incidentId && (
+            <button
+              type="button"
+              disabled={!may("acknowledge")}
+              title={missingPermission("acknowledge")}
+              onClick={addNote}
+            >
+              Note <kbd>N</kbd>
+            </button>
+          )}
           <button type="button" onClick={copyLink}>
             Copy link <kbd>L</kbd>
           </button>
@@ -96,14 +142,12 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
           </a>
         </div>
       </header>
-      <PartOfIncident id={alert.incident ?? null} />
-      <FindingStatus finding={finding} />
+      {report && <PartOfIncident report={report} />}
       <ResolvedPath alert={alert} />
       <Description rule={alert.rule} />
       <Steps alert={alert} />
       <Processes alert={alert} />
       <NotificationHistory alert={alert} finding={finding} />
-      <FindingNotes fingerprint={alert.fingerprint} />
       <Earlier condition={condition} finding={finding} />
       <Fields alert={alert} />
       <section>
@@ -121,34 +165,26 @@ function workload(alert: AlertType): string {
   return container && container !== "host" ? `container ${container}` : "";
 }
 
-function PartOfIncident({ id }: { id: string | null }) {
-  const incident = useData<IncidentDetails>(id && `/v1/incidents/${id}`).value?.incident;
-  if (!incident || incident.id !== id || incident.findings.length < 2) return null;
+/** Names the incident of an alert, with its status and its latest notes. */
+function PartOfIncident({ report: { incident, log } }: { report: IncidentDetails }) {
+  const { id, name, findings, status, classification, assignee } = incident;
+  const notes = log.filter(({ note }) => note).slice(-NOTES_MAX);
+
   return (
     <section>
       <p>
-        Part of the incident <a href={href(`/incidents/${id}`)}>{visible(incident.name)}</a>, with{" "}
-        {plural(incident.findings.length, "finding")}
-      </p>
-    </section>
-  );
-}
-
-function FindingStatus({ finding }: { finding: Finding | null }) {
-  if (!finding?.status || finding.status === "open") return null;
-
-  const { status, owner, status_since, classification, note } = finding;
-  return (
-    <section>
-      <p>
+        Part of the incident <a href={href(incidentUrl(id))}>{visible(name)}</a> with{" "}
+        {plural(findings, "finding")}:{" "}
         <b>
-          {status.charAt(0).toUpperCase() + status.slice(1)}
-          {owner && ` by ${visible(owner)}`}
+          {needsNoDecision(incident) ? "needs no decision" : statusText(status, classification)}
         </b>
-        {status_since && ` ${age(status_since)} ago`}
-        {classification && `, ${classification.replaceAll("_", " ")}`}
-        {note && `: ${visible(note)}`}
+        {assignee && `, assigned to ${visible(assignee)}`}
       </p>
+      {notes.map(({ at, author, note }) => (
+        <p key={at} class="note">
+          <b>{visible(author ?? "")}</b> <span class="dim">{moment(at)}</span> {visible(note)}
+        </p>
+      ))}
     </section>
   );
 }
@@ -236,17 +272,6 @@ function Processes({ alert }: { alert: AlertType }) {
           <ProcessTree tree={value} marked={value.alerted} onOpen={(open) => setParams({ open })} />
         )}
       </Loaded>
-    </section>
-  );
-}
-
-function FindingNotes({ fingerprint }: { fingerprint: string }) {
-  const notes = useData<NotesType>(query("/v1/notes", { about: "finding", subject: fingerprint }));
-  if (notes.error || notes.value?.notes.length === 0) return null;
-  return (
-    <section>
-      <h2>Notes</h2>
-      <Notes data={notes} empty="" />
     </section>
   );
 }

@@ -1,20 +1,17 @@
 /** Alerts: findings or single alerts that match a condition, and one of them opened. */
-import { useState } from "preact/hooks";
 import {
   activityOf,
   CRITICAL_PRIORITIES,
   field,
-  knownField,
-  notificationOf,
   outcomeOf,
   priorityClass,
   resourceOf,
 } from "../../api/alerts";
 import { useData } from "../../api/data";
+import { statusText } from "../../api/incidents";
 import { type Pages, RECENT_ROWS, usePages } from "../../api/pages";
 import type { Alerts, Alert as AlertType, Finding, Findings, Histogram } from "../../api/types";
 import { Facets } from "../../components/facets";
-import { subjectOf, useFindingKeys } from "../../components/finding-actions";
 import { type Column, List } from "../../components/list";
 import { Menu } from "../../components/menu";
 import { alertsPath, SearchBar, selectRange } from "../../components/search-bar";
@@ -22,7 +19,7 @@ import { Loaded, Message, Notice } from "../../components/states";
 import { Timeline } from "../../components/timeline";
 import { clock, count, day, plural, visible } from "../../format";
 import { useKeys } from "../../keys";
-import { href, param, path, setParams } from "../../url";
+import { href, incidentUrl, param, path, setParams } from "../../url";
 import { Alert } from "./alert";
 import "./alerts.css";
 
@@ -55,7 +52,7 @@ export function AlertsPage() {
  */
 function FindingsList() {
   const rowOf = (finding: Finding): Row => ({
-    id: finding.latest_id,
+    id: finding.latest?.id ?? "",
     finding,
     alert: finding.latest,
   });
@@ -115,16 +112,28 @@ const rule: Column<Row> = {
   text: ({ finding, alert }) => visible(finding?.rule ?? alert?.rule ?? ""),
 };
 
-/**
- * Returns the resource of a finding with its host and login user. The host and the user tell apart
- * findings of the same resource.
- */
-function placeOf({ finding, alert }: Row): string {
-  const { resource = "", hostnames = [] } = finding ?? {};
-  const [host = "", secondHost] = hostnames;
-  const onHost = secondHost || resource.includes(host) ? "" : ` on ${host}`;
-  const login = knownField(alert, "user.loginname");
-  return visible(resource + onHost + (login && `, login ${login}`));
+/** Returns the origin of a finding. A finding without an incident has only its resource. */
+function originOf({ finding }: Row): string {
+  return visible(finding?.incident?.name ?? finding?.resource ?? "");
+}
+
+/** Links to the incident of a finding, with the status of that incident as its text. */
+function IncidentLink({ finding: { incident, silence } }: { finding: Finding }) {
+  if (!incident) return <>{silence && "silenced"}</>;
+
+  const { id, status, classification, undelivered } = incident;
+  return (
+    <>
+      <a href={href(incidentUrl(id))} tabIndex={-1}>
+        {status ? statusText(status, classification) : "needs no decision"}
+      </a>
+      {undelivered.length > 0 && (
+        <span class="bad" title={`Not delivered: ${undelivered.join(", ")}`}>
+          , not delivered
+        </span>
+      )}
+    </>
+  );
 }
 
 const FINDING_COLUMNS: Column<Row>[] = [
@@ -137,11 +146,11 @@ const FINDING_COLUMNS: Column<Row>[] = [
   },
   rule,
   {
-    title: "Resource",
-    width: 190,
+    title: "Origin",
+    width: 240,
     class: "quiet only-wide",
-    cell: placeOf,
-    text: placeOf,
+    cell: originOf,
+    text: originOf,
   },
   activity,
   {
@@ -152,10 +161,10 @@ const FINDING_COLUMNS: Column<Row>[] = [
     cell: ({ finding }) => finding && finding.alerts > 1 && count(finding.alerts),
   },
   {
-    title: "Outcome",
-    width: 104,
+    title: "Incident",
+    width: 140,
     class: "quiet only-wide",
-    cell: ({ finding }) => finding && notificationOf(finding),
+    cell: ({ finding }) => finding && <IncidentLink finding={finding} />,
   },
 ];
 const ALERT_COLUMNS: Column<Row>[] = [
@@ -215,8 +224,6 @@ interface LayoutProps {
  * opened alert. `pages.fresh` are rows that have arrived but are not in the list yet.
  */
 function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
-  const [selected, select] = useState(new Set<string>());
-
   // The chart has 180 bars. It is reloaded more often while the list follows new alerts.
   const histogram = useData<Histogram>(
     alertsPath("/histogram", { steps: 180 }),
@@ -234,12 +241,8 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
   const replacesHistory = opened !== "";
   const open = (row: Row) => setParams({ open: row.id }, replacesHistory);
 
-  const selectedFindings = pages.rows.flatMap((row) =>
-    row.finding && selected.has(keyOf(row)) ? [row.finding] : [],
-  );
-  useFindingKeys(selectedFindings.length > 0 ? subjectOf(selectedFindings) : null);
   useKeys({
-    Escape: () => (opened ? setParams({ open: null }) : select(new Set())),
+    Escape: () => opened && setParams({ open: null }),
     ".": pages.showNew,
     f: toggleFollow,
   });
@@ -294,25 +297,14 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
               <p>Not all alerts are included: {histogram.value.reason}.</p>
             </Notice>
           )}
-          {selected.size > 0 && (
-            <Notice kind="notice">
-              <p>
-                <b>{selected.size} selected.</b> Press <kbd>A</kbd> to acknowledge, <kbd>R</kbd> to
-                resolve, <kbd>N</kbd> to add a note, <kbd>Esc</kbd> to clear.
-              </p>
-            </Notice>
-          )}
           {!invalid && (pages.error || !pages.value) && <Loaded data={pages}>{() => null}</Loaded>}
           {pages.rows.length === 0 && pages.value && !pages.isStale && <NoRows />}
           {pages.rows.length > 0 && (
             <List
               label={isByFinding ? "Findings" : "Alerts"}
               rows={pages.rows}
-              columns={[
-                // Beside an opened alert there is room for only six columns.
-                ...columns.slice(0, opened ? 6 : undefined),
-                ...(opened ? [] : customColumns()),
-              ]}
+              // Beside an opened alert there is room for only five columns.
+              columns={opened ? columns.slice(0, 5) : [...columns, ...customColumns()]}
               keyOf={keyOf}
               rowClass={(row) =>
                 priorityClass(row.finding?.priority ?? row.alert?.priority ?? "debug")
@@ -328,8 +320,6 @@ function Layout({ pages, isByFinding, total, keyOf, columns }: LayoutProps) {
               onOpen={open}
               onEnd={pages.more}
               onIdleAtTop={() => pages.fresh.length > 0 && pages.showNew()}
-              selected={selected}
-              onSelect={select}
             />
           )}
           {pages.rows.length > 0 && !opened && (

@@ -276,7 +276,6 @@ function Accounting() {
                     ["pending", sent.pending],
                     ["failed", failed],
                     ["cancelled", sent.cancelled],
-                    ["merged", sent.coalesced],
                   ]}
                 />
                 <Sum
@@ -316,7 +315,7 @@ function Sum({ name, rows }: { name: string; rows: [string, number][] }) {
   );
 }
 
-/** Describes an audit entry. The IDs of findings and silences are replaced by their content. */
+/** Describes an audit entry. The ID of a silence is replaced by its content. */
 function describe({ action, object, before, after }: AuditLog["entries"][number]): string {
   if (!object || /^[0-9a-f-]{32}/.test(object))
     return `${action}: ${[before, after].filter(Boolean).join(", ")}`;

@@ -1,4 +1,4 @@
-/** One incident as a report: how it began, who did it, and what it touched. */
+/** One incident as a report: how it began, who did it, what it touched, and what was decided. */
 import { useEffect, useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
@@ -6,27 +6,38 @@ import { type Data, useData } from "../../api/data";
 import type {
   Artifacts as ArtifactsType,
   IncidentDetails,
-  Note,
+  LogEntry,
   TimelineEntry,
 } from "../../api/types";
-import { FindingButtons, type Subject, useFindingKeys } from "../../components/finding-actions";
+import { DecisionButtons, useDecisionKeys } from "../../components/decisions";
+import { subjectOfIncidents } from "../../components/decisions/subject";
 import { Menu } from "../../components/menu";
 import { ProcessTree } from "../../components/process-tree";
 import { Loaded, Notice } from "../../components/states";
-import { clock, clockAfter, count, dayClock, plural, title, visible } from "../../format";
+import { clock, clockAfter, count, day, plural, title, visible } from "../../format";
 import { alertsHref, href, navigate, path } from "../../url";
 import { Artifacts, useArtifacts } from "./artifacts";
+import { Related } from "./related";
+import { Summary } from "./summary";
 import "./incident.css";
 
 const REFRESH_MS = 10_000;
 
+/** The advice of this many rules is shown until the user asks for all. */
+const FIRST_ADVICE = 2;
+
 export function IncidentPage() {
+  // The key discards the data and the selection of one incident when the user opens another.
   const id = path.value.slice("/incidents/".length);
+  return <LoadedIncident key={id} id={id} />;
+}
+
+function LoadedIncident({ id }: { id: string }) {
   const details = useData<IncidentDetails>(`/v1/incidents/${id}`, REFRESH_MS);
   const artifacts = useArtifacts(id, details.value?.timeline.length);
 
-  // The first notification links to this page before it is known whether the alert will grow into
-  // an incident. If there is no incident with this ID, the alert is shown.
+  // Alerts stay in the history longer than their incident. The ID of an incident is normally that
+  // of its first alert, so an old link still leads to that alert.
   useEffect(() => {
     if (details.error?.status === 404) navigate(`/alerts/${id}`, true);
   }, [details.error]);
@@ -41,25 +52,9 @@ export function IncidentPage() {
 }
 
 /**
- * Returns the findings to which an action on the incident applies. Findings that were resolved
- * separately are left out, unless the whole incident is resolved.
- */
-function subjectOf({ incident }: IncidentDetails): Subject {
-  const findings = incident.findings.filter(
-    ({ status }) => status !== "resolved" || incident.status === "resolved",
-  );
-
-  return {
-    name: incident.name,
-    findings,
-    incident: incident.id,
-    largeIncidents: incident.has_more_findings ? [incident] : [],
-  };
-}
-
-/**
- * The page of one incident: its summary, its timeline, what it touched (`artifacts`), and its
- * process tree. `missing` says which alerts the server lacks, if any.
+ * The page of one incident: its summary, the related incidents, its timeline, what it touched
+ * (`artifacts`), the advice of its rules, and its process tree. `missing` says which alerts the
+ * server lacks, if any.
  */
 function Report({
   details,
@@ -68,13 +63,16 @@ function Report({
   details: IncidentDetails;
   artifacts: Data<ArtifactsType>;
 }) {
-  const { incident, tree, missing } = details;
+  const { incident, related, advice, tree, missing } = details;
   // The index of the process that is highlighted, both in the tree and in the timeline.
   const [marked, mark] = useState<number | null>(null);
 
-  // The buttons and their keyboard shortcuts act on all findings of the incident.
-  const subject = subjectOf(details);
-  useFindingKeys(subject);
+  // The buttons and their keys act on this incident, and on the selected related incidents.
+  const [selected, select] = useState<string[]>([]);
+  const others = related.map((item) => item.incident).filter(({ id }) => selected.includes(id));
+  const incidents = [incident, ...others];
+  const subject = subjectOfIncidents(incidents);
+  useDecisionKeys(subject);
 
   return (
     <>
@@ -83,24 +81,25 @@ function Report({
           <h1>
             <span class="priority">{incident.priority}</span> {visible(incident.name)}
           </h1>
-          <span class={incident.status === "open" ? "quiet" : "good"}>
-            {title(incident.status)}
-            {incident.status !== "open" && incident.owner && ` by ${visible(incident.owner)}`}
-          </span>
           <div class="end buttons">
-            <FindingButtons subject={subject} status={incident.status} />
+            <DecisionButtons
+              subject={subject}
+              isOpen={incidents.some(({ status }) => status === "open")}
+            />
             <ExportMenu incident={incident} />
           </div>
         </div>
-        <Story details={details} />
+        <Summary details={details} subject={subject} />
       </header>
       {missing && (
         <Notice kind="notice">
           <p>Not all alerts are included: {missing}.</p>
         </Notice>
       )}
-      <div class={tree.processes.length > 0 ? "report" : ""}>
-        <div>
+      <Related details={details} selected={selected} onSelect={select} />
+      <div class={tree.processes.length > 0 || advice.length > 0 ? "report" : ""}>
+        <Advice advice={advice} />
+        <div class="events">
           <h2>
             Timeline{" "}
             <a href={alertsHref(`incident = ${incident.id}`, incident.first_seen)}>
@@ -140,28 +139,26 @@ function ExportMenu({ incident }: Pick<IncidentDetails, "incident">) {
   );
 }
 
-/** The summary below the title: when the incident happened, its origin, and who was notified. */
-function Story({ details }: { details: IncidentDetails }) {
-  const { incident, origin, notified, timeline } = details;
-  const start = timeline[0]?.alert.time ?? incident.first_seen;
-  const lastTimes = timeline.map((entry) => entry.last_time);
-  const end = lastTimes.toSorted().at(-1) ?? incident.last_seen;
+/** What the rules of the incident advise to do, beginning with the most severe rule. */
+function Advice({ advice }: Pick<IncidentDetails, "advice">) {
+  const [showsAll, setShowsAll] = useState(false);
+  if (advice.length === 0) return null;
 
-  const notifiedByTime = Map.groupBy(notified, ({ at }) => clockAfter(start, at));
-  const deliveries = [...notifiedByTime].map(([time, notifications]) => {
-    const receivers = notifications.map(({ receiver }) => receiver).join(", ");
-    return `${visible(receivers)} at ${time}`;
-  });
-
+  const shown = showsAll ? advice : advice.slice(0, FIRST_ADVICE);
   return (
-    <p class="story">
-      {dayClock(start)} to {clockAfter(start, end)}. <b>{visible(origin)}</b>{" "}
-      {notified.length > 0 ? (
-        `Notified: ${deliveries.join("; ")}.`
-      ) : (
-        <span class="warn">No notification was delivered.</span>
+    <section class="advice">
+      <h2>What to do</h2>
+      {shown.map(({ rule, text }) => (
+        <p key={rule}>
+          <span class="quiet">{visible(rule)}:</span> {visible(text)}
+        </p>
+      ))}
+      {shown.length < advice.length && (
+        <button type="button" class="link" onClick={() => setShowsAll(true)}>
+          Show the advice of {plural(advice.length - shown.length, "more rule")}
+        </button>
       )}
-    </p>
+    </section>
   );
 }
 
@@ -172,19 +169,19 @@ interface EntriesProps {
   mark: (process: number | null) => void;
 }
 
-/** The findings and the notes of an incident in one list, ordered by time. */
+/** The findings and the log of an incident in one list, ordered by time. */
 function Entries({ details, marked, mark }: EntriesProps) {
   const lines = [
     ...details.timeline.map((entry) => ({ at: entry.alert.time, entry })),
-    ...details.notes.map((note) => ({ at: note.at, note })),
+    ...details.log.map((logged, index) => ({ at: logged.at, logged, index })),
   ];
   lines.sort((left, right) => Date.parse(left.at) - Date.parse(right.at));
 
   return (
     <ol class="entries">
       {lines.map((line) =>
-        "note" in line ? (
-          <NoteLine key={line.note.id} {...line.note} />
+        "logged" in line ? (
+          <LogLine key={line.index} entry={line.logged} start={lines[0]?.at ?? line.at} />
         ) : (
           <Step
             key={line.entry.alert.id}
@@ -208,7 +205,7 @@ interface StepProps extends EntriesProps {
  * `process` and `marked`, the highlighted process, are indexes into the process tree.
  */
 function Step({
-  entry: { alert, alerts, last_time, activity, user, status, process },
+  entry: { alert, alerts, last_time, activity, user, process },
   details,
   marked,
   mark,
@@ -231,7 +228,6 @@ function Step({
     user,
     incident.hostnames.length > 1 && `${alerts > 1 ? "first " : ""}on ${alert.hostname}`,
     tactics.join(", "),
-    status !== incident.status && status !== "open" && status,
   ];
 
   return (
@@ -267,12 +263,20 @@ function Step({
   );
 }
 
-function NoteLine({ at, author, text }: Note) {
+/**
+ * An entry of the log. A decision can be much later than `start`, the beginning of the timeline, so
+ * an entry of another day names that day.
+ */
+function LogLine({ entry: { at, text, author, note }, start }: { entry: LogEntry; start: string }) {
   return (
-    <li>
-      <time dateTime={at}>{clock(at)}</time>
+    <li class="logged">
+      <time dateTime={at} title={`${at} (UTC)`}>
+        {clock(at)}
+      </time>
       <div>
-        <b>{visible(author)}:</b> {visible(text)}
+        <span class={author ? "" : "quiet"}>{visible(text)}</span>
+        {day(at) !== day(start) && <span class="dim"> on {day(at)}</span>}
+        {note && <q>{visible(note)}</q>}
       </div>
     </li>
   );

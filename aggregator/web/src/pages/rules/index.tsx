@@ -1,8 +1,8 @@
 /** The page of rules. Rules that need review come first, because they cause many wrong alerts. */
 import { priorityClass } from "../../api/alerts";
-import { query } from "../../api/client";
 import { useData } from "../../api/data";
-import type { Finding, Findings, Rule, RuleBundles, Rules } from "../../api/types";
+import { VERDICTS } from "../../api/incidents";
+import type { Classification, Rule, RuleBundles, Rules } from "../../api/types";
 import { Loaded, Message, Notice } from "../../components/states";
 import { count, moment, plural, visible } from "../../format";
 import { href, link, param, path, replaceParams } from "../../url";
@@ -13,8 +13,6 @@ import "./rules.css";
 
 const REFRESH_MS = 60_000;
 const BUNDLES_REFRESH_MS = 5_000;
-/** The most resolved findings that are loaded to count their classifications. */
-const FINDINGS_MAX = 1_000;
 
 /**
  * The exceptions, bundles and rules. The side panel shows the bundle in the URL's parameter
@@ -22,12 +20,6 @@ const FINDINGS_MAX = 1_000;
  */
 export function RulesPage() {
   const rules = useData<Rules>("/v1/rules", REFRESH_MS);
-
-  // How the findings of a rule were resolved shows whether the rule needs a review.
-  const resolved = useData<Findings>(
-    query("/v1/findings", { status: "resolved", since: "30days", limit: FINDINGS_MAX }),
-    REFRESH_MS,
-  );
   const bundles =
     useData<RuleBundles>("/v1/rule-bundles?consistency=stale", BUNDLES_REFRESH_MS).value?.bundles ??
     [];
@@ -38,7 +30,6 @@ export function RulesPage() {
     (other) => isInUse(other) && (other.selector || other.state === "canary"),
   );
   const selected = decodeURIComponent(path.value.slice("/rules/".length));
-  const resolvedByRule = Map.groupBy(resolved.value?.findings ?? [], ({ rule }) => rule);
 
   return (
     <div class={selected || bundle ? "split rules" : "rules"}>
@@ -46,14 +37,7 @@ export function RulesPage() {
         <Exceptions />
         {bundles.length > 0 && <BundleTable bundles={bundles} selected={bundle} />}
         <Loaded data={rules} rows={12}>
-          {(value) => (
-            <RuleTable
-              rules={value}
-              resolvedByRule={resolvedByRule}
-              selected={selected}
-              mayDiffer={mayDiffer}
-            />
-          )}
+          {(value) => <RuleTable rules={value} selected={selected} mayDiffer={mayDiffer} />}
         </Loaded>
       </main>
       {(selected || bundle) && (
@@ -71,7 +55,6 @@ export function RulesPage() {
 
 interface Row {
   rule: Rule;
-  findings: Finding[];
   /** Why the rule needs review. */
   remark: string;
   /** How the rule differs between agents, or "" if all agents have the same rule. */
@@ -83,11 +66,10 @@ function differenceOf(rule: Rule, agents: number): string {
   return rule.agents < agents ? `missing on ${plural(agents - rule.agents, "agent")}` : "";
 }
 
-function remarkOf(findings: Finding[]): string {
-  const wrong = findings.filter(
-    ({ classification }) => classification && classification !== "true_positive",
-  ).length;
-  return wrong > findings.length / 2 ? "mostly benign or false positive" : "";
+/** How the incidents with a rule were resolved shows whether the rule needs a review. */
+function remarkOf({ verdicts }: Rule): string {
+  const harmless = verdicts.benign + verdicts.false_positive;
+  return harmless > verdicts.true_positive ? "mostly expected or false positive" : "";
 }
 
 function headline(rules: number, toReview: number): string {
@@ -98,12 +80,10 @@ function headline(rules: number, toReview: number): string {
 /** Lists the rules that match the search. Rules with a remark need a review and come first. */
 function RuleTable({
   rules,
-  resolvedByRule,
   selected,
   mayDiffer,
 }: {
   rules: Rules;
-  resolvedByRule: Map<string, Finding[]>;
   selected: string;
   /** Whether pools or canary nodes have their own rules, so that differences need no review. */
   mayDiffer: boolean;
@@ -112,15 +92,12 @@ function RuleTable({
   const rows = rules.rules
     .filter(({ name, tags }) => `${name} ${tags.join(" ")}`.toLowerCase().includes(search))
     .map((rule): Row => {
-      const findings = resolvedByRule.get(rule.name) ?? [];
-
-      // A remark says that the rule differs between agents, or comments on its resolved findings.
+      // A remark says that the rule differs between agents, or comments on its verdicts.
       const difference = differenceOf(rule, rules.agents);
       return {
         rule,
-        findings,
         difference,
-        remark: (!mayDiffer && difference) || remarkOf(findings),
+        remark: (!mayDiffer && difference) || remarkOf(rule),
       };
     });
 
@@ -180,7 +157,7 @@ function RuleTable({
               <th class="name">Rule</th>
               <th class="num alerts">Alerts</th>
               <th class="last only-wide">Last alert</th>
-              <th class="classification only-wide">Classification</th>
+              <th class="classification only-wide">Verdicts</th>
               <th class="only-wide">Remarks</th>
             </tr>
           </thead>
@@ -206,12 +183,12 @@ function RuleTable({
 }
 
 /**
- * One rule in the table. `findings` are its resolved findings. `remark` says why it needs a review,
- * and `difference` how it differs between agents; both may be empty. The first cell draws the
- * priority, whose name only screen readers get (class `vh`).
+ * One rule in the table. `remark` says why it needs a review, and `difference` how it differs
+ * between agents; both may be empty. The first cell draws the priority, whose name only screen
+ * readers get (class `vh`).
  */
 function RuleRow({
-  row: { rule, findings, remark, difference },
+  row: { rule, remark, difference },
   isSelected,
 }: {
   row: Row;
@@ -228,7 +205,9 @@ function RuleRow({
       </td>
       <td class={rule.alerts > 0 ? "num" : "num dim"}>{count(rule.alerts)}</td>
       <td class="quiet only-wide">{rule.last_alert_at && moment(rule.last_alert_at)}</td>
-      <td class="only-wide">{findings.length > 0 && <Classification findings={findings} />}</td>
+      <td class="only-wide">
+        <Verdicts verdicts={rule.verdicts} />
+      </td>
       <td class="only-wide">
         {remark ? (
           <span class="warn">{remark}</span>
@@ -240,16 +219,16 @@ function RuleRow({
   );
 }
 
-/** Shares of the classifications as one bar. */
-function Classification({ findings }: { findings: Finding[] }) {
-  const number = (kind: string) =>
-    findings.filter(({ classification }) => classification === kind).length;
-  const kinds = ["true_positive", "benign", "false_positive"];
-  const text = kinds.map((kind) => `${number(kind)} ${kind.replace("_", " ")}`).join(", ");
+/** The shares of the verdicts on the resolved incidents with a rule, as one bar. */
+function Verdicts({ verdicts }: Pick<Rule, "verdicts">) {
+  const kinds = Object.keys(VERDICTS) as Classification[];
+  if (kinds.every((kind) => verdicts[kind] === 0)) return null;
+
+  const text = kinds.map((kind) => `${VERDICTS[kind]}: ${verdicts[kind]}`).join(", ");
   return (
     <span class="shares" role="img" aria-label={text} title={text}>
       {kinds.map((kind) => (
-        <i key={kind} class={kind.replace("_", "-")} style={{ flexGrow: number(kind) }} />
+        <i key={kind} class={kind.replace("_", "-")} style={{ flexGrow: verdicts[kind] }} />
       ))}
     </span>
   );

@@ -1,16 +1,16 @@
-/** Which alerts and findings a silence would hide. */
+/** Which alerts and open incidents a silence would match. */
 import type { Data } from "../../api/data";
 import type { Preview as PreviewType } from "../../api/types";
 import { Loaded, Notice } from "../../components/states";
 import { Timeline } from "../../components/timeline";
 import { count, plural, visible } from "../../format";
-import { href, link, param } from "../../url";
+import { href, incidentUrl, param } from "../../url";
 
 const SHOWN_MAX = 5;
 
 /**
  * Shows what a silence would have matched in the last 24 h. The times of a recurring silence
- * (`every` in the URL) are not considered. `resources` and `open_findings` are counts, and the
+ * (`every` in the URL) are not considered. `resources` and `open_incidents` are counts, and the
  * `top_` lists have their first entries.
  */
 export function Preview({ preview }: { preview: Data<PreviewType> }) {
@@ -25,8 +25,8 @@ export function Preview({ preview }: { preview: Data<PreviewType> }) {
           histogram,
           resources,
           top_resources,
-          open_findings,
-          top_findings,
+          open_incidents,
+          top_incidents,
           warnings,
         }) => (
           <>
@@ -56,16 +56,14 @@ export function Preview({ preview }: { preview: Data<PreviewType> }) {
             {resources > SHOWN_MAX && (
               <p class="dim">and {plural(resources - SHOWN_MAX, "more resource")}</p>
             )}
-            {open_findings > 0 && (
+            {open_incidents > 0 && (
               <Notice kind="critical">
                 <p>
-                  <b>Hides {plural(open_findings, "open finding")}:</b>{" "}
-                  {top_findings.slice(0, SHOWN_MAX).map((finding, index) => (
+                  <b>Matches alerts of {plural(open_incidents, "open incident")}:</b>{" "}
+                  {top_incidents.slice(0, SHOWN_MAX).map((incident, index) => (
                     <>
-                      {index > 0 && ", "}
-                      <a href={href(link("/alerts", { open: finding.latest_id }))}>
-                        {visible(finding.rule)} on {visible(finding.resource)}
-                      </a>
+                      {index > 0 && "; "}
+                      <a href={href(incidentUrl(incident.id))}>{visible(incident.name)}</a>
                     </>
                   ))}
                 </p>

@@ -1,23 +1,23 @@
 /**
- * Offers the narrowest exception that covers some findings. The user can widen the exception, and
- * sees after each change what it would match in the history.
+ * Offers the narrowest exception that covers the findings of one rule in some incidents. The user
+ * can widen the exception, and sees after each change what it would match in the history.
  */
 import { useEffect, useState } from "preact/hooks";
-import { reasonOf, request } from "../api/client";
-import type { ExceptionPreview } from "../api/types";
-import { plural, visible } from "../format";
-import { alertsHref, findingUrl, href } from "../url";
-import "./exception-offer.css";
+import { reasonOf, request } from "../../api/client";
+import { findingsOf, statusText } from "../../api/incidents";
+import type { ExceptionPreview } from "../../api/types";
+import { plural, visible } from "../../format";
+import { alertsHref, href, incidentUrl } from "../../url";
 
-/** The exceptions to propose when the dialog is submitted, by rule. Rejected ones are removed. */
-export type Proposals = Map<string, { fingerprints: string[]; without: string[] }>;
+/** The exceptions to propose, by rule. An exception is `null` if it has failed its test. */
+export type Proposals = Map<string, Promise<{ fingerprints: string[]; without: string[] } | null>>;
 
 /** The most findings that the API accepts for one exception. */
 const FINDINGS_MAX = 200;
 
 interface Props {
   rule: string;
-  findings: { fingerprint: string }[];
+  incidents: { id: string }[];
   proposals: Proposals;
 }
 
@@ -25,7 +25,7 @@ interface Props {
  * Shows the fields of a proposed exception, and what the exception would match in the history.
  * Stores the proposal in `proposals`; the surrounding dialog submits it.
  */
-export function ExceptionOffer({ rule, findings, proposals }: Props) {
+export function ExceptionOffer({ rule, incidents, proposals }: Props) {
   // The fields that the user has removed from the exception, which makes it wider.
   const [without, setWithout] = useState<string[]>([]);
   // The latest preview, and the value of `without` for which it was made.
@@ -35,33 +35,32 @@ export function ExceptionOffer({ rule, findings, proposals }: Props) {
   const [error, setError] = useState("");
 
   useEffect(() => {
-    const proposal = {
-      fingerprints: findings.slice(0, FINDINGS_MAX).map(({ fingerprint }) => fingerprint),
-      without,
-    };
     const controller = new AbortController();
+    const abort = controller.signal;
 
-    // The proposal is registered before its preview arrives, so that an early submit does not lose
-    // it. That is safe, because the server tests each submitted proposal again.
-    proposals.set(rule, proposal);
+    const test = async () => {
+      const { findings } = await findingsOf(incidents, { rule, limit: FINDINGS_MAX }, abort);
+      const proposal = { fingerprints: findings.map(({ fingerprint }) => fingerprint), without };
+      const path = "/v1/exceptions/preview";
+      const preview = await request<ExceptionPreview>("POST", path, proposal, abort);
+      setTested({ without, preview });
+      return preview.rejection ? null : proposal;
+    };
+
+    // The proposal is registered before its test has ended, so that an early submit waits for the
+    // test and does not lose the proposal.
     setError("");
-    request<ExceptionPreview>("POST", "/v1/exceptions/preview", proposal, controller.signal).then(
-      (preview) => {
-        if (preview.rejection) proposals.delete(rule);
-        setTested({ without, preview });
-      },
-      (failure) => {
-        if (controller.signal.aborted) return;
-        proposals.delete(rule);
-        setError(reasonOf(failure));
-      },
-    );
+    const proposal = test().catch((failure) => {
+      if (!abort.aborted) setError(reasonOf(failure));
+      return null;
+    });
+    proposals.set(rule, proposal);
 
     return () => {
       controller.abort();
       proposals.delete(rule);
     };
-  }, [without]);
+  }, [incidents, without]);
 
   const toggle = (name: string) =>
     setWithout(
@@ -69,7 +68,7 @@ export function ExceptionOffer({ rule, findings, proposals }: Props) {
     );
 
   return (
-    <div class="exception-offer">
+    <div class="offer exception-offer">
       {tested?.preview.fields.map(({ name, operator, value, required }) => (
         <label key={name} class="mono">
           <input
@@ -97,9 +96,8 @@ export function ExceptionOffer({ rule, findings, proposals }: Props) {
 }
 
 /**
- * Shows what an exception would remove, and why it is rejected if it is. `conflicts` are findings
- * that it must not hide. Such a finding has a classification only if it was resolved as an attack,
- * and it lacks a status only if it is minor and matters because of its incident.
+ * Shows what an exception would remove, and why it is rejected if it is. `conflicts` are incidents
+ * with alerts that the exception must not hide.
  */
 function Result({ condition, alerts, findings, conflicts, rejection }: ExceptionPreview) {
   const startOfHistory = new Date(0).toISOString();
@@ -113,7 +111,7 @@ function Result({ condition, alerts, findings, conflicts, rejection }: Exception
             {plural(alerts, "alert")}
           </a>{" "}
           of {plural(findings, "finding")} in the history.{" "}
-          {!rejection && "No other finding that is open or resolved as attack matches."}
+          {!rejection && "No other incident that is undecided or an attack matches."}
         </p>
       )}
       {rejection && (
@@ -121,15 +119,12 @@ function Result({ condition, alerts, findings, conflicts, rejection }: Exception
           <b>It will not be proposed:</b> {visible(rejection)}.
         </p>
       )}
-      {conflicts.map(({ fingerprint, resource, status, classification }) => (
-        <p key={fingerprint}>
-          <a href={href(findingUrl(fingerprint))} target="_blank" rel="noreferrer">
-            {visible(resource)}
+      {conflicts.map(({ id, name, status, classification }) => (
+        <p key={id}>
+          <a href={href(incidentUrl(id))} target="_blank" rel="noreferrer">
+            {visible(name)}
           </a>
-          :{" "}
-          {classification
-            ? "resolved as attack"
-            : (status ?? "part of an open incident or an attack")}
+          : {statusText(status, classification)}
         </p>
       ))}
     </>

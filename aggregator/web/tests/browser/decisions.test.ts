@@ -1,0 +1,341 @@
+/** Deciding about incidents in the UI. Each test sends its own alerts to an empty cluster. */
+import type { Browser, Page } from "playwright-core";
+import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import type { Incident, IncidentDetails, Incidents, Silence } from "../../src/api/types";
+import {
+  checkAccessibility,
+  launch,
+  logIn,
+  openPage,
+  problems,
+  type SentAlert,
+  sendAlerts,
+  takePicture,
+} from "./session";
+
+let browser: Browser;
+let page: Page;
+
+beforeAll(async () => {
+  browser = await launch();
+  page = await openPage(browser);
+  await logIn(page, "analyst");
+  await page.getByRole("heading", { name: "0 open incidents" }).waitFor();
+});
+
+afterEach(async ({ task }) => {
+  if (task.result?.state === "fail")
+    await takePicture(page, `failed: ${task.name.replaceAll("/", " ")}`);
+});
+
+afterAll(() => browser?.close());
+
+type Origin = Record<string, string>;
+
+const BACKUP: Origin = {
+  "origin.kind": "job",
+  "origin.user": "root",
+  "origin.name": "/usr/local/sbin/backup",
+};
+
+function login(user: string, address: string): Origin {
+  return { "origin.kind": "login", "origin.user": user, "origin.address": address };
+}
+
+function alertOf(hostname: string, origin: Origin, rule: string, command: string): SentAlert {
+  const [program = ""] = command.split(" ");
+  const fields = {
+    ...origin,
+    "proc.name": program,
+    "proc.exepath": `/usr/bin/${program}`,
+    "proc.cmdline": command,
+    "user.name": "root",
+  };
+  return { priority: "Warning", rule, hostname, tags: [], fields };
+}
+
+const critical = (alert: SentAlert) => ({ ...alert, priority: "Critical" });
+
+const backupOn = (hostname: string, origin = BACKUP) =>
+  alertOf(hostname, origin, "Sensitive file read", "tar czf /var/backups/etc.tgz /etc");
+
+async function api<T>(path: string): Promise<T> {
+  return (await page.request.get(`/api${path}`)).json();
+}
+
+async function incidentsOn(hostname: string): Promise<Incident[]> {
+  return (await api<Incidents>(`/v1/incidents?hostname=${hostname}`)).incidents;
+}
+
+/** Sends alerts, and waits until the history has them. */
+async function send(...alerts: SentAlert[]): Promise<void> {
+  const stored = async () => (await api<{ alerts: number }>("/v1/facets?field=rule")).alerts;
+  const before = await stored();
+  await sendAlerts(alerts, 0);
+  await expect.poll(stored, { timeout: 20_000 }).toBe(before + alerts.length);
+}
+
+async function openIncidentOn(hostname: string): Promise<void> {
+  const [incident] = await incidentsOn(hostname);
+  await page.goto(`/incidents/${incident?.id}`);
+  await page.getByRole("heading", { name: "Timeline" }).waitFor();
+}
+
+const dialog = () => page.getByRole("dialog");
+const pressResolve = () => dialog().getByRole("button", { name: "Resolve" }).click();
+const queueNames = () => page.locator("tbody.open .rule").allInnerTexts();
+
+test("a single critical finding is above a row of warnings, which shows the host that differs", async () => {
+  await send(
+    critical(alertOf("db-9", {}, "Shell on a network connection", "sh -i")),
+    ...["web-1", "web-2", "web-3"].map((hostname) => backupOn(hostname)),
+    alertOf("web-2", BACKUP, "SSH login key added", "tee -a /root/.ssh/authorized_keys"),
+  );
+  await page.goto("/");
+  await page.getByRole("heading", { name: "4 open incidents" }).waitFor();
+  expect(await queueNames()).toEqual([
+    "db-9",
+    "3 hosts, scheduled job of root: /usr/local/sbin/backup",
+  ]);
+
+  await page.getByText("SSH login key added (1 of 3)").waitFor();
+  await page.getByText("web-2 has rules that others lack").click();
+  const items = page.locator(".queue details li");
+  await items.nth(2).waitFor();
+  expect(await items.first().innerText()).toMatch(/^web-2 .* also SSH login key added$/);
+  await checkAccessibility(page, "queue-row");
+
+  await items.getByRole("link", { name: "web-2" }).click();
+  await page.locator(".entries").getByText("tee -a /root/.ssh/authorized_keys").waitFor();
+});
+
+test("an incident is taken, assigned and resolved, and its page keeps the record", async () => {
+  await openIncidentOn("web-2");
+  const summary = page.locator(".summary");
+  expect(await summary.innerText()).toMatch(/Scheduled job \S+backup of root on web-2/);
+
+  await page.getByRole("button", { name: "Take" }).click();
+  await summary.getByText("analyst").waitFor();
+  await page.getByRole("button", { name: "Assign…" }).click();
+  await dialog().getByRole("textbox").fill("operator");
+  await checkAccessibility(page, "assign");
+  await page.keyboard.press("Enter");
+  await summary.getByText("operator").waitFor();
+
+  await page.getByRole("button", { name: "Resolve…" }).click();
+  await dialog().getByText("A decision ends with its incident").waitFor();
+  await page.getByLabel("As attack").check();
+  await page.getByLabel("Note").fill("Key removed, ticket 4711");
+  await checkAccessibility(page, "resolve");
+  await pressResolve();
+  await summary.getByText(/Resolved as attack by analyst, \d\d:\d\d: Key removed/).waitFor();
+
+  expect(await page.locator(".entries").innerText()).toMatch(
+    /SSH login key added.*analyst .*operator.*analyst resolved .*attack.*Key removed/s,
+  );
+  await checkAccessibility(page, "incident-resolved");
+});
+
+test("a backup on all hosts takes one decision, and the same command from a login returns", async () => {
+  await page.goto("/");
+  await page.getByRole("row", { name: /2 hosts, scheduled job/ }).focus();
+  await page.keyboard.press("r");
+  await page.getByLabel("As expected").check();
+  await page.getByLabel("silence this rule from this origin").check();
+
+  const hostMatcher = dialog().locator("code", { hasText: "hostname" });
+  expect(await hostMatcher.innerText()).toMatch(/web-1.*web-3/);
+  await page.getByLabel("Reason").fill("Nightly backup");
+  await checkAccessibility(page, "resolve-silence");
+
+  await page.getByLabel("Where").selectOption("On all hosts");
+  await dialog()
+    .getByText(/^Silences .*backup.* all hosts/)
+    .waitFor();
+  await page.getByLabel("Expires after").selectOption("7 days");
+  const shownMatchers = await dialog().locator(".silence code").allInnerTexts();
+  await pressResolve();
+  await dialog().waitFor({ state: "detached" });
+
+  const [silence, ...others] = await api<Silence[]>("/v2/silences");
+  expect(others).toEqual([]);
+  expect(silence?.comment).toBe("Nightly backup");
+  expect(silence?.matchers.map(({ text }) => text).sort()).toEqual(shownMatchers.sort());
+  expect((Date.parse(silence?.endsAt ?? "") - Date.now()) / 86_400_000).toBeCloseTo(7, 1);
+
+  await send(backupOn("web-1"), backupOn("web-4"), backupOn("web-1", login("bob", "192.0.2.9")));
+  await page.reload();
+  await page.getByRole("heading", { name: "2 open incidents" }).waitFor();
+  expect(await queueNames()).toEqual(["db-9", "web-1, login of bob from 192.0.2.9"]);
+});
+
+test("logins from one address are related, and the selected ones are decided together", async () => {
+  const intruder = login("carol", "198.51.100.7");
+  await send(
+    critical(alertOf("db-1", intruder, "Loader preload file changed", "tee /etc/ld.so.preload")),
+    alertOf("db-2", intruder, "Search for keys or passwords", "grep -r PRIVATE /home"),
+    alertOf("db-3", intruder, "Login or audit log cleared", "truncate -s 0 /var/log/wtmp"),
+  );
+  await openIncidentOn("db-1");
+  await page.getByRole("heading", { name: "2 related incidents" }).waitFor();
+  const related = page.locator(".related li", { hasText: "db-2" });
+  expect(await related.innerText()).toMatch(/also a login from 198.51.100.7.*Search for keys/s);
+
+  await page.getByLabel("Select db-2").check();
+  await checkAccessibility(page, "incident-related");
+  await page.keyboard.press("a");
+  await related.getByText("acknowledged").waitFor();
+  expect(await incidentsOn("db-1")).toMatchObject([{ status: "acknowledged" }]);
+  expect(await incidentsOn("db-3")).toMatchObject([{ status: "open" }]);
+
+  await page.getByLabel("Select db-3").check();
+  await page.getByRole("button", { name: "Resolve 3…" }).click();
+  await page.getByLabel("As attack").check();
+  await pressResolve();
+  await dialog().waitFor({ state: "detached" });
+  for (const hostname of ["db-1", "db-2", "db-3"])
+    expect(await incidentsOn(hostname)).toMatchObject([{ classification: "true_positive" }]);
+});
+
+test("past incidents are listed by status, verdict, assignee and condition", async () => {
+  const origins = () => page.locator("td.rule a").allInnerTexts();
+  const hosts = async () => (await origins()).map((name) => name.split(",")[0]).sort();
+  const expectHosts = (...expected: string[]) =>
+    expect.poll(hosts, { timeout: 20_000 }).toEqual(expected);
+
+  await page.getByRole("link", { name: "Incidents", exact: true }).click();
+  await page.getByRole("heading", { name: "8 incidents" }).waitFor();
+  await checkAccessibility(page, "incidents-decided");
+
+  await page.getByLabel("Status").selectOption("Open");
+  await expectHosts("db-9", "web-1");
+  await page.getByLabel("Status").selectOption("Resolved");
+  await page.getByLabel("Verdict").selectOption("Expected");
+  await expectHosts("web-1", "web-3");
+  await page.getByLabel("Verdict").selectOption("Attack");
+  await expectHosts("db-1", "db-2", "db-3", "web-2");
+  await page.getByLabel("Assignee").fill("operator");
+  await page.keyboard.press("Enter");
+  await expectHosts("web-2");
+
+  await page.getByRole("row", { name: /web-2.*resolved as attack/ }).click();
+  await page.locator(".summary").getByText("Key removed").waitFor();
+
+  await openIncidentOn("db-1");
+  await page.locator(".summary").getByRole("link", { name: "198.51.100.7" }).click();
+  await expectHosts("db-1", "db-2", "db-3");
+});
+
+test("a finding links to its incident, and shows the status of the incident", async () => {
+  await page.goto("/alerts?q=proc.name+%3D+truncate");
+  await page.getByRole("link", { name: "resolved as attack" }).click();
+  await page.getByRole("heading", { name: /db-3, login of carol/ }).waitFor();
+
+  await page.goBack();
+  await page.getByRole("gridcell", { name: "Login or audit log cleared" }).click();
+  await page.getByRole("article").getByText("resolved as attack").waitFor();
+  await page.keyboard.press("i");
+  await page.getByRole("heading", { name: /db-3, login of carol/ }).waitFor();
+});
+
+test.each(["queue", "page"])(
+  "a resolution in the %s does not cover a finding that arrives behind its dialog",
+  async (place) => {
+    const hostname = `busy-${place}`;
+    const origin = login(place, `192.0.2.${place.length}`);
+    await send(alertOf(hostname, origin, "File below /etc written", "vim /etc/hosts"));
+    await page.goto(`/?q=${hostname}`);
+    await page.getByRole("row", { name: hostname }).focus();
+    if (place === "page") {
+      await page.keyboard.press("Enter");
+      await page.getByRole("heading", { name: "Timeline" }).waitFor();
+    }
+    await page.getByRole("button", { name: "Resolve…" }).click();
+    await page.getByLabel("As expected").check();
+    await page.getByLabel("from this origin").check();
+    await page.getByLabel("Reason").fill("Planned change");
+    await dialog()
+      .getByText(/^Silences "File below/)
+      .waitFor();
+    const silences = await api<Silence[]>("/v2/silences");
+
+    // The page behind the dialog is refreshed, which must not count as having seen the finding.
+    await send(critical(alertOf(hostname, origin, "Miner started", "xmrig -o 198.51.100.7")));
+    await page.evaluate(() => document.dispatchEvent(new Event("visibilitychange")));
+    await page.getByRole("main").getByText("Miner started").first().waitFor();
+
+    await pressResolve();
+    const news = dialog().getByRole("alert");
+    await news.getByText("New findings have arrived, so nothing was resolved.").waitFor();
+    expect(await news.getByRole("listitem").allInnerTexts()).toEqual([
+      expect.stringMatching(/^Critical Miner started\s+xmrig -o 198.51.100.7$/),
+    ]);
+    expect(await incidentsOn(hostname)).toMatchObject([{ status: "open" }]);
+    expect(await api<Silence[]>("/v2/silences")).toHaveLength(silences.length);
+    expect(await dialog().getByRole("radio", { checked: true }).count()).toBe(0);
+    if (place === "page") await checkAccessibility(page, "resolve-news");
+
+    await page.getByLabel("As attack").check();
+    await pressResolve();
+    await dialog().waitFor({ state: "detached" });
+    expect(await incidentsOn(hostname)).toMatchObject([{ classification: "true_positive" }]);
+    expect(await api<Silence[]>("/v2/silences")).toHaveLength(silences.length);
+  },
+);
+
+test("a row in use holds back its news, and stays open after an acknowledgement without them", async () => {
+  await page.goto("/");
+  const row = page.getByRole("row", { name: /db-9/ });
+  await row.focus();
+  await send(alertOf("db-9", {}, "Firewall disabled", "nft flush ruleset"));
+  await page.evaluate(() => document.dispatchEvent(new Event("visibilitychange")));
+  await page.getByRole("button", { name: "1 new or changed, critical: show" }).waitFor();
+  expect(await row.innerText()).not.toContain("Firewall disabled");
+
+  await page.keyboard.press("a");
+  await page.getByRole("alert").getByText("New findings have arrived in db-9").waitFor();
+  await page.locator("tbody.open").getByText("Firewall disabled").waitFor();
+  expect(await incidentsOn("db-9")).toMatchObject([{ status: "open", assignee: "analyst" }]);
+});
+
+test("S fills in the form for a silence with the origin of a row", async () => {
+  await page.getByRole("row", { name: /login of bob/ }).focus();
+  await page.keyboard.press("s");
+  await page
+    .locator(".editor")
+    .getByText(/origin.address.*192.0.2.9/)
+    .waitFor();
+  await page.getByText("Matches alerts of 1 open incident").waitFor();
+});
+
+// Only a flood makes such incidents, so this test changes the response of the cluster.
+test("an expired overflow incident is explained", async () => {
+  await page.route(/\/api\/v1\/incidents\/(?!.*artifacts)/, async (route) => {
+    const details: IncidentDetails = await (await route.fetch()).json();
+    const { incident, log } = details;
+    incident.name = "db-9, too many findings";
+    incident.origin.kind = "overflow";
+    incident.status = "expired";
+    const at = new Date().toISOString();
+    log.push({
+      at,
+      kind: "expired",
+      text: "expired",
+      author: null,
+      classification: null,
+      note: "",
+    });
+    await route.fulfill({ json: details });
+  });
+  await openIncidentOn("db-9");
+
+  const summary = await page.locator(".summary").innerText();
+  expect(summary).toContain("The sender db-9 has more findings than the cluster keeps");
+  expect(summary).toContain("has left the queue without a decision");
+  await checkAccessibility(page, "incident-expired");
+  await page.unrouteAll();
+});
+
+test("no script failed, nothing was blocked, and no request left the server", () => {
+  expect(problems).toEqual([]);
+});
