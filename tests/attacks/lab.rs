@@ -3,9 +3,12 @@
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use serde_json::Value;
-use tiercel_tests::harness::{Lab, skip};
+use serde_json::{Value, json};
+use tiercel_tests::harness::{Lab, skip, wait_for};
+
+const LIMIT: Duration = Duration::from_secs(60);
 
 const BACKUP: &str = "/usr/local/sbin/backup-etc";
 
@@ -131,4 +134,210 @@ fn login_cannot_pass_as_another_origin() {
          {backup}"
     );
     check_origins(&backups_of(&restart), &[&intruder]);
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().unwrap()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+/// Returns the open rows of the queue, in their order.
+fn open_rows(lab: &Lab) -> Vec<Value> {
+    let queue = lab.get("/api/v1/queue").unwrap();
+    let rows = items(&queue["rows"]).iter();
+    rows.filter(|row| row["status"] == "open")
+        .cloned()
+        .collect()
+}
+
+fn names(rows: &[Value]) -> Vec<&str> {
+    rows.iter().map(|row| text(&row["name"])).collect()
+}
+
+/// Decides about the incidents of all open rows, at the revisions that the queue shows.
+fn decide_about_open_rows(lab: &Lab, mut decision: Value) {
+    let rows = open_rows(lab);
+    let incidents = rows.iter().flat_map(|row| items(&row["incidents"]));
+    decision["incidents"] = incidents
+        .map(|incident| json!({"id": incident["id"], "revision": incident["revision"]}))
+        .collect();
+    lab.post("/api/v1/incidents/decisions", &decision).unwrap();
+}
+
+/// Returns how often PagerDuty has woken somebody: the number of keys that were triggered.
+fn count_pages(lab: &Lab) -> usize {
+    wait_for("all notifications to be delivered", LIMIT, || {
+        let counters = lab.get("/api/v1/counters").unwrap();
+        (counters["notifications"]["pending"] == 0).then_some(())
+    })
+    .unwrap();
+
+    let events = lab.received("pagerduty").unwrap();
+    let triggers = events
+        .iter()
+        .filter(|event| event["event_action"] == "trigger");
+    BTreeSet::from_iter(triggers.map(|event| text(&event["dedup_key"]))).len()
+}
+
+fn details(lab: &Lab, row: &Value) -> Value {
+    let id = text(&row["incidents"][0]["id"]);
+    lab.get(&format!("/api/v1/incidents/{id}")).unwrap()
+}
+
+#[test]
+fn stolen_key_does_not_inherit_the_decision_about_its_owner() {
+    let Some(lab) = start_or_skip("a stolen key in the lab") else {
+        return;
+    };
+    let add_key = |client| {
+        let command = "echo ssh-ed25519 not-a-key | sudo tee -a /root/.ssh/authorized_keys
+                       sudo grep -c : /etc/shadow";
+        lab.log_in(client, "alice@app-1", command).unwrap();
+    };
+    let login_from = |address| format!("app-1, login of alice from {address}");
+
+    add_key("A");
+    let owner = open_rows(&lab).remove(0);
+    let mut pages = count_pages(&lab);
+    assert_eq!(owner["name"], login_from(Lab::A));
+
+    let acknowledge = json!({"action": "acknowledge"});
+    let resolve = json!({"action": "resolve", "classification": "benign", "note": "a new laptop"});
+    for (decision, client, address) in [(acknowledge, "B", Lab::B), (resolve, "C", Lab::C)] {
+        decide_about_open_rows(&lab, decision);
+        add_key(client);
+
+        assert_eq!(names(&open_rows(&lab)), [login_from(address)]);
+        let pages_before = std::mem::replace(&mut pages, count_pages(&lab));
+        assert!(pages > pages_before, "{client} has woken nobody");
+
+        let search = format!("/api/v1/incidents?condition=origin.address%3D{address}");
+        let found = lab.get(&search).unwrap();
+        assert_eq!(names(items(&found["incidents"])), [login_from(address)]);
+    }
+
+    // Each incident has only the decision that was about it, and the export has the note.
+    assert_eq!(details(&lab, &owner)["incident"]["status"], "acknowledged");
+    let past = lab.get("/api/v1/incidents?classification=benign").unwrap();
+    assert_eq!(names(items(&past["incidents"])), [login_from(Lab::B)]);
+
+    let export = format!(
+        "/api/v1/incidents/{}/export",
+        text(&past["incidents"][0]["id"])
+    );
+    let export = lab.run(&["api", &export]).unwrap();
+    assert!(
+        export.contains("resolved it as expected: a new laptop"),
+        "{export}"
+    );
+}
+
+#[test]
+fn intrusion_on_two_hosts_is_three_linked_rows() {
+    let Some(lab) = start_or_skip("an intrusion in the lab") else {
+        return;
+    };
+
+    lab.play("web-shell").unwrap();
+
+    let rows = open_rows(&lab);
+    let row = |start: &str| {
+        let found = rows
+            .iter()
+            .find(|row| text(&row["name"]).starts_with(start));
+        found.unwrap_or_else(|| panic!("no row begins with `{start}`: {:?}", names(&rows)))
+    };
+    let web_server = details(&lab, row("web-1, service apache2"));
+    let login = details(&lab, row("db-1, login of deploy from"));
+    let job = details(&lab, row("web-1, scheduled job of www-data"));
+    assert_eq!(rows.len(), 3, "{:?}", names(&rows));
+    assert_eq!(
+        web_server["entry_point"],
+        "apache2, CGI program lookup, as www-data"
+    );
+    assert!(!items(&web_server["advice"]).is_empty());
+
+    let related = |details: &Value| -> BTreeSet<String> {
+        let related = items(&details["related"]).iter();
+        related
+            .map(|other| text(&other["incident"]["id"]).to_owned())
+            .collect()
+    };
+    let id = |details: &Value| text(&details["incident"]["id"]).to_owned();
+    assert_eq!(related(&login), [id(&web_server), id(&job)].into());
+    assert_eq!(related(&web_server), [id(&login)].into());
+
+    let pages = count_pages(&lab);
+    assert!((3..=4).contains(&pages), "{pages} pages");
+}
+
+#[test]
+fn nightly_backup_takes_one_decision_and_the_same_command_in_a_login_still_pages() {
+    let Some(lab) = start_or_skip("a backup in the lab") else {
+        return;
+    };
+
+    // The second run belongs to the incidents of the first.
+    lab.play("backup").unwrap();
+    lab.play("backup").unwrap();
+    let rows = open_rows(&lab);
+    assert_eq!(
+        names(&rows),
+        [format!("3 hosts, scheduled job of root: {BACKUP}")]
+    );
+    assert_eq!(rows[0]["total"], 3);
+    assert_eq!(count_pages(&lab), 1);
+
+    // The web UI and `incidents resolve --silence` make these requests for one decision.
+    let ids = Vec::from_iter(
+        items(&rows[0]["incidents"])
+            .iter()
+            .map(|incident| &incident["id"]),
+    );
+    let proposal = lab
+        .post(
+            "/api/v1/incidents/silence-proposal",
+            &json!({"incidents": ids}),
+        )
+        .unwrap();
+    decide_about_open_rows(
+        &lab,
+        json!({"action": "resolve", "classification": "benign"}),
+    );
+    let [silence] = items(&proposal["silences"]) else {
+        panic!("expected one silence: {proposal:#}");
+    };
+    let silence = json!({"matchers": silence["matchers"], "endsAt": proposal["ends_at"], "comment": "backup"});
+    lab.post("/api/v2/silences", &silence).unwrap();
+
+    assert!(!lab.play("backup").unwrap().is_empty());
+    assert_eq!(names(&open_rows(&lab)), [] as [&str; 0]);
+    assert_eq!(count_pages(&lab), 1);
+
+    lab.log_in("C", "alice@db-1", &format!("sudo {BACKUP}"))
+        .unwrap();
+    let login = format!("db-1, login of alice from {}", Lab::C);
+    assert_eq!(names(&open_rows(&lab)), [login]);
+    assert_eq!(count_pages(&lab), 2);
+}
+
+#[test]
+fn intruder_who_raises_only_warnings_has_a_row_and_a_page_beside_the_administration() {
+    let Some(lab) = start_or_skip("a quiet intruder in the lab") else {
+        return;
+    };
+    for scenario in ["administration", "deployment"] {
+        lab.play(scenario).unwrap();
+    }
+    decide_about_open_rows(&lab, json!({"action": "acknowledge"}));
+    let pages_before = count_pages(&lab);
+
+    lab.play("quiet-intruder").unwrap();
+
+    let login = format!("web-1, login of deploy from {}", Lab::D);
+    assert_eq!(names(&open_rows(&lab)), [login]);
+    assert_eq!(count_pages(&lab), pages_before + 1);
 }
