@@ -10,5 +10,6 @@ rsync -a --delete backups/ mirror/
 mkdir restored && tar -C restored -xzf mirror/3.tar.gz && diff -r data restored/data
 rm mirror/1.*
 # Without sensitive files, because the default rules report archives of them.
-tar -czf etc.tar.gz --exclude=shadow* --exclude=gshadow* --exclude=opasswd --exclude=sudoers* \
-  --exclude=ssl -C / etc
+# The exit code 1 only says that another program has changed /etc meanwhile.
+tar -czf etc.tar.gz --warning=no-file-changed --exclude=shadow* --exclude=gshadow* --exclude=opasswd --exclude=sudoers* \
+  --exclude=ssl -C / etc || [ $? = 1 ]

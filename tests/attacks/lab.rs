@@ -241,6 +241,12 @@ fn intrusion_on_two_hosts_is_three_linked_rows() {
         return;
     };
 
+    // The advice comes from the rules, which an agent sends after its first heartbeats.
+    wait_for("the rules of the agents", LIMIT, || {
+        let rules = lab.get("/api/v1/rules").unwrap();
+        (!items(&rules["rules"]).is_empty()).then_some(())
+    })
+    .unwrap();
     lab.play("web-shell").unwrap();
 
     let rows = open_rows(&lab);

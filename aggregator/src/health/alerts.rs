@@ -7,6 +7,8 @@ use tiercel_health::{Component, State};
 use tiercel_raft::{NodeId, describe_component};
 use tiercel_state::{Agent, AgentState, Agents, COMPONENT_STATE_FIELD, UnixMillis, internal_alert};
 
+use crate::ingest::IDENTITY_COMPONENT;
+
 /// An outage is reported after this many rounds of one second. Retries cover shorter outages.
 const ROUNDS_MIN: u32 = 20;
 
@@ -132,10 +134,12 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     };
 
     // All alerts about one component have the same origin, so that its recovery resolves its outage.
-    // An agent is the host of that origin, while a member has to be part of its name.
+    // An agent is the host of that origin, while a member has to be part of its name. An agent names
+    // its components itself, so the prefix keeps it from resolving other incidents about its node.
     let origin = match owner {
         Owner::Node(Some(node)) => format!("{} of node {node}", component.name),
-        Owner::Node(None) | Owner::Agent(_) => component.name.clone(),
+        Owner::Node(None) => component.name.clone(),
+        Owner::Agent(_) => format!("component {}", component.name),
     };
 
     // The start time in `component.outage` keeps a later outage from being a duplicate of this one.
@@ -144,7 +148,11 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
         text("component.outage", &component.since_ms.to_string()),
     ];
     fields.extend(owner_name.map(|name| text("component.owner", &name)));
-    fields.push(text(COMPONENT_STATE_FIELD, component.state.name()));
+
+    // The state `ok` resolves the incident. But a certificate is still stolen when its thief is gone.
+    if component.name != IDENTITY_COMPONENT || component.state != State::Ok {
+        fields.push(text(COMPONENT_STATE_FIELD, component.state.name()));
+    }
     fields.push(text("origin.name", &origin));
 
     match owner {

@@ -14,7 +14,7 @@ use tiercel_raft::wall_clock;
 use tiercel_state::AgentReport;
 
 /// The component of the agent that is marked as failed when its certificate is shared.
-const COMPONENT: &str = "identity";
+pub(crate) const IDENTITY_COMPONENT: &str = "identity";
 
 /// How often heartbeats must return to the previous connection to prove that there are two
 /// machines. A single return can be a heartbeat that the network has delayed.
@@ -84,7 +84,7 @@ impl CertificateUses {
         if let Some(fault) = &uses.fault {
             report
                 .components
-                .retain(|component| component.name != COMPONENT);
+                .retain(|component| component.name != IDENTITY_COMPONENT);
             report.components.push(fault.clone());
         }
     }
@@ -124,7 +124,7 @@ impl Uses {
                 previous.0, latest.0
             );
             self.fault = Some(Component {
-                name: COMPONENT.to_owned(),
+                name: IDENTITY_COMPONENT.to_owned(),
                 state: State::Failed,
                 reason,
                 since_ms: wall_clock().0,

@@ -17,6 +17,7 @@ mod session;
 mod stats;
 mod submit;
 
+pub(crate) use certificate_use::IDENTITY_COMPONENT;
 pub use custom::CustomData;
 pub use heartbeats::HeartbeatBuffer;
 pub use memory_spool::MemorySpool;

@@ -223,7 +223,7 @@ fn is_not_found(error: &anyhow::Error) -> bool {
 }
 
 /// The values among the counters that are gauges, and may therefore decrease.
-const GAUGES: [&str; 2] = ["pending", "imbalance"];
+const GAUGES: [&str; 3] = ["pending", "waiting", "imbalance"];
 
 /// Returns all counters that are lower than before.
 fn decreased(before: &Value, now: &Value, name: &str) -> Vec<String> {

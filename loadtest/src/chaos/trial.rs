@@ -426,10 +426,9 @@ fn has_delivered(cluster: &Cluster, member: usize, alerts: u64) -> bool {
         return false;
     };
     let accepted = &counters["accepted"];
-    let routed = |key: &str| counters["routed"][key].as_u64().unwrap_or_default();
     let is_sent = accepted.as_u64() >= Some(alerts)
         && counters["notifications"]["pending"] == 0
-        && routed("rate_limited") + routed("outbox_full") == routed("summarised");
+        && counters["routed"]["waiting"] == 0;
 
     // Reading the history makes the member notice any damage in its files.
     is_sent

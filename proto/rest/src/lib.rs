@@ -20,13 +20,11 @@ mod bundles;
 mod cluster;
 mod common;
 mod config;
-mod decisions;
 mod exceptions;
 mod findings;
 mod incidents;
 mod notifications;
 mod processes;
-mod queue;
 mod revocations;
 mod rules;
 mod search;
@@ -55,10 +53,6 @@ pub use cluster::{
 };
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse};
 pub use config::{Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig};
-pub use decisions::{
-    Decided, DecisionAction, NewDecision, NewSilenceProposal, ProposedSilence, SeenIncident,
-    SilenceProposal,
-};
 pub use exceptions::{
     Exception, ExceptionField, ExceptionOperator, ExceptionPreview, Exceptions, NewException,
 };
@@ -66,6 +60,11 @@ pub use findings::{
     Duplicates, Finding, FindingIncident, Findings, NewNote, NewView, Note, NoteSubjectKind, Notes,
     StreamEvent, StreamStatus, View, Views,
 };
+pub use incidents::decisions::{
+    Decided, DecisionAction, NewDecision, NewSilenceProposal, ProposedSilence, SeenIncident,
+    SilenceProposal,
+};
+pub use incidents::queue::{OmittedRows, Queue, QueueCounts, QueueIncident, QueueRow, QueueRule};
 pub use incidents::{
     Advice, Artifact, ArtifactKind, Artifacts, Classification, Incident, IncidentDetails,
     IncidentRule, IncidentStatus, Incidents, LogEntry, LogEntryKind, Origin, OriginKind,
@@ -77,7 +76,6 @@ pub use notifications::{
     ReceiverTest, Receivers, Resend, ResendAlerts, Resent, Route, Routes, Step, StepKind,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
-pub use queue::{OmittedRows, Queue, QueueCounts, QueueIncident, QueueRow, QueueRule};
 pub use revocations::{CertificateRole, NewRevocation, Revocation, Revocations};
 pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules, Verdicts};
 pub use search::{

@@ -396,9 +396,14 @@ fn describe_most_severe(rules: &[RowRule<'_>]) -> Vec<rest::QueueRule> {
         .collect()
 }
 
-/// Returns the senders that have begun a rule of the incident.
+/// Returns the senders that have begun a rule of the incident, or reported one of its places.
 fn senders(incident: &Incident) -> impl Iterator<Item = &Sender> {
-    incident.rules.iter().map(|rule| &rule.sender)
+    let of_places = incident.places.iter().map(|place| &place.sender);
+    incident
+        .rules
+        .iter()
+        .map(|rule| &rule.sender)
+        .chain(of_places)
 }
 
 /// Returns what tells an incident apart from the others of its row.

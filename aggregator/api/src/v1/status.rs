@@ -181,7 +181,9 @@ fn counters_of(sums: &ReplicatedCounters, applied_index: Option<u64>) -> Counter
         ),
         rejected_batches: by_name(counters.rejected_batches()),
         routed: by_name(
-            std::iter::once(("total", counters.routed)).chain(counters.routed_by_outcome()),
+            [("total", counters.routed), ("waiting", sums.waiting)]
+                .into_iter()
+                .chain(counters.routed_by_outcome()),
         ),
         notifications: NotificationCounters {
             total: counters.notifications,

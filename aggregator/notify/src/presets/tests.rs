@@ -628,6 +628,7 @@ async fn alertmanager_has_one_alert_for_each_open_finding_with_server() {
         let notification = Notification {
             event: event.clone(),
             reference,
+            message: tiercel_state::MessageKey(number),
             content,
             ..examples::finding()
         };

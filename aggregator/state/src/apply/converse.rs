@@ -14,6 +14,7 @@ use crate::delivery::digest::{Added, Digest, Entry, INCIDENTS_MAX};
 use crate::delivery::outbox::{Purpose, Row};
 use crate::policy::OTHER_RULES;
 use crate::suppress::rate_limits::RateLimited;
+use crate::triage::incident::RULES_MAX;
 use crate::{
     Effect, IncidentEvent, IncidentStatus, MessageKey, NotificationEvent, NotificationId, Policy,
     State, StoredAlert, direct_id,
@@ -445,6 +446,7 @@ impl State {
             message.reference = earlier.reference;
             message.status = earlier.status;
             message.incidents = earlier.incidents;
+            message.rules = earlier.rules;
         }
         messages.insert(row.message, message);
     }
@@ -496,6 +498,11 @@ impl State {
         message
             .incidents
             .extend(row.digest.incidents.keys().take(room));
+        for entry in row.digest.named() {
+            if message.rules.len() < RULES_MAX {
+                message.rules.insert(entry.rule.clone());
+            }
+        }
 
         // A reply leaves the text of its message as it is. But it triggers a pager again.
         let keeps_text =

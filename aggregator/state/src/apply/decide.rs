@@ -104,9 +104,10 @@ impl State {
     /// Returns the acknowledgement, inhibition or time interval that suppresses the alert.
     fn suppressed_by(&self, placed: Placed<'_>) -> Option<AlertOutcome> {
         let incident = self.incidents.get(placed.placement.incident)?;
-        if incident.status == IncidentStatus::Acknowledged
-            && placed.placement.novelty == Novelty::Repetition
-        {
+
+        // The alerts of an overflow finding differ, so whoever has acknowledged it has not seen this one.
+        let is_known = placed.placement.novelty == Novelty::Repetition && !placed.is_overflow;
+        if incident.status == IncidentStatus::Acknowledged && is_known {
             let by = incident.assignee.clone().unwrap_or_default();
             return Some(AlertOutcome::Acknowledged { by });
         }

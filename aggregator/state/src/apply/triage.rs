@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use tiercel_alert::Text;
+use tiercel_alert::{Priority, Text};
 use tiercel_proto::AlertId;
 
 use crate::{
-    Author, AuthorKind, Change, Decision, Effect, MessageKey, SeenIncident, State, StoredAlert,
-    UserActionError,
+    Author, AuthorKind, Change, Decision, Effect, Incident, MessageKey, SeenIncident, State,
+    StoredAlert, UserActionError,
 };
 
 impl State {
@@ -161,7 +161,8 @@ impl State {
     /// its replies. The result is empty if the message is too old.
     ///
     /// An incident has a revision of 0 if this person has not seen all of it: the incident is more
-    /// severe than the message, or further findings wait for the receiver or are in a later message.
+    /// severe than the message, it has a rule with a warning that no message has named, or further
+    /// findings wait for the receiver or are in a later message.
     pub fn incidents_in_message(&self, receiver: &str, key: MessageKey) -> Vec<SeenIncident> {
         let receiver: Text = receiver.into();
         let Some(told) = self.conversations.receiver(&receiver) else {
@@ -180,11 +181,26 @@ impl State {
             elsewhere.extend(&later.incidents);
         }
 
+        // Earlier messages count too, because a more severe finding begins a new one.
+        let has_named_all_rules = |incident: &Incident| {
+            let messages = told
+                .messages
+                .values()
+                .filter(|it| it.incidents.contains(&incident.id));
+            let named: BTreeSet<&Text> = messages.flat_map(|it| &it.rules).collect();
+            let mut rules = incident.rules.iter();
+            rules.all(|rule| {
+                named.contains(&rule.name) || !rule.priority.is_at_least(Priority::Warning)
+            })
+        };
+
         let incidents = message.incidents.iter().filter_map(|id| self.incident(*id));
         incidents
             .map(|incident| {
                 let is_more_severe = incident.priority.is_above(message.digest.priority);
-                let has_seen_all = !is_more_severe && !elsewhere.contains(&incident.id);
+                let has_seen_all = !is_more_severe
+                    && !elsewhere.contains(&incident.id)
+                    && has_named_all_rules(incident);
                 SeenIncident {
                     id: incident.id,
                     revision: Some(if has_seen_all { incident.revision } else { 0 }),

@@ -491,9 +491,12 @@ fn sample_fills_every_collection() {
     let is_empty = |line: &&str| {
         (line.ends_with("{},") || line.ends_with("[],")) && line.find(|c| c != ' ') <= Some(8)
     };
+
+    // An overflow needs 25,000 findings, which are too many for a stored sample. The tests of the
+    // shares restore a state that has one.
     assert_eq!(
         text.lines().filter(is_empty).collect::<Vec<_>>(),
-        [""; 0],
+        ["        overflows: {},"],
         "fill them in `commands`"
     );
 }

@@ -99,6 +99,8 @@ pub(crate) struct Message {
     pub(crate) digest: Arc<Digest>,
     /// The incidents of the message and of its delivered replies.
     pub(crate) incidents: BTreeSet<AlertId>,
+    /// The rules that the message and its replies have named to the receiver.
+    pub(crate) rules: BTreeSet<Text>,
     /// The notification that posts the message, and when it was created.
     pub(crate) post: NotificationId,
     pub(crate) posted_at: UnixMillis,
@@ -366,6 +368,7 @@ impl Message {
             subject,
             owner,
             incidents: digest.incidents.keys().copied().collect(),
+            rules: BTreeSet::new(),
             digest,
             post,
             posted_at: now,

@@ -169,7 +169,7 @@ impl Conversations {
 
         let receivers = self.by_receiver.iter_mut();
         receivers
-            .map(|(name, receiver)| receiver.evict_messages(name, outbox))
+            .map(|(name, receiver)| receiver.evict_messages(name, outbox, incidents))
             .sum()
     }
 }
@@ -218,14 +218,22 @@ impl Receiver {
     }
 
     /// Evicts delivered messages of crowded senders: first the closed ones, and of each the oldest.
-    /// Returns the number of evicted messages that were not closed.
-    fn evict_messages(&mut self, name: &Text, outbox: &Outbox) -> u64 {
+    /// A message stays while it follows an incident of another sender that is not closed. Returns
+    /// the number of evicted messages that were not closed.
+    fn evict_messages(&mut self, name: &Text, outbox: &Outbox, incidents: &Incidents) -> u64 {
+        let concerns_others = |message: &Message| {
+            let mut followed = message.incidents.iter().filter_map(|id| incidents.get(*id));
+            !message.status.is_closed()
+                && followed.any(|it| it.has_several_senders() || it.sender != message.owner)
+        };
+
         let mut candidates: Vec<(bool, UnixMillis, MessageKey)> = self
             .messages
             .iter()
             .filter(|(key, message)| {
                 self.shares.is_crowded(&message.owner, LIMITS)
                     && !outbox.has_rows_about(name, **key)
+                    && !concerns_others(message)
             })
             .map(|(key, message)| (!message.status.is_closed(), message.posted_at, *key))
             .collect();
@@ -252,5 +260,10 @@ fn message_bytes(message: &Message) -> usize {
     } else {
         0
     };
-    RECORD_BYTES + digest + REFERENCE_BYTES * message.incidents.len()
+    let rules: usize = message
+        .rules
+        .iter()
+        .map(|rule| REFERENCE_BYTES + rule.len())
+        .sum();
+    RECORD_BYTES + digest + rules + REFERENCE_BYTES * message.incidents.len()
 }

@@ -441,6 +441,7 @@ fn reader_of_a_message_has_not_seen_what_waits_or_is_in_a_later_message() {
         ("1s direct s/b@pager", false),
         ("1s direct s/b^@pager", false),
         ("1s direct s/b^@none", false),
+        ("1s direct s/b@none", false),
     ] {
         let mut first = State::default();
         run(&mut first, "0s direct s/a@pager", &mut String::new());

@@ -1,7 +1,7 @@
 //! One sender that floods the state changes nothing for the others.
 
 use super::*;
-use crate::triage::incident::FINDINGS_PER_RULE_MAX;
+use crate::triage::incident::{FINDINGS_PER_RULE_MAX, RULES_MAX};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -120,6 +120,10 @@ fn further_findings_of_a_rule_are_one_visible_finding_and_hide_no_other_rule() {
     assert_eq!((overflow.findings_len(), overflow.alerts), (1, 500));
     assert_eq!(overflow.origin.to_string(), "lab-7, too many findings");
     assert_eq!(state.counters().overflowed, 500);
+    assert_eq!(
+        restored(&state).incidents.overflowing(state.now()).count(),
+        1
+    );
 
     let incident = latest_incident(&state, "flood+lab-7").unwrap();
     assert_eq!(&*incident.rules[1].name, "theft");
@@ -245,4 +249,62 @@ fn dead_letters_of_a_flood_evict_none_of_another_sender() {
 
     let first_left = Vec::from_iter(state.notifications().take(2).map(|it| it.id.0));
     assert_eq!(first_left, [1, 7]);
+}
+
+#[test]
+fn sender_cannot_use_up_the_limits_of_an_incident_for_another() {
+    let mut state = State::default();
+    flood(
+        &mut state,
+        u128::from(FINDINGS_PER_RULE_MAX) + 1,
+        "inbox",
+        |_, _| {},
+    );
+    assert_eq!(state.counters().overflowed, 1);
+
+    // Another agent reports the same rule from the same origin, as in a shared workload.
+    flood(&mut state, 2, "inbox", |alert, _| {
+        alert.sender.name = "db-1".into()
+    });
+    assert_eq!(state.counters().overflowed, 1);
+}
+
+#[test]
+fn acknowledged_overflow_incident_still_reports_its_further_alerts() {
+    let mut state = State::default();
+    flood(
+        &mut state,
+        u128::from(FINDINGS_PER_RULE_MAX) + 1,
+        "inbox",
+        |_, _| {},
+    );
+    let id = overflow_incident(&state).id;
+    state.incidents.change(id, |incident| {
+        incident.status = IncidentStatus::Acknowledged
+    });
+    let summarised = state.counters().routed_rate_limited;
+
+    flood(&mut state, 1, "inbox", |_, _| {});
+
+    assert_eq!(state.counters().acknowledged, 0);
+    assert_eq!(state.counters().routed_rate_limited, summarised + 1);
+}
+
+#[test]
+fn rule_above_the_limit_begins_a_new_incident() {
+    let mut state = State::default();
+
+    flood(
+        &mut state,
+        RULES_MAX as u128 + 1,
+        "inbox",
+        |alert, number| {
+            alert.rule = format!("rule {number}").into();
+        },
+    );
+
+    let mut rules = Vec::from_iter(state.incidents().map(|incident| incident.rules.len()));
+    rules.sort_unstable();
+    assert_eq!(rules, [1, RULES_MAX]);
+    assert_eq!(state.counters().overflowed, 0);
 }

@@ -21,7 +21,8 @@ const QUIET_MS: u64 = HOUR_MS;
 /// origin that is never quiet does not last for ever.
 const LENGTH_MS_MAX: u64 = 24 * HOUR_MS;
 
-/// Limit for the rules of an incident. Falco's and our rules together are fewer.
+/// Limit for the rules of an incident. Falco's and our rules together are fewer. A further rule
+/// begins a new incident.
 pub(crate) const RULES_MAX: usize = 256;
 /// Limit for the findings of one rule in an incident: more than the default rate limit lets through
 /// for one resource in a day.
@@ -99,7 +100,7 @@ pub struct Place {
     pub hostname: Text,
     /// Empty outside of Kubernetes.
     pub pod: Text,
-    sender: Sender,
+    pub sender: Sender,
 }
 
 /// What an alert has added to its incident.
@@ -191,12 +192,19 @@ impl Incident {
         incident
     }
 
-    /// Returns whether the limits of one incident permit a further finding of this rule.
-    pub(super) fn has_room_for(&self, rule: &Text) -> bool {
-        match self.rule(rule) {
-            Some(rule) => rule.findings < FINDINGS_PER_RULE_MAX,
-            None => self.rules.len() < RULES_MAX,
-        }
+    /// Returns whether the incident has this rule, or can list one more.
+    pub(super) fn has_room_for_rule(&self, rule: &Text) -> bool {
+        self.rules.len() < RULES_MAX || self.rule(rule).is_some()
+    }
+
+    /// Returns whether the sender has reached the limit for the findings of this rule. The limit
+    /// applies only while the incident has no other sender, so that nobody can use it up for others.
+    pub(super) fn is_flooded_by(&self, sender: &Sender, rule: &Text) -> bool {
+        let is_alone = !self.has_several_senders && self.sender == *sender;
+        is_alone
+            && self
+                .rule(rule)
+                .is_some_and(|rule| rule.findings >= FINDINGS_PER_RULE_MAX)
     }
 
     /// Adds an alert, and charges `sender` for the memory that it takes. An acknowledged incident is
@@ -334,7 +342,7 @@ impl Incident {
         self.findings.iter()
     }
 
-    pub(super) fn has_several_senders(&self) -> bool {
+    pub(crate) fn has_several_senders(&self) -> bool {
         self.has_several_senders
     }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Fingerprint, Origin, OriginKey, RowKey, SpreadKey, Text};
+use tiercel_alert::{Fingerprint, Origin, OriginKey, OriginKind, RowKey, SpreadKey, Text};
 use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence};
 
 use super::finding::Finding;
@@ -106,7 +106,7 @@ impl Incidents {
         let running = self.running(alert.origin.key, now);
         let is_known =
             running.is_some_and(|incident| incident.finding(alert.fingerprint).is_some());
-        let fits = running.is_none_or(|incident| incident.has_room_for(&alert.rule));
+        let fits = running.is_none_or(|incident| !incident.is_flooded_by(&sender, &alert.rule));
         if is_known || (fits && self.shares.has_room(&sender, LIMITS)) {
             return None;
         }
@@ -121,7 +121,7 @@ impl Incidents {
 
         let has_too_many_rules = self
             .running(origin.key, now)
-            .is_some_and(|incident| !incident.has_room_for(&alert.rule));
+            .is_some_and(|incident| !incident.has_room_for_rule(&alert.rule));
         let rule = if has_too_many_rules {
             OTHER_RULES.into()
         } else {
@@ -149,7 +149,11 @@ impl Incidents {
         window_ms: u64,
     ) -> Placement {
         let sender = alert.originator();
-        let running = self.running(alert.origin.key, now);
+
+        // An overflow incident is never replaced: its further rules have become one.
+        let running = self.running(alert.origin.key, now).filter(|incident| {
+            alert.origin.kind == OriginKind::Overflow || incident.has_room_for_rule(&alert.rule)
+        });
         let needed_decision = running.is_some_and(|incident| incident.needs_decision());
         let id = match running {
             Some(incident) => incident.id,
@@ -256,7 +260,8 @@ impl Incidents {
     }
 
     /// Takes old incidents from crowded senders: first the resolved ones, then the open ones, and
-    /// of each the least severe and then the oldest. Returns the open ones, which have expired.
+    /// of each the least severe and then the oldest. An incident in which other senders have a part
+    /// is never taken. Returns the open ones, which have expired.
     fn make_room(&mut self, now: UnixMillis) -> Vec<AlertId> {
         let mut candidates: Vec<Arc<Incident>> = self
             .iter()
@@ -265,15 +270,14 @@ impl Incidents {
                     incident.status,
                     IncidentStatus::Open | IncidentStatus::Resolved
                 ) && now.since_ms(active_at(incident)) >= PROTECTED_MS
+                    && !incident.has_several_senders()
                     && self.shares.is_crowded(&incident.sender, LIMITS)
             })
             .cloned()
             .collect();
 
-        // An incident that other senders have a part in comes last, whatever its priority.
         candidates.sort_by_key(|incident| {
             (
-                incident.has_several_senders(),
                 incident.status == IncidentStatus::Open,
                 Reverse(incident.priority),
                 incident.last_at,

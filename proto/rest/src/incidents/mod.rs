@@ -1,5 +1,8 @@
 //! Incidents: as an item of a list, and as a report.
 
+pub(crate) mod decisions;
+pub(crate) mod queue;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
