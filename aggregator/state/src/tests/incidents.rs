@@ -87,7 +87,10 @@ fn describe(notification: &Notification) -> String {
             format!("again: {findings}")
         }
         NotificationEvent::Alert => format!("message: {findings}"),
-        event => event.status().name().to_owned(),
+        event @ (NotificationEvent::Open
+        | NotificationEvent::Acknowledged { .. }
+        | NotificationEvent::Resolved { .. }
+        | NotificationEvent::Expired) => event.status().name().to_owned(),
     }
 }
 

@@ -228,10 +228,10 @@ impl Incident {
         self.prolong(now, window_ms);
 
         let is_new_place = self.add_place(alert, sender, shares);
-        let novelty = match self.add_to_finding(id, alert, sender, shares, now) {
-            Novelty::Repetition if is_new_place => Novelty::NewPlace,
-            novelty => novelty,
-        };
+        let mut novelty = self.add_to_finding(id, alert, sender, shares, now);
+        if novelty == Novelty::Repetition && is_new_place {
+            novelty = Novelty::NewPlace;
+        }
 
         if novelty != Novelty::Repetition && alert.priority.is_at_least(Priority::Notice) {
             self.revision += 1;
