@@ -241,12 +241,6 @@ fn intrusion_on_two_hosts_is_three_linked_rows() {
         return;
     };
 
-    // The advice comes from the rules, which an agent sends after its first heartbeats.
-    wait_for("the rules of the agents", LIMIT, || {
-        let rules = lab.get("/api/v1/rules").unwrap();
-        (!items(&rules["rules"]).is_empty()).then_some(())
-    })
-    .unwrap();
     lab.play("web-shell").unwrap();
 
     let rows = open_rows(&lab);
@@ -256,7 +250,13 @@ fn intrusion_on_two_hosts_is_three_linked_rows() {
             .find(|row| text(&row["name"]).starts_with(start));
         found.unwrap_or_else(|| panic!("no row begins with `{start}`: {:?}", names(&rows)))
     };
-    let web_server = details(&lab, row("web-1, service apache2"));
+
+    // The cluster learns the rules of an agent, and so their advice, with its first heartbeats.
+    let web_server = wait_for("the advice of the rules", LIMIT, || {
+        let details = details(&lab, row("web-1, service apache2"));
+        (!items(&details["advice"]).is_empty()).then_some(details)
+    })
+    .unwrap();
     let login = details(&lab, row("db-1, login of deploy from"));
     let job = details(&lab, row("web-1, scheduled job of www-data"));
     assert_eq!(rows.len(), 3, "{:?}", names(&rows));
@@ -264,7 +264,6 @@ fn intrusion_on_two_hosts_is_three_linked_rows() {
         web_server["entry_point"],
         "apache2, CGI program lookup, as www-data"
     );
-    assert!(!items(&web_server["advice"]).is_empty());
 
     let related = |details: &Value| -> BTreeSet<String> {
         let related = items(&details["related"]).iter();
