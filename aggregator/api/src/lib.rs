@@ -52,6 +52,7 @@ pub use node::agent_ca::AgentCa;
 pub use node::cluster::{ClusterView, ReplicatedCounters, StoreAlerts};
 pub use node::inputs::{InputStats, Rejection, RejectionReason};
 pub use node::operations::Operations;
+pub use resources::rule_sets::advice_by_rule;
 pub use server::readiness;
 pub use server::stream_permits::StreamPermits;
 
