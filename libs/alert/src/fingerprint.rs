@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::field_name::{Analysis, Meaning};
-use super::normalise::{normalise, without_times, words};
+use super::normalise::{normalise, without_hostname, without_times, words};
 use super::parts::Parts;
 use super::resource::without_random_suffix;
 use super::{Alert, FieldValue, LIST_DEPTH_MAX, Origin, OriginKind, Text};
@@ -123,7 +123,7 @@ impl Alert {
             spread_key
         } else {
             let program = self.first_text(&["proc.exepath", "proc.name"]);
-            let mut beginning = origin_parts.without_host(sender_kind);
+            let mut beginning = origin_parts.on_any_host(sender_kind);
             beginning.push(&self.rule);
             beginning.push(program.unwrap_or_default());
             beginning.hash()
@@ -225,12 +225,8 @@ impl Description<'_> {
     /// Adds a text without the name of the host, which many commands contain. The resource already
     /// tells the hosts apart.
     fn add_without_hostname(&mut self, text: &str) {
-        let hostname = &*self.alert.hostname;
-        if !hostname.is_empty() && text.contains(hostname) {
-            self.activity.push(&text.replace(hostname, "\0"));
-        } else {
-            self.activity.push(text);
-        }
+        self.activity
+            .push(&without_hostname(text, &self.alert.hostname));
     }
 
     /// Adds a connection to the input of the fingerprint, without the port of the client and

@@ -5,6 +5,7 @@
 //! the same.
 
 use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::Regex;
@@ -14,6 +15,8 @@ use super::resource::without_random_suffix;
 
 /// Replaces a removed part.
 const REMOVED: &str = "*";
+/// Replaces the name of the host. No command can contain this character.
+const HOSTNAME: &str = "\0";
 
 /// The shortest match of [`TIMES`] has this many digits, as in `10:33:53`.
 const TIME_DIGITS_MIN: usize = 6;
@@ -89,32 +92,54 @@ pub(super) fn without_times(text: &str) -> Cow<'_, str> {
     let continues_number =
         |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_digit() || *byte == b':');
 
-    let mut normal = String::new();
-    // The text has been copied or replaced up to this position.
-    let mut copied_up_to = 0;
-    for found in TIMES.find_iter(text) {
+    let times = TIMES.find_iter(text).filter(|found| {
         // A match next to a digit or a colon is a part of a longer number or of an address. The
         // exception is a colon after a match that has none itself, as in `2026-11-23: failed`.
-        let before = found
-            .start()
-            .checked_sub(1)
-            .and_then(|index| text.as_bytes().get(index));
+        let before = text.as_bytes()[..found.start()].last();
         let after = text
             .as_bytes()
             .get(found.end())
             .filter(|byte| **byte != b':' || found.as_str().contains(':'));
-        if !continues_number(before) && !continues_number(after) {
-            normal.push_str(&text[copied_up_to..found.start()]);
-            normal.push_str(REMOVED);
-            copied_up_to = found.end();
-        }
+        !continues_number(before) && !continues_number(after)
+    });
+    replace_ranges(text, times.map(|found| found.range()), REMOVED)
+}
+
+/// Replaces the name of a host wherever it is not a part of a longer word or number.
+pub(super) fn without_hostname<'a>(text: &'a str, hostname: &str) -> Cow<'a, str> {
+    if hostname.is_empty() || !text.contains(hostname) {
+        return text.into();
+    }
+
+    let matches = text.match_indices(hostname);
+    let names = matches
+        .map(|(start, _)| start..start + hostname.len())
+        .filter(|name| {
+            !text[..name.start].ends_with(char::is_alphanumeric)
+                && !text[name.end..].starts_with(char::is_alphanumeric)
+        });
+    replace_ranges(text, names, HOSTNAME)
+}
+
+/// Replaces each range of the text. The ranges are in ascending order, and none is empty.
+fn replace_ranges<'a>(
+    text: &'a str,
+    ranges: impl Iterator<Item = Range<usize>>,
+    replacement: &str,
+) -> Cow<'a, str> {
+    let mut result = String::new();
+    let mut copied_up_to = 0;
+    for range in ranges {
+        result.push_str(&text[copied_up_to..range.start]);
+        result.push_str(replacement);
+        copied_up_to = range.end;
     }
 
     let is_unchanged = copied_up_to == 0;
     if is_unchanged {
         text.into()
     } else {
-        (normal + &text[copied_up_to..]).into()
+        (result + &text[copied_up_to..]).into()
     }
 }
 
@@ -174,23 +199,10 @@ fn is_plain(text: &str) -> bool {
 /// Removes UUIDs, hashes and ports of clients, unless the text around them shows that they name
 /// something.
 fn without_generated(text: &str) -> Cow<'_, str> {
-    let mut normal = String::new();
-    // The text has been copied or replaced up to this position.
-    let mut copied_up_to = 0;
-    for found in GENERATED.find_iter(text) {
-        if !is_name(&text[..found.start()], found.as_str(), &text[found.end()..]) {
-            normal.push_str(&text[copied_up_to..found.start()]);
-            normal.push_str(REMOVED);
-            copied_up_to = found.end();
-        }
-    }
-
-    let is_unchanged = copied_up_to == 0;
-    if is_unchanged {
-        text.into()
-    } else {
-        (normal + &text[copied_up_to..]).into()
-    }
+    let generated = GENERATED
+        .find_iter(text)
+        .filter(|found| !is_name(&text[..found.start()], found.as_str(), &text[found.end()..]));
+    replace_ranges(text, generated.map(|found| found.range()), REMOVED)
 }
 
 /// Whether a match of [`GENERATED`] is a stable name that must be kept. That is true of a long word

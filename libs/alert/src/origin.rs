@@ -8,6 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::normalise::without_hostname;
 use super::parts::Parts;
 use super::resource::workload;
 use super::{Alert, Text};
@@ -100,8 +101,14 @@ impl<'a> OriginParts<'a> {
         }
     }
 
-    /// Returns the input of a hash with all parts but the host.
-    pub(super) fn without_host(self, sender_kind: &str) -> Parts {
+    /// Returns the input of a hash that is the same for this origin on all hosts. The command of a
+    /// job often names its host, as in `backup --to /srv/web-1`.
+    pub(super) fn on_any_host(self, sender_kind: &str) -> Parts {
+        let name = &without_hostname(self.name, self.host);
+        OriginParts { name, ..self }.all_but_host(sender_kind)
+    }
+
+    fn all_but_host(self, sender_kind: &str) -> Parts {
         let mut parts = Parts::default();
         for text in [
             sender_kind,
@@ -116,7 +123,7 @@ impl<'a> OriginParts<'a> {
     }
 
     pub(super) fn to_origin(self, sender_kind: &str) -> Origin {
-        let mut parts = self.without_host(sender_kind);
+        let mut parts = self.all_but_host(sender_kind);
         parts.push(self.host);
 
         Origin {
@@ -369,6 +376,19 @@ mod tests {
         assert_ne!(first.origin.key, second.origin.key);
         assert_eq!(first.row, second.row);
         assert_ne!(first.row, read("b-1", "/bin/cat", "/etc/shadow").row);
+    }
+
+    #[test]
+    fn jobs_whose_commands_differ_only_in_the_name_of_their_host_share_a_row() {
+        let row = |host, target| {
+            let fields = format!(r#""origin.kind": "job", "origin.name": "backup /srv/{target}""#);
+            identity("agent", host, "syscall", &fields).row
+        };
+
+        assert_eq!(row("web-1", "web-1"), row("web-2", "web-2"));
+        assert_ne!(row("web-1", "web-1"), row("web-2", "web-1"));
+        assert_eq!(row("web-1", "web-10"), row("web-2", "web-10"));
+        assert_eq!(row("back", "all"), row("web-2", "all"));
     }
 
     #[test]
