@@ -49,3 +49,16 @@ pub(crate) fn hash_texts<'a>(seed: u128, texts: impl IntoIterator<Item = &'a str
     let digest = hasher.finalize();
     u128::from_be_bytes(*digest.first_chunk().expect("the hash has 20 bytes"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Keys are stored, and pagers know them. The expected key is the beginning of the SHA-1 of the
+    /// seed in 16 bytes and of each text after its length in 8 bytes, computed by another program.
+    #[test]
+    fn keys_are_the_same_in_every_release() {
+        let key = MessageKey(hash_texts(7, ["a", ""]));
+        assert_eq!(key.to_string(), "06b9ec673c247765f6ea2d404fe68ce8");
+    }
+}

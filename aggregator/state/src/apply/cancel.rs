@@ -48,7 +48,7 @@ impl State {
             return;
         }
 
-        let receiver = row.receiver.clone();
+        let (receiver, message) = (row.receiver.clone(), row.message);
         let mut rest = Digest::clone(&row.digest);
         let removed = remove_silenced(&mut rest, &self.silences, &self.incidents, self.now);
 
@@ -60,7 +60,13 @@ impl State {
         self.unmark(&receiver, &removed);
 
         if rest.len() > 0 {
-            self.outbox.update(id, |row| row.digest = Arc::new(rest));
+            // The message may be less severe now, and then covers fewer of the further findings.
+            let rest = Arc::new(rest);
+            let message = self.conversations.message_mut(&receiver, message);
+            if let Some(message) = message.filter(|message| message.post == id) {
+                message.digest = Arc::clone(&rest);
+            }
+            self.outbox.update(id, |row| row.digest = rest);
         } else if let Some(row) = self.outbox.take(id) {
             self.counters.cancelled += 1;
             self.continue_after(&row, effects);

@@ -88,11 +88,14 @@ impl State {
         let SubjectKey::Row(key) = row.subject.key else {
             return Ok(None);
         };
+
+        // An incident of notices can be gone before its notification is sent.
         let most_severe = row.digest.named().min_by_key(|entry| entry.priority);
         let incident = most_severe
             .and_then(|entry| entry.incident)
-            .or_else(|| row.digest.incidents.keys().next().copied())
-            .and_then(|id| self.incidents.get(id));
+            .into_iter()
+            .chain(row.digest.incidents.keys().copied())
+            .find_map(|id| self.incidents.get(id));
         let Some(incident) = incident else {
             return Ok(None);
         };

@@ -184,18 +184,12 @@ impl State {
     }
 
     fn send_at_once(&mut self, offer: Offer<'_>, effects: &mut Vec<Effect>) {
-        let Offer {
-            receiver,
-            subject,
-            entry,
-            ..
-        } = offer;
-        let key = subject.key.clone();
+        let (receiver, key) = (offer.receiver, offer.subject.key.clone());
 
         // The finding takes a notification and a message.
-        self.charge(receiver, &entry, 2 * RECORD_BYTES);
-        self.conversation_for(receiver, subject, &entry);
-        let message = self.send(receiver, &key, Digest::of(entry), effects);
+        self.charge(receiver, &offer.entry, 2 * RECORD_BYTES);
+        self.conversation_for(receiver, offer.subject, &offer.entry);
+        let message = self.send(receiver, &key, Digest::of(offer.entry), effects);
 
         let now = self.now;
         if let Some(conversation) = self.conversations.get_mut(receiver, &key) {
@@ -420,6 +414,35 @@ impl State {
 
         self.conversations.get_mut(receiver, key)?.last = Some(id);
         Some(message)
+    }
+
+    /// Turns a pending reply into a new message if the message that it continues has not arrived.
+    /// That message may have been cancelled or rejected while the reply waited for it.
+    pub(super) fn post_orphaned_reply(&mut self, id: NotificationId) {
+        let is_orphaned = |row: &&Row| {
+            let message = self.conversations.message(&row.receiver, row.message);
+            row.purpose == Purpose::Reply && message.is_none_or(|message| !message.is_delivered)
+        };
+        let Some(reply) = self.outbox.get(id).filter(is_orphaned) else {
+            return;
+        };
+
+        // The post needs a key of its own, because a rejected message may still arrive later.
+        let missing_message = reply.message;
+        let post = Row {
+            purpose: Purpose::Post,
+            message: reply.subject.message_key(&reply.digest),
+            ..reply.clone()
+        };
+        self.begin_message(id, &post);
+
+        let conversation = self
+            .conversations
+            .get_mut(&post.receiver, &post.subject.key);
+        if let Some(conversation) = conversation.filter(|it| it.lead == Some(missing_message)) {
+            conversation.lead = Some(post.message);
+        }
+        self.outbox.update(id, |row| *row = post);
     }
 
     /// Records the message that a notification is going to post. Rate-limit summaries and the

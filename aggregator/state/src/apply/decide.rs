@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tiercel_alert::Text;
+use tiercel_alert::{Priority, Text};
 use tiercel_proto::AlertId;
 
 use super::converse::{Offer, Passed};
@@ -93,6 +93,12 @@ impl State {
             None => self.notify(placed, policy, effects),
         };
 
+        if matches!(
+            record.outcome,
+            AlertOutcome::Inhibited { .. } | AlertOutcome::Muted { .. }
+        ) {
+            self.mark_untold(placed);
+        }
         if matches!(record.outcome, AlertOutcome::Duplicate { .. }) {
             let finding = self
                 .incidents
@@ -158,6 +164,9 @@ impl State {
             };
             self.set_mark(placed, mark);
 
+            if passed.is_only_counted {
+                self.mark_untold(placed);
+            }
             if passed.is_rate_limited {
                 is_summarised = true;
             } else {
@@ -237,6 +246,14 @@ impl State {
         let has_receivers = !placed.alert.targets.is_empty();
         let is_in_window = self.now.since_ms(reported.at) < policy.dedup_window_ms;
         (has_receivers || is_in_window).then_some(reported.alert)
+    }
+
+    /// Records that no notification names the alert, if it is news that needs a decision.
+    fn mark_untold(&mut self, placed: Placed<'_>) {
+        let is_news = placed.placement.novelty != Novelty::Repetition || placed.is_overflow;
+        if is_news && placed.alert.priority.is_at_least(Priority::Warning) {
+            self.incidents.mark_untold(placed.placement.incident);
+        }
     }
 
     fn set_mark(&mut self, placed: Placed<'_>, mark: Mark) {

@@ -291,6 +291,7 @@ impl State {
                 }
             }
 
+            self.post_orphaned_reply(*id);
             let at = self.now;
             self.outbox.update(*id, |row| {
                 self.delivery_log.begin(*id, row, at);

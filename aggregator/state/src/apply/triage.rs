@@ -161,8 +161,8 @@ impl State {
     /// its replies. The result is empty if the message is too old.
     ///
     /// An incident has a revision of 0 if this person has not seen all of it: the incident is more
-    /// severe than the message, it has a rule with a warning that no message has named, or further
-    /// findings wait for the receiver or are in a later message.
+    /// severe than the message, it has a rule or a finding with a warning that no message has named,
+    /// or further findings wait for the receiver or are in a later message.
     pub fn incidents_in_message(&self, receiver: &str, key: MessageKey) -> Vec<SeenIncident> {
         let receiver: Text = receiver.into();
         let Some(told) = self.conversations.receiver(&receiver) else {
@@ -199,6 +199,7 @@ impl State {
             .map(|incident| {
                 let is_more_severe = incident.priority.is_above(message.digest.priority);
                 let has_seen_all = !is_more_severe
+                    && !incident.has_untold_findings
                     && !elsewhere.contains(&incident.id)
                     && has_named_all_rules(incident);
                 SeenIncident {

@@ -48,10 +48,11 @@ impl Shares {
     }
 
     /// Returns whether the sender should give up old entries to make room for new ones. That is so
-    /// from three quarters of its limit on, or of an equal share once the pool is half full.
+    /// from three quarters of its limit on, or of an equal share while three quarters of the pool
+    /// are used. The pool is back below that mark before all senders are down to this share.
     pub(crate) fn is_crowded(&self, sender: &Sender, limits: ShareLimits) -> bool {
         let pool = self.pool(sender.kind);
-        let share = if pool.used > limits.pool / 2 {
+        let share = if pool.used > limits.pool / 4 * 3 {
             limits.sender.min(limits.pool / pool.senders)
         } else {
             limits.sender
@@ -144,6 +145,23 @@ mod tests {
 
         assert!(shares.is_exhausted(SenderKind::HttpInput, LIMITS));
         assert_eq!(flood(&mut shares, &sender(SenderKind::Agent, "a")), 500);
+    }
+
+    #[test]
+    fn sender_above_an_equal_share_gives_up_nothing_while_the_pool_has_room() {
+        let mut shares = Shares::default();
+        let [busy, hostile] = ["busy", "hostile"].map(|name| sender(SenderKind::Agent, name));
+        for number in 0..100 {
+            shares.charge(&sender(SenderKind::Agent, &number.to_string()), 3);
+        }
+        shares.charge(&busy, 100);
+
+        assert_eq!(flood(&mut shares, &hostile), 300);
+        assert!(!shares.is_crowded(&busy, LIMITS));
+
+        shares.charge(&busy, 60);
+        assert!(shares.is_crowded(&busy, LIMITS));
+        assert!(!shares.is_crowded(&sender(SenderKind::Agent, "0"), LIMITS));
     }
 
     #[test]

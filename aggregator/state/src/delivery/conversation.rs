@@ -198,7 +198,7 @@ impl Subject {
     /// A pager wakes somebody for each new key. So each message about a row has a key of its own.
     /// Other messages keep their key as long as they only repeat the same findings of the same
     /// incidents, with the same priority.
-    fn message_key(&self, digest: &Digest) -> MessageKey {
+    pub(crate) fn message_key(&self, digest: &Digest) -> MessageKey {
         let (seed, is_repeatable) = match &self.key {
             SubjectKey::Limit(rule) => return MessageKey(hash_texts(0, [&**rule])),
             SubjectKey::Row(RowKey(key)) => (*key, false),
@@ -345,12 +345,15 @@ impl Situation<'_> {
 
         // Whoever has decided about the message has not seen this finding. A reply is enough only
         // for a lesser finding of an incident that this person is already working on.
-        let is_open = self
-            .incidents
-            .get(incident)
-            .is_some_and(|incident| incident.status == IncidentStatus::Open);
-        let is_news = priority == lead.digest.priority || !lead.incidents.contains(&incident);
-        lead.is_decided && is_open && is_news
+        let Some(incident) = self.incidents.get(incident) else {
+            return false;
+        };
+
+        // The message can owe its priority to another host, which must not cover this one.
+        let is_lesser =
+            lead.digest.priority.is_above(priority) && incident.priority.is_above(priority);
+        let is_news = !is_lesser || !lead.incidents.contains(&incident.id);
+        lead.is_decided && incident.status == IncidentStatus::Open && is_news
     }
 }
 

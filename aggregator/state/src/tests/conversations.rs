@@ -24,6 +24,8 @@ enum Step {
     DeliverAll,
     /// The leader fails. The flag says whether its attempts have arrived.
     Failover(bool),
+    /// The leader fails, and an operator restores its state and has all that is pending sent.
+    Restore,
     ResendDeadLetters,
 }
 
@@ -79,6 +81,7 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
         8 => (any::<Index>(), fate).prop_map(|(index, fate)| Step::Finish(index, fate)),
         2 => Just(Step::DeliverAll),
         1 => any::<bool>().prop_map(Step::Failover),
+        1 => Just(Step::Restore),
         1 => Just(Step::ResendDeadLetters),
     ];
     let pause = select(vec![0, 0, 0, 0, 1, 1, 5, 20, 20, 200, 4_000]);
@@ -148,6 +151,10 @@ impl World {
             Step::Finish(..) => {}
             Step::DeliverAll => self.deliver_all(),
             Step::Failover(have_arrived) => self.fail_over(have_arrived),
+            Step::Restore => {
+                self.fail_over(false);
+                self.state.decide_pending(PendingPolicy::Send);
+            }
             Step::ResendDeadLetters => {
                 let ids = Vec::from_iter(self.state.notifications().map(|it| it.id.to_string()));
                 self.run("resend", &Vec::from_iter(ids.iter().map(String::as_str)));
@@ -279,8 +286,10 @@ impl World {
         let key = (receiver.clone(), notification.message);
         self.unconfirmed.insert(notification.id, key.clone());
 
-        let is_reply = notification.incident.as_ref().is_some_and(|it| it.is_reply);
+        // A late reply about notices can have outlasted its incident, and still goes into its thread.
         let is_update = notification.event != NotificationEvent::Alert;
+        let is_reply = notification.incident.as_ref().is_some_and(|it| it.is_reply)
+            || (!is_update && notification.thread.is_some());
         if is_reply || is_update {
             assert!(
                 self.messages.contains_key(&key),
@@ -358,8 +367,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(256))]
-
+    /// `PROPTEST_CASES` sets the number of cases, which is 256 by default.
     #[test]
     fn receivers_end_up_knowing_the_truth(steps in steps()) {
         let mut world = World::default();

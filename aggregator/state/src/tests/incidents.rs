@@ -305,6 +305,79 @@ fn attack_that_reaches_another_host_of_a_workload_is_news() {
 }
 
 #[test]
+fn acknowledged_attack_is_news_in_a_place_where_the_incident_had_only_other_findings() {
+    check(
+        "0s direct s/a+=web-1@pager s/a+=web-2@pager s/b+=web-3@pager
+        30s tick
+        31s acknowledge s
+        32s direct s/a+=web-3@pager",
+        expect![[r#"
+            0s pager #1 message: a+=web-1 on web-1
+            30s pager #1 reply: a b
+            31s pager #1 acknowledged
+            32s pager #1 open
+            32s pager #2 message: a+=web-3 on web-1 on web-3
+        "#]],
+    );
+}
+
+#[test]
+fn acknowledged_attack_is_news_in_any_number_of_places() {
+    let mut state = State::default();
+    for host in 0..100 {
+        let alert = format!("{host}s direct s/a+=web-{host}@pager");
+        run(&mut state, &alert, &mut String::new());
+        let status = |state: &State| latest_incident(state, "s").unwrap().status;
+        assert_eq!(status(&state), IncidentStatus::Open, "on web-{host}");
+
+        run(
+            &mut state,
+            &format!("{host}s acknowledge s"),
+            &mut String::new(),
+        );
+        run(&mut state, &alert, &mut String::new());
+        assert_eq!(status(&state), IncidentStatus::Acknowledged);
+    }
+}
+
+#[test]
+fn severe_message_about_one_host_does_not_cover_news_of_another_after_a_decision() {
+    check(
+        "0s direct s/a+h1^@pager s/a+h2@pager
+        30s tick
+        31s acknowledge s+h2
+        32s direct s/b+h2@pager",
+        expect![[r#"
+            0s pager #1 message: a+h1^ on h1
+            30s pager #1 reply: a+h2 on h2
+            32s pager #2 message: b+h2 on h2
+        "#]],
+    );
+}
+
+/// The second message has a warning and a notice, and a silence takes the warning out of it before
+/// it is sent. The next warning must not become a reply to a mere notice.
+#[test]
+fn finding_wakes_somebody_if_a_silence_has_made_the_pending_message_less_severe() {
+    check(
+        "0s direct s/a+h1@pager
+        1s direct s/a+h2@pager s/n+h1_@pager
+        2s acknowledge s+h1
+        31s tick !
+        32s silence 1 0 999 hostname=h2 !
+        33s direct s/b+h1@pager !
+        34s tick",
+        expect![[r#"
+            0s pager #1 message: a+h1 on h1
+            2s pager #1 acknowledged
+            34s pager #2 message: n+h1_ on h1
+            34s pager #1 open
+            34s pager #3 message: b+h1 on h1
+        "#]],
+    );
+}
+
+#[test]
 fn reply_waits_for_its_first_message_and_the_status_for_the_reply() {
     check(
         "0s direct s/a@slack s/b@slack !
@@ -339,6 +412,33 @@ fn findings_become_a_message_if_the_first_one_was_cancelled_or_rejected() {
             35s pager #4 message: e on web-1
         "#]],
     );
+}
+
+#[test]
+fn enqueued_reply_becomes_a_message_if_the_first_one_is_rejected() {
+    // A restore enqueues the waiting finding as a reply, although the first message is still pending.
+    let mut state = State::default();
+    run(
+        &mut state,
+        "0s direct s/a@slack s/b@slack",
+        &mut String::new(),
+    );
+    assert_eq!(state.decide_pending(PendingPolicy::Send), 2);
+
+    let mut sent = Vec::new();
+    for lines in [
+        "1s claim 1; 1s rejected 1/1",
+        "2s direct s/c@slack; 400s tick",
+    ] {
+        for line in lines.split("; ") {
+            run(&mut state, line, &mut String::new());
+        }
+        sent.extend(deliver_all(&mut state));
+    }
+
+    let described = Vec::from_iter(sent.iter().map(describe));
+    assert_eq!(described, ["message: b on web-1", "reply: c on web-1"]);
+    assert_eq!(sent[0].message, sent[1].message);
 }
 
 #[test]
@@ -445,6 +545,8 @@ fn reader_of_a_message_has_not_seen_what_waits_or_is_in_a_later_message() {
         ("1s direct s/b^@pager", false),
         ("1s direct s/b^@none", false),
         ("1s direct s/b@none", false),
+        ("1s direct s/a@muted", true),
+        ("1s direct s/a-2@muted", false),
     ] {
         let mut first = State::default();
         run(&mut first, "0s direct s/a@pager", &mut String::new());

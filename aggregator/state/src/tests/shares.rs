@@ -36,6 +36,30 @@ fn with_new_origin(alert: &mut StoredAlert, number: u128) {
     alert.resource = alert.hostname.clone();
 }
 
+/// Gives the alert 256 KiB and its own rule, so that only the share limits the notifications.
+fn with_large_body(alert: &mut StoredAlert, number: u128) {
+    alert.rule = format!("rule {number}").into();
+
+    // In protobuf, a field that is appended replaces the earlier one.
+    let output = v1::Alert {
+        output: "x".repeat(256 << 10),
+        ..v1::Alert::default()
+    };
+    alert.body = [&alert.body, &*output.encode_to_vec()].concat().into();
+}
+
+/// Returns a state in which the last alert of `lab-7` was above the limit for findings of a rule.
+fn state_with_overflow() -> State {
+    let mut state = State::default();
+    flood(
+        &mut state,
+        u128::from(FINDINGS_PER_RULE_MAX) + 1,
+        "inbox",
+        |_, _| {},
+    );
+    state
+}
+
 fn overflow_incident(state: &State) -> &Arc<Incident> {
     let mut incidents = state.incidents();
     let overflow = incidents.find(|incident| incident.origin.kind == OriginKind::Overflow);
@@ -189,13 +213,8 @@ fn crowded_sender_loses_its_least_severe_incidents_after_a_day_and_they_are_expi
 
 #[test]
 fn receiver_that_is_down_gets_summaries_of_a_flood_and_takes_nothing_from_others() {
-    // Each alert has 256 KiB and its own rule, so that only the share limits the notifications.
     let mut state = State::default();
-    let body = Bytes::from(vec![0; 256 << 10]);
-    flood(&mut state, 100, "down", |alert, number| {
-        alert.rule = format!("rule {number}").into();
-        alert.body = body.clone();
-    });
+    flood(&mut state, 100, "down", with_large_body);
 
     // The share of one sender is 16 MiB.
     let counters = state.counters();
@@ -253,13 +272,7 @@ fn dead_letters_of_a_flood_evict_none_of_another_sender() {
 
 #[test]
 fn sender_cannot_use_up_the_limits_of_an_incident_for_another() {
-    let mut state = State::default();
-    flood(
-        &mut state,
-        u128::from(FINDINGS_PER_RULE_MAX) + 1,
-        "inbox",
-        |_, _| {},
-    );
+    let mut state = state_with_overflow();
     assert_eq!(state.counters().overflowed, 1);
 
     // Another agent reports the same rule from the same origin, as in a shared workload.
@@ -270,14 +283,75 @@ fn sender_cannot_use_up_the_limits_of_an_incident_for_another() {
 }
 
 #[test]
-fn acknowledged_overflow_incident_still_reports_its_further_alerts() {
+fn sender_cannot_use_up_the_places_of_an_incident_for_another() {
     let mut state = State::default();
-    flood(
-        &mut state,
-        u128::from(FINDINGS_PER_RULE_MAX) + 1,
-        "inbox",
-        |_, _| {},
+    flood(&mut state, 100, "inbox", |alert, number| {
+        alert.pod = format!("pod-{number}").into();
+    });
+    flood(&mut state, 1, "inbox", |alert, _| {
+        alert.sender.name = "db-1".into()
+    });
+
+    let places = &latest_incident(&state, "flood+lab-7").unwrap().places;
+    assert_eq!((places.len(), &*places[16].sender.name), (17, "db-1"));
+}
+
+#[test]
+fn one_finding_in_ever_new_pods_stays_within_the_share() {
+    let mut state = State::default();
+    flood(&mut state, 320_000, "none", |alert, number| {
+        alert.fingerprint = Fingerprint(0);
+        alert.pod = format!("pod-{number}").into();
+    });
+
+    assert_eq!(overflow_incident(&state).findings_len(), 1);
+}
+
+#[test]
+fn crowded_sender_loses_no_incident_and_no_message_in_which_another_has_a_part() {
+    // The flooding sender begins the incident of a workload, and a row that has another host too.
+    let mut state = State::default();
+    for line in [
+        "0s direct shop/a+=lab-7@pager shop/a+=db-1@pager row/a+lab-7@pager row/a+db-1@pager",
+        "30s tick",
+    ] {
+        run(&mut state, line, &mut String::new());
+        deliver_all(&mut state);
+    }
+
+    flood(&mut state, 100, "pager", |alert, number| {
+        with_new_origin(alert, number);
+        with_large_body(alert, number);
+    });
+    deliver_all(&mut state);
+    flood(&mut state, 45_000, "none", with_new_origin);
+    state.apply(command(UnixMillis(2 * DAY_MS), "tick", &[]));
+    assert!(state.counters().messages_evicted > 0);
+
+    let statuses = ["row+lab-7", "row+db-1", "shop"]
+        .map(|origin| latest_incident(&state, origin).unwrap().status);
+    assert_eq!(
+        statuses,
+        [
+            IncidentStatus::Expired,
+            IncidentStatus::Open,
+            IncidentStatus::Open
+        ]
     );
+
+    // Both messages still follow their incidents.
+    deliver_all(&mut state);
+    for origin in ["shop", "row+db-1"] {
+        let line = format!("172801s acknowledge {origin}");
+        run(&mut state, &line, &mut String::new());
+        let statuses = Vec::from_iter(deliver_all(&mut state).iter().map(|it| it.event.status()));
+        assert_eq!(statuses, [IncidentStatus::Acknowledged], "{origin}");
+    }
+}
+
+#[test]
+fn acknowledged_overflow_incident_still_reports_its_further_alerts() {
+    let mut state = state_with_overflow();
     let id = overflow_incident(&state).id;
     state.incidents.change(id, |incident| {
         incident.status = IncidentStatus::Acknowledged

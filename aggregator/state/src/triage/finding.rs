@@ -5,11 +5,31 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Priority, Text};
 use tiercel_proto::AlertId;
 
-use crate::{Sender, UnixMillis};
+use crate::keys::hash_texts;
+use crate::{Sender, StoredAlert, UnixMillis};
 
 /// What a finding takes of the share of its sender, including its part of the table and the marks
 /// of two receivers.
-pub(crate) const FINDING_BYTES: usize = 320;
+pub(crate) const FINDING_BYTES: usize = 336;
+
+/// Identifies a finding together with one of the places in which it has occurred.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Occurrence(u128);
+
+impl Occurrence {
+    /// Returns the occurrence that an alert reports. The agent is part of the place, because an
+    /// agent can claim any pod.
+    pub(crate) fn of(alert: &StoredAlert) -> Self {
+        let agent = if alert.sender.is_agent() {
+            &*alert.sender.name
+        } else {
+            ""
+        };
+        let place = [agent, &alert.hostname, &alert.pod];
+        Self(hash_texts(alert.fingerprint.0, place))
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Finding {
@@ -17,6 +37,8 @@ pub(crate) struct Finding {
     pub(crate) sender: Sender,
     /// Whether a second sender has reported the finding too.
     pub(crate) has_second_sender: bool,
+    /// Where the first alert occurred. The incident has the further occurrences.
+    pub(crate) first_occurrence: Occurrence,
     /// The most severe priority.
     pub(crate) priority: Priority,
     /// When the latest alert was received.
@@ -54,14 +76,15 @@ pub(crate) struct Mark {
 }
 
 impl Finding {
-    /// Creates a finding without alerts.
-    pub(crate) fn new(sender: Sender, priority: Priority, now: UnixMillis) -> Self {
+    /// Creates a finding with its first alert.
+    pub(crate) fn new(sender: Sender, alert: &StoredAlert, now: UnixMillis) -> Self {
         Self {
             sender,
             has_second_sender: false,
-            priority,
+            first_occurrence: Occurrence::of(alert),
+            priority: alert.priority,
             last_at: now,
-            alerts: 0,
+            alerts: 1,
             reported: None,
             marks: Vec::new(),
         }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Fingerprint, Origin, OriginKind, Priority, RowKey, Tactics, Text};
 use tiercel_proto::AlertId;
 
-use super::finding::{FINDING_BYTES, Finding};
+use super::finding::{FINDING_BYTES, Finding, Occurrence};
 use crate::collections::persistent_map::PersistentMap;
 use crate::collections::shares::Shares;
 use crate::{
@@ -27,15 +27,17 @@ pub(crate) const RULES_MAX: usize = 256;
 /// Limit for the findings of one rule in an incident: more than the default rate limit lets through
 /// for one resource in a day.
 pub(crate) const FINDINGS_PER_RULE_MAX: u64 = 25_000;
-/// Limit for the places that an incident lists.
-const PLACES_MAX: usize = 16;
+/// Limit for the places that an incident lists. Half of them are kept for the first place of each
+/// sender, because a sender can invent pods.
+const PLACES_MAX: usize = 32;
 
 /// Limit for the entries of the log. Beyond it, the oldest entry that is no comment is removed.
 const LOG_ENTRIES_MAX: usize = 400;
 /// Limit for the comments among them. Further comments are rejected.
 const COMMENTS_MAX: usize = LOG_ENTRIES_MAX / 2;
 
-/// What an incident and each of its rules and places take of a share, in addition to their texts.
+/// What an incident and each of its rules, places and further occurrences take of a share, in
+/// addition to their texts.
 const INCIDENT_BYTES: usize = 800;
 const PART_BYTES: usize = 160;
 
@@ -62,7 +64,7 @@ pub struct Incident {
     pub alerts: u64,
     /// The rules in the order of their first alerts.
     pub rules: Vec<IncidentRule>,
-    /// The first 16 places with an alert.
+    /// The first 16 places with an alert, and then the first place of up to 16 further senders.
     pub places: Vec<Place>,
     /// Grows with each finding that is new, more severe than before, or in a new place, if it is at
     /// least a notice. A decision names the revision that its author has seen.
@@ -77,6 +79,11 @@ pub struct Incident {
 
     /// The findings are dropped after the end of the incident. The history keeps their alerts.
     findings: PersistentMap<Fingerprint, Finding>,
+    /// The occurrences of the findings beyond their first ones, each with its sender.
+    further_occurrences: PersistentMap<Occurrence, Sender>,
+    /// Whether a finding with a warning was muted, inhibited or only counted, so that a reader of the
+    /// notifications may not know it.
+    pub(crate) has_untold_findings: bool,
     /// Whether the incident has alerts of several senders, as that of a workload can.
     has_several_senders: bool,
 }
@@ -186,6 +193,8 @@ impl Incident {
             classification: None,
             log: Vec::new(),
             findings: PersistentMap::default(),
+            further_occurrences: PersistentMap::default(),
+            has_untold_findings: false,
             has_several_senders: false,
         };
         shares.charge(sender, incident.own_bytes());
@@ -195,6 +204,16 @@ impl Incident {
     /// Returns whether the incident has this rule, or can list one more.
     pub(super) fn has_room_for_rule(&self, rule: &Text) -> bool {
         self.rules.len() < RULES_MAX || self.rule(rule).is_some()
+    }
+
+    /// Returns whether the incident has the finding of the alert in the same place already, so that
+    /// the alert takes no memory.
+    pub(super) fn is_repeated_by(&self, alert: &StoredAlert) -> bool {
+        self.finding(alert.fingerprint).is_some_and(|finding| {
+            let occurrence = Occurrence::of(alert);
+            finding.first_occurrence == occurrence
+                || self.further_occurrences.get(occurrence).is_some()
+        })
     }
 
     /// Returns whether the sender has reached the limit for the findings of this rule. The limit
@@ -227,12 +246,8 @@ impl Incident {
         self.has_several_senders |= *sender != self.sender;
         self.prolong(now, window_ms);
 
-        let is_new_place = self.add_place(alert, sender, shares);
-        let mut novelty = self.add_to_finding(id, alert, sender, shares, now);
-        if novelty == Novelty::Repetition && is_new_place {
-            novelty = Novelty::NewPlace;
-        }
-
+        self.list_place(alert, sender, shares);
+        let novelty = self.add_to_finding(id, alert, sender, shares, now);
         if novelty != Novelty::Repetition && alert.priority.is_at_least(Priority::Notice) {
             self.revision += 1;
             if self.status == IncidentStatus::Acknowledged {
@@ -257,14 +272,16 @@ impl Incident {
         self.ends_at = quiet_at.min(latest);
     }
 
-    /// Lists the place of the alert, and returns whether it is new.
-    fn add_place(&mut self, alert: &StoredAlert, sender: &Sender, shares: &mut Shares) -> bool {
-        let is_known = self
+    fn list_place(&mut self, alert: &StoredAlert, sender: &Sender, shares: &mut Shares) {
+        let is_listed = self
             .places
             .iter()
             .any(|place| place.hostname == alert.hostname && place.pod == alert.pod);
-        if is_known || self.places.len() >= PLACES_MAX {
-            return false;
+        let is_first_of_sender = || self.places.iter().all(|place| place.sender != *sender);
+        let has_room = self.places.len() < PLACES_MAX / 2
+            || (self.places.len() < PLACES_MAX && is_first_of_sender());
+        if is_listed || !has_room {
+            return;
         }
 
         let place = Place {
@@ -274,7 +291,6 @@ impl Incident {
         };
         shares.charge(sender, place.bytes());
         self.places.push(place);
-        true
     }
 
     /// Counts the alert in its finding and its rule, and creates them if they are new.
@@ -304,14 +320,23 @@ impl Incident {
             } else {
                 sender
             };
-            let mut finding = Finding::new(owner.clone(), alert.priority, now);
-            finding.alerts = 1;
+            let finding = Finding::new(owner.clone(), alert, now);
 
             shares.charge(sender, FINDING_BYTES);
             rule.findings += 1;
             self.findings.insert(alert.fingerprint, finding);
             return Novelty::NewFinding;
         };
+
+        // The alerts of an overflow incident must take no further memory.
+        let occurrence = Occurrence::of(alert);
+        let is_new_place = finding.first_occurrence != occurrence
+            && self.origin.kind != OriginKind::Overflow
+            && self.further_occurrences.get(occurrence).is_none();
+        if is_new_place {
+            shares.charge(sender, PART_BYTES);
+            self.further_occurrences.insert(occurrence, sender.clone());
+        }
 
         finding.alerts += 1;
         finding.last_at = now;
@@ -321,6 +346,8 @@ impl Incident {
         } else if sender.is_agent() && *sender != finding.sender && !finding.has_second_sender {
             finding.has_second_sender = true;
             Novelty::SecondSender
+        } else if is_new_place {
+            Novelty::NewPlace
         } else {
             Novelty::Repetition
         }
@@ -453,6 +480,9 @@ impl Incident {
         for (_, finding) in std::mem::take(&mut self.findings).iter() {
             shares.release(&finding.sender, FINDING_BYTES);
         }
+        for (_, sender) in std::mem::take(&mut self.further_occurrences).iter() {
+            shares.release(sender, PART_BYTES);
+        }
     }
 
     /// Returns what the incident takes of the share of each sender. A sender can occur repeatedly.
@@ -466,11 +496,16 @@ impl Incident {
             .findings
             .iter()
             .map(|(_, finding)| (&finding.sender, FINDING_BYTES));
+        let occurrences = self
+            .further_occurrences
+            .iter()
+            .map(|(_, sender)| (sender, PART_BYTES));
 
         std::iter::once((&self.sender, self.own_bytes()))
             .chain(rules)
             .chain(places)
             .chain(findings)
+            .chain(occurrences)
     }
 
     fn own_bytes(&self) -> usize {

@@ -99,15 +99,21 @@ impl Incidents {
         Arc::make_mut(self.by_id.get_mut(incident)?).finding_mut(fingerprint)
     }
 
+    /// Records that a receiver was not told about a finding of the incident.
+    pub(crate) fn mark_untold(&mut self, id: AlertId) {
+        if let Some(incident) = self.by_id.get_mut(id) {
+            Arc::make_mut(incident).has_untold_findings = true;
+        }
+    }
+
     /// Returns `None` if there is room for the alert. Otherwise returns the alert that stands for it
     /// in the overflow incident of its sender.
     pub(crate) fn overflow(&mut self, alert: &StoredAlert, now: UnixMillis) -> Option<StoredAlert> {
         let sender = alert.originator();
         let running = self.running(alert.origin.key, now);
-        let is_known =
-            running.is_some_and(|incident| incident.finding(alert.fingerprint).is_some());
         let fits = running.is_none_or(|incident| !incident.is_flooded_by(&sender, &alert.rule));
-        if is_known || (fits && self.shares.has_room(&sender, LIMITS)) {
+        let has_room = fits && self.shares.has_room(&sender, LIMITS);
+        if has_room || running.is_some_and(|incident| incident.is_repeated_by(alert)) {
             return None;
         }
 
