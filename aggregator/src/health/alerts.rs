@@ -173,6 +173,9 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use tiercel_state::{Sender, StoredAlert};
+
     use super::*;
 
     /// Returns round and priority of the alerts for a component that has each state for some
@@ -227,6 +230,30 @@ mod tests {
             (219, Priority::Error),
         ];
         assert_eq!(raised(&long), expected);
+    }
+
+    fn recovery_of_agent(name: &str) -> Alert {
+        let component = Component {
+            name: name.to_owned(),
+            state: State::Ok,
+            ..Component::default()
+        };
+        alert(&Owner::Agent("web-1".into()), &component, UnixMillis(0))
+    }
+
+    #[test]
+    fn agent_cannot_name_a_component_like_another_incident_about_its_node() {
+        let origin = recovery_of_agent("rules").identity("cluster", "").origin;
+        assert_eq!(origin.to_string(), "web-1, component rules");
+    }
+
+    #[test]
+    fn incident_about_a_stolen_certificate_does_not_end_when_the_thief_is_gone() {
+        let resolves = |name| {
+            let alert = recovery_of_agent(name);
+            StoredAlert::new(&alert, Sender::cluster(), Bytes::new()).is_recovery
+        };
+        assert_eq!(["spool", IDENTITY_COMPONENT].map(resolves), [true, false]);
     }
 
     #[test]
