@@ -83,7 +83,7 @@ function Fact({ name, children }: { name: string; children: ComponentChildren })
 }
 
 function isSharedTerminal({ origin }: Incident): boolean {
-  return origin.kind === "login" && ["tmux", "screen"].includes(origin.name);
+  return origin.kind === "login" && ["tmux", "screen", "systemd --user"].includes(origin.name);
 }
 
 /** Returns the times of the first and the last event. */
