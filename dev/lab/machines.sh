@@ -32,8 +32,9 @@ down() {
   for name in "${hosts[@]}" servers; do
     expect kill_group "$name"
   done
+  # A cgroup is busy until its killed processes have ended completely.
   for hierarchy in $(cgroup_hierarchies); do
-    [ ! -d "$hierarchy/$network" ] || find "$hierarchy/$network" -depth -type d -delete
+    [ ! -d "$hierarchy/$network" ] || expect find "$hierarchy/$network" -depth -type d -delete
   done
   for name in "$network" "${hosts[@]/#/$network-}"; do
     [ ! -e "/run/netns/$name" ] || ip netns delete "$name"

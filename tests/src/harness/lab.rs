@@ -16,6 +16,9 @@ const COMMAND_LIMIT: &str = "180s";
 #[derive(Debug)]
 pub struct Lab {
     scratch: Scratch,
+    /// The directory of the programs. It is looked up once, so that the lab can still be removed
+    /// while another build replaces them.
+    programs: PathBuf,
 }
 
 impl Lab {
@@ -38,8 +41,11 @@ impl Lab {
 
     /// Starts a lab, and waits until its agents are connected.
     pub fn start() -> anyhow::Result<Self> {
+        let agent = binary("tiercel-agent")?;
+        let programs = agent.parent().context("the agent is in no directory")?;
         let lab = Self {
             scratch: Scratch::new("lab")?,
+            programs: programs.to_owned(),
         };
         lab.run(&["up"])?;
         Ok(lab)
@@ -47,13 +53,11 @@ impl Lab {
 
     /// Runs `lab.sh` with these arguments, and returns its output.
     pub fn run(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        let agent = binary("tiercel-agent")?;
-        let programs = agent.parent().context("the agent is in no directory")?;
         let output = Command::new("timeout")
             .arg(COMMAND_LIMIT)
             .arg(in_repository("dev/lab/lab.sh"))
             .args(arguments)
-            .env("TIERCEL_BIN_DIR", programs)
+            .env("TIERCEL_BIN_DIR", &self.programs)
             .env("TIERCEL_LAB_DIR", self.scratch.join("lab"))
             .output()
             .context("failed to run lab.sh")?;
@@ -126,7 +130,8 @@ impl Lab {
 impl Drop for Lab {
     fn drop(&mut self) {
         // The directory is needed to remove a lab later by hand.
-        if self.run(&["down"]).is_err() {
+        if let Err(error) = self.run(&["down"]) {
+            eprintln!("the lab is still running: {error:#}");
             self.scratch.keep();
         }
     }
