@@ -19,8 +19,9 @@ pub struct BenchArguments {
     /// Number of connected agents in the memory benchmark.
     #[arg(long, default_value_t = 10_000)]
     pub agents: u64,
-    /// Number of findings in the snapshot and restart benchmarks.
-    #[arg(long, default_value_t = 1_000_000)]
+    /// Number of findings in the snapshot and restart benchmarks. The shares of all agents together
+    /// hold about 700,000.
+    #[arg(long, default_value_t = 600_000)]
     pub findings: u64,
     /// Duration of the outage in the archive benchmark, in seconds.
     #[arg(long, default_value_t = 120)]

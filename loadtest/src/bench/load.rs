@@ -43,8 +43,8 @@ pub(super) const STEADY_SENDERS: Senders = Senders {
     content: Content::Recorded(Mix::NewFindings),
 };
 
-/// Number of agents in a load without a rate limit. With a million findings, each of these agents
-/// stays within its share of the state.
+/// Number of agents in a load without a rate limit. With 600,000 findings, each of these agents stays
+/// within its share of the state.
 pub(super) const FLOOD_AGENTS: usize = 12;
 
 /// Alerts per batch, as sent by real agents.
