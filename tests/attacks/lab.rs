@@ -113,6 +113,15 @@ fn login_cannot_pass_as_another_origin() {
         check_origins(&backups_of(&disguise), &[&intruder]);
     }
 
+    // The intruder names a cgroup like a container, and leaves the mount namespace of the host.
+    let id = "3ad7b26ded6d".repeat(6);
+    let in_container = backups_of(&format!(
+        "systemd-run --user --scope --unit=docker-{} sudo unshare --mount {BACKUP}",
+        &id[..64]
+    ));
+    check_origins(&in_container, &[&intruder]);
+    assert_eq!(in_container[0]["output_fields"]["container.id"], id[..12]);
+
     // These programs run the command for the intruder, and say so.
     let unit = format!("systemd-run --user --wait --unit=password-report {backup}");
     check_origins(

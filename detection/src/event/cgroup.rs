@@ -75,6 +75,20 @@ pub fn is_container_root(cgroup: &str, id: &str) -> bool {
     !matches!(membership(parent), Membership::Container { id: above, .. } if above == id)
 }
 
+/// Returns the outermost unit of systemd in the path of a cgroup. A unit can choose the names below
+/// its own.
+pub fn outermost_unit(cgroup: &str) -> Option<&str> {
+    cgroup
+        .split('/')
+        .find(|name| !name.is_empty() && !name.ends_with(".slice"))
+}
+
+/// Returns whether a cgroup belongs to the service manager of a user. That user can create any
+/// cgroup there, also one with the name of another container.
+pub fn is_managed_by_user(cgroup: &str) -> bool {
+    outermost_unit(cgroup).is_some_and(|unit| unit.starts_with("user@"))
+}
+
 /// Finds an ID of 64 hexadecimal digits, and returns the engine with the ID. The innermost ID
 /// applies, because containers can be nested.
 fn by_id<'a>(elements: &[&'a str]) -> Option<(&'static str, &'a str)> {

@@ -239,6 +239,23 @@ impl Alert {
             return OriginParts::named(OriginKind::Component, host, component);
         }
 
+        // An agent also names the origin in a container that a user can have named like another one.
+        let named_kind = match field("origin.kind") {
+            "login" => Some(OriginKind::Login),
+            "job" => Some(OriginKind::Job),
+            "service" => Some(OriginKind::Service),
+            _ => None,
+        };
+        if let Some(kind) = named_kind.filter(|_| &*self.source != "k8s_audit") {
+            return OriginParts {
+                kind,
+                host,
+                user: field("origin.user"),
+                address: field("origin.address"),
+                name: field("origin.name"),
+            };
+        }
+
         if let Some(workload) = workload {
             return OriginParts::named(OriginKind::Workload, "", workload);
         }
@@ -252,20 +269,12 @@ impl Alert {
             return OriginParts::named(OriginKind::Container, host, container);
         }
 
-        let kind = match field("origin.kind") {
-            "login" => OriginKind::Login,
-            "job" => OriginKind::Job,
-            "service" => OriginKind::Service,
-            _ if self.is_system_call() => return OriginParts::named(OriginKind::Host, host, ""),
-            _ => return OriginParts::named(OriginKind::Host, host, &self.source),
+        let name = if self.is_system_call() {
+            ""
+        } else {
+            &*self.source
         };
-        OriginParts {
-            kind,
-            host,
-            user: field("origin.user"),
-            address: field("origin.address"),
-            name: field("origin.name"),
-        }
+        OriginParts::named(OriginKind::Host, host, name)
     }
 
     fn is_system_call(&self) -> bool {
@@ -351,6 +360,13 @@ mod tests {
         ] {
             assert_eq!(origin(source, fields).to_string(), name);
         }
+    }
+
+    #[test]
+    fn login_stays_the_origin_in_a_container_that_looks_like_a_pod() {
+        let fields = format!("{POD}, {}", login_from("192.0.2.7"));
+        let name = origin("syscall", &fields).to_string();
+        assert_eq!(name, "web-3, login of carol from 192.0.2.7");
     }
 
     #[test]

@@ -1,16 +1,18 @@
 //! Reads the fields `origin.*`.
 
 use super::super::{FieldId, Value};
+use crate::event::cgroup::is_managed_by_user;
 use crate::event::{Event, Origin, Process, User};
 
-/// Returns the value of a field `origin.*`. Processes in containers have none of these fields.
+/// Returns the value of a field `origin.*`. Processes in containers have none of these fields,
+/// unless a user has started the container without root: that user could name it like any other.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields belong to other classes"
 )]
 pub(crate) fn origin_value(event: &Event, id: FieldId) -> Option<Value<'_>> {
     let process = &*event.process;
-    if process.container.is_some() {
+    if process.container.is_some() && !is_managed_by_user(&process.cgroup) {
         return None;
     }
 

@@ -86,5 +86,9 @@ fn join_addresses<'a>(logins: impl Iterator<Item = &'a OpenLogin>, uid: u32) -> 
     if addresses.is_empty() {
         return None;
     }
-    Some(origin::bounded(&Vec::from_iter(addresses).join(", ")))
+
+    // Any user can open logins from ever new loopback addresses, to push the others out of the list.
+    let mut addresses = Vec::from_iter(addresses);
+    addresses.sort_by_key(|address| address.starts_with("127.") || *address == "::1");
+    Some(origin::address_list(&addresses))
 }

@@ -112,7 +112,7 @@ impl Enricher {
 
         let boot_offset_ns = self.boot_offset_ns;
         self.processes.update(id, |process| {
-            let previous_program = PreviousProgram::of(process);
+            let previous_program = PreviousProgram::before(exec, process);
             process_attributes::apply_task(process, task, boot_offset_ns);
             names.apply(process);
             process.container = container;

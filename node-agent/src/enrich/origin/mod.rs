@@ -19,11 +19,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tiercel_alert::Text;
+use tiercel_detection::event::cgroup::is_managed_by_user;
 use tiercel_detection::event::{INIT_PID, Launcher, Origin, Process, SshConnection, User};
 
 use super::host::Host;
 use crate::capture::kernel_event::{Address, Exec};
-pub(super) use names::bounded;
+pub(super) use names::address_list;
 
 const ROOT_UID: u32 = 0;
 
@@ -39,6 +40,8 @@ pub(super) struct PreviousProgram {
     exe_path: Text,
     /// Whether the process had executed no program since its fork.
     is_fork: bool,
+    /// The user who has executed the next program, if that program is setuid and so hides this user.
+    hidden_user: Option<Arc<User>>,
 }
 
 impl PreviousProgram {
@@ -47,6 +50,15 @@ impl PreviousProgram {
         Self {
             exe_path: process.exe_path.clone(),
             is_fork: process.exec_count == 0,
+            hidden_user: None,
+        }
+    }
+
+    /// Like [`Self::of`], for an exec that was captured.
+    pub(super) fn before(exec: &Exec, process: &Process) -> Self {
+        Self {
+            hidden_user: exec.exe_privileged.then(|| process.user.clone()),
+            ..Self::of(process)
         }
     }
 }
@@ -94,6 +106,7 @@ pub(super) fn reconstruct(process: &mut Process, parent: Option<&Process>, host:
     let previous = PreviousProgram {
         exe_path: parent.map_or_else(Text::default, |parent| parent.exe_path.clone()),
         is_fork: true,
+        hidden_user: None,
     };
     if previous.exe_path != process.exe_path || process.launcher == Some(Launcher::Init) {
         update_after_exec(process, &previous, host);
@@ -115,11 +128,16 @@ pub(super) fn update_after_exec(
     previous: &PreviousProgram,
     host: &mut dyn Host,
 ) {
+    let user = previous
+        .hidden_user
+        .as_ref()
+        .unwrap_or(&process.user)
+        .clone();
+
     match process.launcher.take() {
         Some(Launcher::Init) => begin_service(process, host),
         Some(Launcher::Scheduler) => {
-            let user = process.user.clone();
-            let name = names::job(process);
+            let (user, name) = (user.clone(), names::job(process));
             set(process, Origin::Job { user, name });
         }
         // OpenSSH 9.8 and later consists of several programs.
@@ -130,7 +148,7 @@ pub(super) fn update_after_exec(
         Some(Launcher::SshServer(connection))
             if !is_login_of(process, &connection) && !is_authentication_helper(process) =>
         {
-            let user = process.user.clone();
+            let user = user.clone();
             set(process, Origin::RemoteLogin { user, connection });
         }
         Some(Launcher::SshServer(_)) => {}
@@ -138,7 +156,7 @@ pub(super) fn update_after_exec(
     }
 
     if let Some(program) = programs::terminal_multiplexer(&process.exe_path) {
-        share_session(process, program);
+        share_session(process, program, user);
     } else if may_start_jobs(process) {
         process.launcher = Some(Launcher::Scheduler);
     }
@@ -222,7 +240,7 @@ fn begin_service(process: &mut Process, host: &mut dyn Host) {
 
     let origin = match unit {
         // Each login of the user can start units there, with any name.
-        Some(unit) if unit.starts_with("user@") => {
+        Some(_) if is_managed_by_user(&process.cgroup) => {
             let program = USER_MANAGER.into();
             Origin::SharedSession { user, program }
         }
@@ -267,9 +285,9 @@ fn note_entry(process: &mut Process, previous: &PreviousProgram) {
 
 /// Handles the start of tmux or screen. Every login of the user can attach to it later, even if a
 /// job or a service has started it.
-fn share_session(process: &mut Process, program: &str) {
+fn share_session(process: &mut Process, program: &str, started_by: Arc<User>) {
     let user_of_origin = process.origin.as_deref().and_then(Origin::user);
-    let user = user_of_origin.unwrap_or(&process.user).clone();
+    let user = user_of_origin.cloned().unwrap_or(started_by);
     let program = program.into();
 
     process.launcher = None;

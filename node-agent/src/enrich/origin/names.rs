@@ -3,6 +3,7 @@
 use ring::digest::{SHA256, digest};
 use tiercel_alert::Text;
 use tiercel_detection::event::Process;
+use tiercel_detection::event::cgroup::outermost_unit;
 
 use super::programs;
 
@@ -16,7 +17,20 @@ const SERIAL_MINOR_MIN: u32 = 64;
 
 /// Returns the text, or its start and a hash of the whole text if it is too long. The hash is a
 /// cryptographic one, so that nobody can write a second command with the name of a silenced job.
-pub(crate) fn bounded(text: &str) -> Text {
+pub(super) fn bounded(text: &str) -> Text {
+    shorten(text, |start| start.len())
+}
+
+/// Joins addresses by commas. A list that is too long is [`bounded`], but only between two addresses.
+pub(crate) fn address_list(addresses: &[&str]) -> Text {
+    const SEPARATOR: &str = ", ";
+    shorten(&addresses.join(SEPARATOR), |start| {
+        start.rfind(SEPARATOR).map_or(0, |at| at + SEPARATOR.len())
+    })
+}
+
+/// `kept_len` gets the longest start of the text that fits, and returns how much of it is kept.
+fn shorten(text: &str, kept_len: impl Fn(&str) -> usize) -> Text {
     if text.len() <= TEXT_BYTES_MAX {
         return text.into();
     }
@@ -24,8 +38,8 @@ pub(crate) fn bounded(text: &str) -> Text {
     let hash = digest(&SHA256, text.as_bytes());
     let hash_start = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
     let suffix = format!("... #{:032x}", u128::from_be_bytes(*hash_start));
-    let kept = text.floor_char_boundary(TEXT_BYTES_MAX - suffix.len());
-    format!("{}{suffix}", &text[..kept]).into()
+    let start = &text[..text.floor_char_boundary(TEXT_BYTES_MAX - suffix.len())];
+    format!("{}{suffix}", &start[..kept_len(start)]).into()
 }
 
 /// Returns the name of a login without an address: its console, its session, or else the process
@@ -40,7 +54,7 @@ pub(super) fn local_login(process: &Process) -> Text {
 
 /// Returns the ID of the session of logind that has this cgroup.
 pub(super) fn session(cgroup: &str) -> Option<&str> {
-    unit(cgroup)?
+    outermost_unit(cgroup)?
         .strip_prefix("session-")?
         .strip_suffix(".scope")
 }
@@ -93,14 +107,7 @@ fn shell_command(process: &Process) -> Option<&str> {
 
 /// Returns the service of systemd that has this cgroup.
 pub(super) fn service_unit(cgroup: &str) -> Option<&str> {
-    unit(cgroup).filter(|unit| unit.ends_with(".service"))
-}
-
-/// Returns the outermost unit in the path of a cgroup. A unit can choose the names below its own.
-fn unit(cgroup: &str) -> Option<&str> {
-    cgroup
-        .split('/')
-        .find(|name| !name.is_empty() && !name.ends_with(".slice"))
+    outermost_unit(cgroup).filter(|unit| unit.ends_with(".service"))
 }
 
 /// Returns the name of the timer that starts this service, if such a timer exists.

@@ -121,6 +121,20 @@ impl Node {
         task
     }
 
+    /// Executes a program that is setuid root.
+    fn exec_setuid(&mut self, task: Task, program: &str) -> Task {
+        let task = task.with_user(ROOT);
+        let mut event = task.apply(exec(task.pid, task.parent, "program"));
+        let KernelEventData::Exec(exec) = &mut event.data else {
+            unreachable!()
+        };
+        exec.exe_path = program.into();
+        exec.exe_privileged = true;
+
+        self.enricher.handle(&event);
+        task
+    }
+
     fn exec(&mut self, task: Task, command: &[&str]) -> Task {
         self.exec_with(task, command, None)
     }
@@ -252,6 +266,40 @@ fn each_run_of_a_cron_job_has_the_same_origin() {
         node.origin(other_shell),
         "job | alice | /tmp/sh -c backup /etc"
     );
+}
+
+#[test]
+fn setuid_program_does_not_make_an_origin_that_of_root() {
+    let mut node = Node::new();
+    node.log_in("192.0.2.7");
+
+    // A crontab names `su` as its shell.
+    let cron = node.start("/system.slice/cron.service", &["/usr/sbin/cron"]);
+    let job = node.fork(cron.with_user(ALICE));
+    let job = node.exec_setuid(job, "/usr/bin/su");
+    assert!(node.origin(job).starts_with("job | alice | /usr/bin/su"));
+
+    let server = node.start("/system.slice/nginx.service", &["/usr/sbin/nginx"]);
+    let worker = node.fork(server.with_user(ALICE));
+    let screen = node.exec_setuid(worker, "/usr/bin/screen");
+    assert_eq!(node.origin(screen), "login | alice | 192.0.2.7 | screen");
+}
+
+#[test]
+fn logins_from_loopback_addresses_push_no_other_out_of_a_shared_session() {
+    let mut node = Node::new();
+    let shell = node.log_in("198.51.100.30").shell;
+    let tmux = node.run(shell, &["/usr/bin/tmux"]);
+    for number in 10..40 {
+        node.log_in(&format!("127.0.0.{number}"));
+    }
+
+    let origin = node.origin(tmux);
+    assert!(
+        origin.starts_with("login | alice | 198.51.100.30, 127.0.0.10, "),
+        "{origin}"
+    );
+    assert!(origin.contains(", 127.0.0.21, ... #"), "{origin}");
 }
 
 #[test]
