@@ -94,8 +94,8 @@ struct CommonOptions {
     /// Default: archive for files, logs and databases, notify for all others.
     #[schemars(with = "Option<Mode>")]
     mode: Option<Located<Mode>>,
-    /// Whether messages contain links with which everybody who sees them can acknowledge or silence
-    /// the finding. Default: true, if `external_url` is set.
+    /// Whether messages contain links with which everybody who sees them can acknowledge the
+    /// incident or silence the finding. Default: true, if `external_url` is set.
     action_links: Option<bool>,
     /// An archive gets only the alerts that match all of these, such as `priority <= warning`.
     /// Default: all alerts.

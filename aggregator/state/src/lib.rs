@@ -97,7 +97,7 @@ pub use triage::decision::{
     Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident,
 };
 pub use triage::exceptions::{Exception, ExceptionChange, ExceptionField};
-pub use triage::incident::{Incident, IncidentRule, Place};
+pub use triage::incident::{Contributor, Incident, IncidentRule, Place};
 pub use triage::notes::{Note, NoteSubject};
 pub use triage::views::View;
 pub use user_action::UserAction;

@@ -1,7 +1,8 @@
 //! Shortens a list so that one sender cannot push the items of all others out of it.
 
 use rustc_hash::FxHashMap;
-use tiercel_state::Sender;
+use tiercel_alert::Priority;
+use tiercel_state::{Contributor, Sender};
 
 /// Each sender may take this fraction of the places before the other senders have had their turn.
 const SHARES: usize = 5;
@@ -15,26 +16,31 @@ pub(crate) struct Shortened<T> {
 /// Keeps `count` of the items, which are sorted with the most important first. First each sender
 /// gets up to a fifth of the places, and then the remaining places go to the most important other
 /// items. An item of several senders needs only one of them to have a place left.
-pub(crate) fn shorten<'a, T, Senders: IntoIterator<Item = &'a Sender>>(
+///
+/// A sender's places go to the items in which its own alerts are the most severe. Otherwise another
+/// sender could use them up, by making routine items of this sender important.
+pub(crate) fn shorten<'a, T, Contributors: IntoIterator<Item = &'a Contributor>>(
     items: Vec<T>,
     count: usize,
-    senders_of: impl Fn(&T) -> Senders,
+    contributors_of: impl Fn(&T) -> Contributors,
 ) -> Shortened<T> {
+    let mut claims: Vec<(Priority, usize, &Sender)> = Vec::new();
+    for (index, item) in items.iter().enumerate() {
+        let contributors = contributors_of(item).into_iter();
+        claims.extend(contributors.map(|it| (it.priority, index, &it.sender)));
+    }
+    claims.sort_by_key(|(priority, index, _)| (*priority, *index));
+
     let share = count.div_ceil(SHARES);
     let mut places_left = count;
     let mut places_taken: FxHashMap<&Sender, usize> = FxHashMap::default();
 
     let mut is_within_share = vec![false; items.len()];
-    for (item, is_within_share) in items.iter().zip(&mut is_within_share) {
-        if places_left == 0 {
-            break;
-        }
-        let sender = senders_of(item)
-            .into_iter()
-            .find(|sender| places_taken.get(sender).is_none_or(|taken| *taken < share));
-        if let Some(sender) = sender {
-            *places_taken.entry(sender).or_default() += 1;
-            *is_within_share = true;
+    for (_, index, sender) in claims {
+        let taken = places_taken.entry(sender).or_default();
+        if !is_within_share[index] && *taken < share && places_left > 0 {
+            is_within_share[index] = true;
+            *taken += 1;
             places_left -= 1;
         }
     }
@@ -59,16 +65,42 @@ mod tests {
     use super::*;
     use crate::testing::agent;
 
+    fn contributor(name: char, priority: Priority) -> Contributor {
+        let sender = agent(&name.to_string());
+        Contributor { sender, priority }
+    }
+
     /// Each letter is an item of the sender with that name.
     fn kept(items: &str, count: usize) -> String {
-        let senders: Vec<Sender> = items.chars().map(|name| agent(&name.to_string())).collect();
-        let shortened = shorten(senders.iter().collect(), count, |sender| [*sender]);
-        shortened.kept.iter().map(|sender| &*sender.name).collect()
+        let items = Vec::from_iter(
+            items
+                .chars()
+                .map(|name| contributor(name, Priority::Warning)),
+        );
+        let shortened = shorten(items.iter().collect(), count, |item| [*item]);
+        shortened
+            .kept
+            .iter()
+            .map(|item| &*item.sender.name)
+            .collect()
     }
 
     #[test]
     fn sender_with_the_most_items_loses_its_last_ones() {
         assert_eq!(kept("aaaaaaaaaaaabc", 10), "aaaaaaaabc");
+    }
+
+    #[test]
+    fn sender_cannot_use_up_the_places_of_another_by_raising_its_routine_items() {
+        let junk = contributor('h', Priority::Emergency);
+        let attack = vec![contributor('v', Priority::Critical)];
+        let mut items = vec![vec![junk.clone()]; 10];
+        items.extend(vec![vec![contributor('v', Priority::Warning), junk]; 2]);
+        items.push(attack.clone());
+
+        let shortened = shorten(items.iter().collect(), 10, |item| *item);
+
+        assert!(shortened.kept.contains(&&attack));
     }
 
     #[test]

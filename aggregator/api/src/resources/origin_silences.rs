@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tiercel_alert::{Alert, Origin, OriginKind};
+use tiercel_alert::{Alert, Origin, OriginKind, Priority};
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_history::{Filter, Variant};
 use tiercel_state::Incident;
+use tokio::task::spawn_blocking;
 
 use super::{incidents, search};
 use crate::server::body::TEXT_BYTES_MAX;
@@ -123,6 +124,20 @@ pub(crate) async fn propose(
     hosts: Hosts,
 ) -> Result<Proposal, ApiError> {
     let variants = read_variants(api, incidents, filter).await?;
+
+    // Senders decide how many variants there are, and so how long this takes.
+    let incidents = incidents.to_vec();
+    spawn_blocking(move || derive(&incidents, &variants, hosts))
+        .await
+        .map_err(|_| search::STOPPING)?
+}
+
+/// Derives the silences from the variants of the alerts of each incident.
+fn derive(
+    incidents: &[Arc<Incident>],
+    variants: &BTreeMap<String, Vec<Variant>>,
+    hosts: Hosts,
+) -> Result<Proposal, ApiError> {
     let mut proposal = Proposal::default();
 
     let mut hosts_by_activity: BTreeMap<Activity, BTreeSet<String>> = BTreeMap::new();
@@ -130,7 +145,7 @@ pub(crate) async fn propose(
         let own = variants
             .get(&incident.id.to_string())
             .map_or(&[][..], Vec::as_slice);
-        match select(&incident.origin, own) {
+        match select(incident, own) {
             Ok(by_selector) => {
                 for (selector, selected) in by_selector {
                     let activity = Activity {
@@ -153,6 +168,7 @@ pub(crate) async fn propose(
         }
     }
 
+    check_count(hosts_by_activity.len())?;
     for (activity, hostnames) in &hosts_by_activity {
         let is_limited = activity.has_host && hosts == Hosts::OfIncidents;
         let description = activity.describe(is_limited.then_some(hostnames));
@@ -168,15 +184,19 @@ pub(crate) async fn propose(
                 "no silence for {description}: it would need too many or too long matchers"
             )),
         }
-
-        if proposal.silences.len() > SILENCES_MAX {
-            return Err(ApiError::Rejected {
-                message: format!("these incidents need more than {SILENCES_MAX} silences"),
-                hint: "choose fewer incidents, or write a wider silence yourself".to_owned(),
-            });
-        }
+        check_count(proposal.silences.len())?;
     }
     Ok(proposal)
+}
+
+fn check_count(silences: usize) -> Result<(), ApiError> {
+    if silences > SILENCES_MAX {
+        return Err(ApiError::Rejected {
+            message: format!("these incidents need more than {SILENCES_MAX} silences"),
+            hint: "choose fewer incidents, or write a wider silence yourself".to_owned(),
+        });
+    }
+    Ok(())
 }
 
 /// Returns the different combinations of the fields that matchers may test, by the ID of their
@@ -218,11 +238,15 @@ async fn read_variants(
 /// Divides the alerts of one incident by their selectors. Most incidents have only one. The error
 /// says why the incident can have no silence.
 fn select(
-    origin: &Origin,
+    incident: &Incident,
     variants: &[Variant],
 ) -> Result<BTreeMap<Selector, Selected>, &'static str> {
+    let origin = &incident.origin;
     if origin.kind == OriginKind::Overflow {
         return Err("its alerts have many different origins");
+    }
+    if variants.is_empty() && !incident.priority.is_at_least(Priority::Notice) {
+        return Err("its alerts are less severe than notices");
     }
     if variants.is_empty() {
         return Err("its alerts are not in the history");
@@ -273,6 +297,7 @@ impl Selector {
                     same.push(AUDITED_NAMESPACE);
                     up_to_value(&alert, &AUDITED_POD).split_last()?
                 } else {
+                    same.push("origin.kind");
                     same.extend(up_to_value(&alert, &NAMESPACE));
                     up_to_value(&alert, &POD).split_last()?
                 };
@@ -290,6 +315,7 @@ impl Selector {
                     &CONTAINER[..]
                 });
                 same.extend(POD);
+                same.push("origin.kind");
             }
             OriginKind::Host => {
                 // A host is a wide origin, so its silence also names the programs.

@@ -215,6 +215,7 @@ async fn silence_of_a_container_outlasts_its_id_and_excludes_other_containers_of
     let fields = json!({"container.name": "db", "container.id": "3ad7b26ded6d", "container.image.repository": "postgres"});
     let other = [
         json!({"container.name": "db2"}),
+        json!({"origin.kind": "login"}),
         json!({"k8s.ns.name": "shop", "k8s.pod.name": "db-0"}),
     ];
     check(
@@ -236,6 +237,7 @@ async fn silence_of_a_workload_covers_its_next_pods_and_no_other_workload() {
         let other = [
             json!({pod: "cart-admin-7d9f6c5b8d-x2kqp"}),
             json!({namespace: "test"}),
+            json!({"origin.kind": "login"}),
         ];
         check(
             "syscall",
@@ -287,5 +289,50 @@ async fn incident_without_alerts_in_the_history_gets_no_silence() {
             [],
             ["no silence for shop/web: its alerts are not in the history"]
         ])
+    );
+}
+
+#[tokio::test]
+async fn sender_cannot_slip_a_rule_into_a_silence_without_changing_the_revision() {
+    let in_pod = |host, priority, rule| {
+        let pod = json!({"k8s.ns.name": "shop", "k8s.pod.name": "pay-0"});
+        alert(1, host, priority, rule, &pod)
+    };
+    let mut scenario = Scenario::new();
+    scenario.send(&[
+        in_pod("node-1", "Warning", READ),
+        in_pod("node-1", "Notice", "Upload"),
+        in_pod("lab-7", "Informational", "Reverse shell"),
+    ]);
+
+    let proposal = propose(&scenario, &scenario.incidents(&[]).await, false).await;
+
+    let are_silenced = [READ, "Upload", "Reverse shell"]
+        .map(|rule| silences(&proposal, &in_pod("node-1", "Critical", rule)));
+    assert_eq!(are_silenced, [true, true, false]);
+}
+
+#[tokio::test]
+async fn proposal_with_too_many_activities_is_rejected_even_if_none_fits_into_a_silence() {
+    let alerts = (0..101).map(|number| {
+        let fields = json!({
+            "ka.user.name": format!("{}-{number}", "x".repeat(4_200)),
+            "ka.target.resource": "pods", "ka.target.namespace": "shop", "ka.target.name": "cart-0",
+        });
+        Alert {
+            source: "k8s_audit".into(),
+            ..alert(1, "node-1", "Warning", READ, &fields)
+        }
+    });
+    let mut scenario = Scenario::new();
+    scenario.post_from_falco(&Vec::from_iter(alerts));
+
+    let request = json!({"incidents": each(&scenario.incidents(&[]).await, "/id")});
+    let (status, error) = scenario.post("/incidents/silence-proposal", request).await;
+
+    assert!(status.is_client_error(), "{error}");
+    assert!(
+        error.to_string().contains("more than 100 silences"),
+        "{error}"
     );
 }

@@ -13,7 +13,7 @@ use tiercel_history::Filter;
 use tiercel_proto::AlertId;
 use tiercel_proto::error::Chain;
 use tiercel_rest as rest;
-use tiercel_state::{Incident, IncidentStatus, Sender, UnixMillis, rfc3339};
+use tiercel_state::{Contributor, Incident, IncidentStatus, Sender, UnixMillis, rfc3339};
 use tokio::task::spawn_blocking;
 
 use crate::auth::Principal;
@@ -106,7 +106,7 @@ fn describe_queue(api: &Api, found: &Found, rows_max: usize, visible: &Filter) -
     let mut omitted = Vec::new();
     for rows in [&open, &acknowledged] {
         let shortened = shorten(rows.iter().collect(), rows_max, |row: &&Row<'_>| {
-            row.senders()
+            row.contributors()
         });
         shown.extend(shortened.kept);
         omitted.extend(shortened.omitted);
@@ -238,8 +238,10 @@ impl<'a> Row<'a> {
         self.incidents[0]
     }
 
-    fn senders(&self) -> impl Iterator<Item = &Sender> {
-        self.incidents.iter().flat_map(|incident| senders(incident))
+    fn contributors(&self) -> impl Iterator<Item = &Contributor> {
+        self.incidents
+            .iter()
+            .flat_map(|incident| &incident.contributors)
     }
 
     /// Returns the alert that stands for the row: the first one of the first rule that needs a
@@ -276,7 +278,9 @@ impl<'a> Row<'a> {
             .iter()
             .map(|rule| (rule.name, rule.incidents))
             .collect();
-        let listed = shorten(all().collect(), incidents_max, |incident| senders(incident));
+        let listed = shorten(all().collect(), incidents_max, |incident| {
+            &incident.contributors
+        });
         let listed = listed
             .kept
             .into_iter()
@@ -394,16 +398,6 @@ fn describe_most_severe(rules: &[RowRule<'_>]) -> Vec<rest::QueueRule> {
             incidents: rule.incidents,
         })
         .collect()
-}
-
-/// Returns the senders that have begun a rule of the incident, or reported one of its places.
-fn senders(incident: &Incident) -> impl Iterator<Item = &Sender> {
-    let of_places = incident.places.iter().map(|place| &place.sender);
-    incident
-        .rules
-        .iter()
-        .map(|rule| &rule.sender)
-        .chain(of_places)
 }
 
 /// Returns what tells an incident apart from the others of its row.

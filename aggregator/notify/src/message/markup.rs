@@ -49,6 +49,7 @@ pub fn escape_html(text: &str) -> String {
 pub fn escape_markdown(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     let mut line_start = 0;
+    let mut has_only_digits = true;
     for (index, letter) in text.char_indices() {
         let line_so_far = &text[line_start..index];
         let is_markup = match letter {
@@ -60,12 +61,7 @@ pub fn escape_markdown(text: &str) -> String {
             // A colon starts a definition at the start of a line, and a link in `https://`.
             ':' => line_so_far.is_empty() || text[index..].starts_with("://"),
             // `1.` or `1)` at the start of a line makes a numbered list.
-            '.' | ')'
-                if !line_so_far.is_empty()
-                    && line_so_far.bytes().all(|byte| byte.is_ascii_digit()) =>
-            {
-                true
-            }
+            '.' | ')' if !line_so_far.is_empty() && has_only_digits => true,
             // Some services turn `www.` addresses into links.
             '.' => line_so_far.ends_with("www"),
             _ => false,
@@ -81,8 +77,10 @@ pub fn escape_markdown(text: &str) -> String {
             letter
         });
 
+        has_only_digits &= letter.is_ascii_digit();
         if matches!(letter, '\n' | '\r') {
             line_start = index + 1;
+            has_only_digits = true;
         }
     }
     escaped

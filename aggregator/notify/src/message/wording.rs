@@ -400,7 +400,7 @@ mod tests {
             "origin": {"key": 0, "kind": kind, "host": "web-1", "user": user, "address": address, "name": ""},
             "tactics": 0, "first_at": 0, "last_at": 0, "ends_at": 0, "alerts": 2, "rules": [], "revision": 1,
             "places": Vec::from_iter((0..pods).map(place)), "status": "Open", "log": [], "findings": {},
-            "has_several_senders": false,
+            "contributors": [], "further_occurrences": {}, "has_untold_findings": false,
         });
 
         let incident = Some(IncidentThread {

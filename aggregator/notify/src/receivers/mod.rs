@@ -75,7 +75,7 @@ impl Receivers {
     }
 
     /// Adds a notifying receiver. Without `action_links`, nobody can acknowledge or silence
-    /// findings with its messages.
+    /// incidents with its messages.
     pub fn insert_with(
         &mut self,
         name: String,

@@ -326,11 +326,6 @@ impl State {
         &self.revocations
     }
 
-    /// Number of conversations: one for each receiver and subject with recent findings.
-    pub fn conversations_len(&self) -> usize {
-        self.conversations.iter().count()
-    }
-
     /// Number of pairs of alert and receiver that wait in a conversation, also in a summary.
     pub fn waiting_len(&self) -> u64 {
         self.conversations

@@ -283,20 +283,6 @@ fn sender_cannot_use_up_the_limits_of_an_incident_for_another() {
 }
 
 #[test]
-fn sender_cannot_use_up_the_places_of_an_incident_for_another() {
-    let mut state = State::default();
-    flood(&mut state, 100, "inbox", |alert, number| {
-        alert.pod = format!("pod-{number}").into();
-    });
-    flood(&mut state, 1, "inbox", |alert, _| {
-        alert.sender.name = "db-1".into()
-    });
-
-    let places = &latest_incident(&state, "flood+lab-7").unwrap().places;
-    assert_eq!((places.len(), &*places[16].sender.name), (17, "db-1"));
-}
-
-#[test]
 fn one_finding_in_ever_new_pods_stays_within_the_share() {
     let mut state = State::default();
     flood(&mut state, 320_000, "none", |alert, number| {

@@ -27,17 +27,17 @@ pub(crate) const RULES_MAX: usize = 256;
 /// Limit for the findings of one rule in an incident: more than the default rate limit lets through
 /// for one resource in a day.
 pub(crate) const FINDINGS_PER_RULE_MAX: u64 = 25_000;
-/// Limit for the places that an incident lists. Half of them are kept for the first place of each
-/// sender, because a sender can invent pods.
-const PLACES_MAX: usize = 32;
+/// Limits for the places and for the senders that an incident lists.
+const PLACES_MAX: usize = 16;
+const CONTRIBUTORS_MAX: usize = 32;
 
 /// Limit for the entries of the log. Beyond it, the oldest entry that is no comment is removed.
 const LOG_ENTRIES_MAX: usize = 400;
 /// Limit for the comments among them. Further comments are rejected.
 const COMMENTS_MAX: usize = LOG_ENTRIES_MAX / 2;
 
-/// What an incident and each of its rules, places and further occurrences take of a share, in
-/// addition to their texts.
+/// What an incident and each of its rules, places, further occurrences and further contributors
+/// take of a share, in addition to their texts.
 const INCIDENT_BYTES: usize = 800;
 const PART_BYTES: usize = 160;
 
@@ -64,8 +64,10 @@ pub struct Incident {
     pub alerts: u64,
     /// The rules in the order of their first alerts.
     pub rules: Vec<IncidentRule>,
-    /// The first 16 places with an alert, and then the first place of up to 16 further senders.
+    /// The first 16 places with an alert.
     pub places: Vec<Place>,
+    /// The first 32 senders with an alert. The incident of a workload can have several.
+    pub contributors: Vec<Contributor>,
     /// Grows with each finding that is new, more severe than before, or in a new place, if it is at
     /// least a notice. A decision names the revision that its author has seen.
     pub revision: u64,
@@ -84,8 +86,6 @@ pub struct Incident {
     /// Whether a finding with a warning was muted, inhibited or only counted, so that a reader of the
     /// notifications may not know it.
     pub(crate) has_untold_findings: bool,
-    /// Whether the incident has alerts of several senders, as that of a workload can.
-    has_several_senders: bool,
 }
 
 /// The alerts of one rule in an incident.
@@ -108,6 +108,14 @@ pub struct Place {
     /// Empty outside of Kubernetes.
     pub pod: Text,
     pub sender: Sender,
+}
+
+/// A sender that has added alerts to an incident.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contributor {
+    pub sender: Sender,
+    /// The most severe priority among the alerts of this sender.
+    pub priority: Priority,
 }
 
 /// What an alert has added to its incident.
@@ -187,6 +195,10 @@ impl Incident {
             alerts: 0,
             rules: Vec::with_capacity(1),
             places: Vec::with_capacity(1),
+            contributors: vec![Contributor {
+                sender: sender.clone(),
+                priority: alert.priority,
+            }],
             revision: 0,
             status: IncidentStatus::Open,
             assignee: None,
@@ -195,7 +207,6 @@ impl Incident {
             findings: PersistentMap::default(),
             further_occurrences: PersistentMap::default(),
             has_untold_findings: false,
-            has_several_senders: false,
         };
         shares.charge(sender, incident.own_bytes());
         incident
@@ -219,7 +230,7 @@ impl Incident {
     /// Returns whether the sender has reached the limit for the findings of this rule. The limit
     /// applies only while the incident has no other sender, so that nobody can use it up for others.
     pub(super) fn is_flooded_by(&self, sender: &Sender, rule: &Text) -> bool {
-        let is_alone = !self.has_several_senders && self.sender == *sender;
+        let is_alone = !self.has_several_senders() && self.sender == *sender;
         is_alone
             && self
                 .rule(rule)
@@ -243,9 +254,9 @@ impl Incident {
         self.priority = self.priority.most_severe(alert.priority);
         self.tactics = self.tactics.union(alert.tactics);
         self.alerts += 1;
-        self.has_several_senders |= *sender != self.sender;
         self.prolong(now, window_ms);
 
+        self.list_contributor(sender, alert.priority, shares);
         self.list_place(alert, sender, shares);
         let novelty = self.add_to_finding(id, alert, sender, shares, now);
         if novelty != Novelty::Repetition && alert.priority.is_at_least(Priority::Notice) {
@@ -272,15 +283,23 @@ impl Incident {
         self.ends_at = quiet_at.min(latest);
     }
 
+    fn list_contributor(&mut self, sender: &Sender, priority: Priority, shares: &mut Shares) {
+        let mut contributors = self.contributors.iter_mut();
+        if let Some(known) = contributors.find(|known| known.sender == *sender) {
+            known.priority = known.priority.most_severe(priority);
+        } else if self.contributors.len() < CONTRIBUTORS_MAX {
+            shares.charge(sender, PART_BYTES);
+            let sender = sender.clone();
+            self.contributors.push(Contributor { sender, priority });
+        }
+    }
+
     fn list_place(&mut self, alert: &StoredAlert, sender: &Sender, shares: &mut Shares) {
         let is_listed = self
             .places
             .iter()
             .any(|place| place.hostname == alert.hostname && place.pod == alert.pod);
-        let is_first_of_sender = || self.places.iter().all(|place| place.sender != *sender);
-        let has_room = self.places.len() < PLACES_MAX / 2
-            || (self.places.len() < PLACES_MAX && is_first_of_sender());
-        if is_listed || !has_room {
+        if is_listed || self.places.len() >= PLACES_MAX {
             return;
         }
 
@@ -370,7 +389,7 @@ impl Incident {
     }
 
     pub(crate) fn has_several_senders(&self) -> bool {
-        self.has_several_senders
+        self.contributors.len() > 1
     }
 
     /// Returns whether the incident has findings that are not part of this revision.
@@ -496,16 +515,18 @@ impl Incident {
             .findings
             .iter()
             .map(|(_, finding)| (&finding.sender, FINDING_BYTES));
-        let occurrences = self
-            .further_occurrences
-            .iter()
-            .map(|(_, sender)| (sender, PART_BYTES));
+
+        let of_occurrences = self.further_occurrences.iter().map(|(_, sender)| sender);
+        let of_contributors = self.contributors.iter().skip(1).map(|it| &it.sender);
+        let further_parts = of_occurrences
+            .chain(of_contributors)
+            .map(|sender| (sender, PART_BYTES));
 
         std::iter::once((&self.sender, self.own_bytes()))
             .chain(rules)
             .chain(places)
             .chain(findings)
-            .chain(occurrences)
+            .chain(further_parts)
     }
 
     fn own_bytes(&self) -> usize {

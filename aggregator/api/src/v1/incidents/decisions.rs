@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
+use tiercel_detection::search::matcher::Matcher;
 use tiercel_rest as rest;
 use tiercel_state::{Decision, Incident, SeenIncident, UserAction, rfc3339};
 
@@ -13,6 +14,7 @@ use crate::resources::incidents;
 use crate::resources::origin_silences::{self, Hosts};
 use crate::server::body::bounded_text;
 use crate::server::extract::Json;
+use crate::server::query;
 use crate::{Api, ApiError};
 
 /// The proposed length of a silence. It outlasts weekly jobs, and its end makes somebody check
@@ -100,7 +102,13 @@ pub(crate) async fn propose_silences(
     } else {
         Hosts::OfIncidents
     };
-    let proposal = origin_silences::propose(&api, &incidents, principal.filter()?, hosts).await?;
+
+    // Alerts below a notice do not change the revision, so the user may not have seen them. Another
+    // sender of a workload could use them to slip a rule into the silence.
+    let mut filter = principal.filter()?;
+    let is_seen = Matcher::parse("priority <= notice").expect("the matcher is valid");
+    filter.conditions.extend(query::conditions([&is_seen])?);
+    let proposal = origin_silences::propose(&api, &incidents, filter, hosts).await?;
 
     let silences = proposal
         .silences

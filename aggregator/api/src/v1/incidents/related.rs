@@ -82,7 +82,7 @@ pub(super) async fn find(
     });
 
     let shown = shorten(visible.iter().collect(), RELATED_MAX, |other| {
-        [&other.sender]
+        &other.contributors
     });
     let described = shown
         .kept
