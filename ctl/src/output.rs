@@ -130,10 +130,10 @@ pub(crate) fn is_closed_pipe(error: &anyhow::Error) -> bool {
     })
 }
 
-/// Prints warnings to standard error.
+/// Prints warnings to standard error, each on one line: they can quote texts of alerts.
 pub(crate) fn warn(warnings: &[String]) {
     for warning in warnings {
-        message(&format!("warning: {warning}"));
+        message(&format!("warning: {}", escape_controls(warning)));
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use tiercel_cli::escape_controls;
 use tiercel_rest::{
     Classification, Decided, DecisionAction, Incident, IncidentStatus, Incidents, NewDecision,
     NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded, SilenceProposal,
@@ -204,17 +205,12 @@ pub(super) async fn resolve(
             comment: silence_comment(&decision.note),
             recurrence: None,
         };
+        let description = escape_controls(&proposed.description);
         let added: SilenceAdded = client.post(SILENCES, &silence).await.with_context(|| {
-            format!(
-                "the incidents are resolved, but failed to silence {}",
-                proposed.description
-            )
+            format!("the incidents are resolved, but failed to silence {description}")
         })?;
 
-        message(&format!(
-            "silenced until {ends_at}: {}",
-            proposed.description
-        ));
+        message(&format!("silenced until {ends_at}: {description}"));
         output.document(&added, |added| {
             vec![format!(
                 "silence {}: {}",

@@ -2,8 +2,6 @@
 
 mod decide;
 
-use std::io::Write as _;
-
 use clap::{Args, Subcommand};
 use tiercel_rest::{
     DecisionAction, Incident, IncidentDetails, Incidents, Queue, QueueRow, TimelineEntry,
@@ -11,7 +9,7 @@ use tiercel_rest::{
 
 use self::decide::{DecisionArguments, ResolveArguments};
 use crate::client::{Client, query};
-use crate::output::{Output, optional, warn};
+use crate::output::{Output, lines, optional, warn};
 use crate::table::Table;
 
 const INCIDENTS: &str = "/api/v1/incidents";
@@ -114,7 +112,7 @@ pub(crate) async fn run(
         IncidentsCommand::List(arguments) => return list(client, arguments, output).await,
         IncidentsCommand::Show(selection) => return show(client, selection, output).await,
         IncidentsCommand::Export { selection, format } => {
-            return export(client, selection, format).await;
+            return export(client, selection, format, output).await;
         }
         IncidentsCommand::Resolve(arguments) => {
             return decide::resolve(client, arguments, output).await;
@@ -373,7 +371,12 @@ fn timeline_table(timeline: &[TimelineEntry]) -> Table {
 }
 
 /// Writes the report about an incident as Markdown, or its alerts as NDJSON, to standard output.
-async fn export(client: &Client, selection: &Selection, format: &str) -> anyhow::Result<()> {
+async fn export(
+    client: &Client,
+    selection: &Selection,
+    format: &str,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     let mut response = if format == "markdown" {
         client
             .download(&format!("{}/export", selection.path()), &[])
@@ -392,9 +395,16 @@ async fn export(client: &Client, selection: &Selection, format: &str) -> anyhow:
         client.download("/api/v1/alerts/export", &query).await?
     };
 
+    // Whole lines are printed, so that their control characters can be escaped.
+    let mut unprinted = Vec::new();
     while let Some(chunk) = response.chunk().await? {
-        std::io::stdout().write_all(&chunk)?;
+        unprinted.extend_from_slice(&chunk);
+        if let Some(end) = unprinted.iter().rposition(|byte| *byte == b'\n') {
+            output.lines(&lines(str::from_utf8(&unprinted[..=end])?))?;
+            unprinted.drain(..=end);
+        }
     }
+    output.lines(&lines(str::from_utf8(&unprinted)?))?;
     Ok(())
 }
 
