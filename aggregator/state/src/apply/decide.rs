@@ -206,7 +206,11 @@ impl State {
             mark.is_some_and(|mark| mark.covers(alert.priority, self.now, self.cancellations));
         let is_further_place = match placement.novelty {
             Novelty::SecondSender => true,
-            Novelty::NewPlace => target.audience == Audience::People,
+            // A CronJob has a new pod at each run, which must not cause replies for ever.
+            Novelty::NewPlace => {
+                target.audience == Audience::People
+                    && (placement.has_reopened || incident.lists_place_of(alert))
+            }
             Novelty::NewFinding | Novelty::Repetition => false,
         };
         if is_known && !is_further_place && !placed.is_overflow {

@@ -341,6 +341,18 @@ fn acknowledged_attack_is_news_in_any_number_of_places() {
 }
 
 #[test]
+fn people_are_told_of_16_places_and_of_a_further_one_only_after_a_decision() {
+    let alerts = (0..100).map(|host| format!("s/a+=web-{host}@pager"));
+    let mut state = state_after(&format!("0s direct {}", Vec::from_iter(alerts).join(" ")));
+    assert_eq!(state.counters().notified, 16);
+
+    for line in ["1s acknowledge s", "2s direct s/a+=web-100@pager"] {
+        run(&mut state, line, &mut String::new());
+    }
+    assert_eq!(state.counters().notified, 17);
+}
+
+#[test]
 fn severe_message_about_one_host_does_not_cover_news_of_another_after_a_decision() {
     check(
         "0s direct s/a+h1^@pager s/a+h2@pager

@@ -294,12 +294,13 @@ impl Incident {
         }
     }
 
+    pub(crate) fn lists_place_of(&self, alert: &StoredAlert) -> bool {
+        let mut places = self.places.iter();
+        places.any(|place| place.hostname == alert.hostname && place.pod == alert.pod)
+    }
+
     fn list_place(&mut self, alert: &StoredAlert, sender: &Sender, shares: &mut Shares) {
-        let is_listed = self
-            .places
-            .iter()
-            .any(|place| place.hostname == alert.hostname && place.pod == alert.pod);
-        if is_listed || self.places.len() >= PLACES_MAX {
+        if self.lists_place_of(alert) || self.places.len() >= PLACES_MAX {
             return;
         }
 
