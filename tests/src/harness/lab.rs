@@ -128,6 +128,7 @@ impl Lab {
 }
 
 impl Drop for Lab {
+    #[expect(clippy::print_stderr, reason = "a destructor cannot return its error")]
     fn drop(&mut self) {
         // The directory is needed to remove a lab later by hand.
         if let Err(error) = self.run(&["down"]) {
