@@ -148,17 +148,17 @@ fn upgrade_loses_nothing_and_can_be_undone_until_it_is_finalized() {
     setup.install(0, &current);
     setup.install(0, &next);
     let done = setup.wait_for("the upgrade to be finalized", || setup.finalize().ok());
-    assert!(done.to_string().contains("format 6"), "{done}");
+    assert!(done.to_string().contains("format 7"), "{done}");
     setup.alert(0);
 
-    // Finalizing has raised the data format from 5 to 6, so the old release refuses to start.
+    // Finalizing has raised the data format from 6 to 7, so the old release refuses to start.
     setup.cluster.node_mut(0).replace_program(&current).unwrap();
     let ended = wait_for("the old release to exit", STEP_LIMIT, || {
         (!setup.cluster.node_mut(0).is_running()).then_some(())
     });
     ended.unwrap();
     let log = setup.cluster.node(0).daemon().log();
-    let reason = "it has format 6, but this release (0.1.0) reads formats up to 5; install release 0.2.0 or a newer release";
+    let reason = "it has format 7, but this release (0.1.0) reads formats up to 6; install release 0.2.0 or a newer release";
     assert!(log.contains(reason), "{log}");
     setup.install(0, &next);
 }
