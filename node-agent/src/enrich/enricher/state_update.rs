@@ -110,11 +110,19 @@ impl Enricher {
             .set_privileges(id, Privileges::after_exec(task));
         self.processes.set_parent(id, parent);
 
+        // The placeholder for a process that was not in `/proc` any more has no origin. Only this
+        // event names its parent.
+        let lacks_origin = self.processes.get(id).is_some_and(|it| it.origin.is_none());
+        let adopter = self.processes.get(parent).filter(|_| lacks_origin).cloned();
+
         let boot_offset_ns = self.boot_offset_ns;
         self.processes.update(id, |process| {
             let previous_program = PreviousProgram::before(exec, process);
             process_attributes::apply_task(process, task, boot_offset_ns);
             names.apply(process);
+            if let Some(parent) = &adopter {
+                origin::adopt(process, Some(parent));
+            }
             process.container = container;
             process.unexplained_privileges |= unexplained;
             process.descriptors = exec.descriptors.as_ref().map(|open| {

@@ -269,6 +269,26 @@ fn each_run_of_a_cron_job_has_the_same_origin() {
 }
 
 #[test]
+fn process_whose_fork_was_not_captured_gets_its_origin_even_if_it_has_exited() {
+    let mut node = Node::new();
+    let login = node.log_in("192.0.2.7").shell;
+    let job = node.run_cron_job(ROOT, &["/usr/bin/dash", "-c", "backup"]);
+
+    for (pid, parent) in [(5_000, login), (5_001, job.with_login(ROOT))] {
+        // The first event of the process is no exec, and `/proc` does not have the process.
+        let child = Task {
+            pid,
+            parent: parent.pid,
+            ..parent
+        };
+        assert_eq!(node.origin(child), "");
+
+        node.exec(child, &["/usr/bin/cat"]);
+        assert_eq!(node.origin(child), node.origin(parent));
+    }
+}
+
+#[test]
 fn setuid_program_does_not_make_an_origin_that_of_root() {
     let mut node = Node::new();
     node.log_in("192.0.2.7");
