@@ -239,7 +239,8 @@ impl Alert {
             return OriginParts::named(OriginKind::Component, host, component);
         }
 
-        // An agent also names the origin in a container that a user can have named like another one.
+        // An origin that the agent has named comes before the container. The agent names one inside
+        // a container only if a user has started it, and that user can fake the container's ID.
         let named_kind = match field("origin.kind") {
             "login" => Some(OriginKind::Login),
             "job" => Some(OriginKind::Job),

@@ -343,13 +343,13 @@ impl Situation<'_> {
             return true;
         }
 
-        // Whoever has decided about the message has not seen this finding. A reply is enough only
-        // for a lesser finding of an incident that this person is already working on.
         let Some(incident) = self.incidents.get(incident) else {
             return false;
         };
 
-        // The message can owe its priority to another host, which must not cover this one.
+        // Whoever has decided about the message has not seen this finding. A reply is enough only
+        // for a lesser finding of an incident that this person is already working on. The finding
+        // must be lesser within that incident too, since the message may owe its priority to another.
         let is_lesser =
             lead.digest.priority.is_above(priority) && incident.priority.is_above(priority);
         let is_news = !is_lesser || !lead.incidents.contains(&incident.id);
