@@ -116,6 +116,19 @@ struct Activity {
     programs: BTreeSet<String>,
 }
 
+/// Returns the matcher for the alerts that a user has noticed, who was shown this priority.
+///
+/// Alerts below a notice do not change the revision of their incident. So another sender of a
+/// workload could add such alerts unseen, and slip a rule or a user into a silence.
+pub(crate) fn noticed(shown: Priority) -> Matcher {
+    let least = if shown.is_at_least(Priority::Notice) {
+        Priority::Notice
+    } else {
+        shown
+    };
+    Matcher::parse(&format!("priority <= {}", least.name())).expect("the matcher is valid")
+}
+
 /// Proposes silences for those alerts of the incidents that match the filter.
 pub(crate) async fn propose(
     api: &Api,

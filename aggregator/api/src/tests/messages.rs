@@ -1,7 +1,7 @@
 //! Decisions that come from a notification: through its links, or from PagerDuty.
 
 use ring::hmac;
-use tiercel_alert::RowKey;
+use tiercel_alert::{Alert, Priority, RowKey};
 use tiercel_notify::{ActionLink, LinkAction};
 use tiercel_proto::AlertId;
 use tiercel_state::{NotificationId, UnixMillis};
@@ -159,6 +159,7 @@ async fn link_silences_one_rule_of_the_origin_of_its_incident() {
     let silence = |incident| LinkAction::Silence {
         rule: READ.into(),
         hostname: "db-1".into(),
+        priority: Priority::Warning,
         incident,
     };
 
@@ -216,6 +217,7 @@ async fn link_does_not_silence_a_program_that_its_page_has_not_shown() {
     let action = LinkAction::Silence {
         rule: READ.into(),
         hostname: "db-1".into(),
+        priority: Priority::Warning,
         incident: Some(id(&scenario.incident("hostname = db-1").await)),
     };
     let url = link(&scenario, action);
@@ -224,6 +226,47 @@ async fn link_does_not_silence_a_program_that_its_page_has_not_shown() {
     scenario.post_from_falco(&read_by("/tmp/x"));
     assert_eq!(confirm(&scenario, &url, &page).await, StatusCode::CONFLICT);
     assert_eq!(silences(&scenario), [""; 0]);
+}
+
+#[tokio::test]
+async fn link_silences_only_the_kubernetes_users_of_alerts_like_those_of_its_message() {
+    let exec = |host, priority, user| {
+        let fields = json!({
+            "ka.user.name": user, "ka.target.resource": "pods", "ka.target.namespace": "shop", "ka.target.name": "cart-0",
+        });
+        Alert {
+            source: "k8s_audit".into(),
+            ..alert(1, host, priority, READ, &fields)
+        }
+    };
+
+    for (priority, expected) in [
+        (Priority::Warning, &["kim"][..]),
+        (Priority::Informational, &["ivy", "kim"]),
+    ] {
+        let mut scenario = Scenario::new();
+        scenario.post_from_falco(&[
+            exec("api-1", "Warning", "kim"),
+            exec("api-1", "Informational", "ivy"),
+            exec("api-1", "Debug", "eve"),
+            exec("lab-7", "Warning", "mallory"),
+        ]);
+        let action = LinkAction::Silence {
+            rule: READ.into(),
+            hostname: "api-1".into(),
+            priority,
+            incident: Some(id(&scenario.incident("hostname = api-1").await)),
+        };
+
+        let url = link(&scenario, action);
+        let page = open(&scenario, &url).await;
+        assert_eq!(confirm(&scenario, &url, &page).await, StatusCode::OK);
+
+        let silences = silences(&scenario).join("\n");
+        let mut users = vec!["eve", "ivy", "kim", "mallory"];
+        users.retain(|user| silences.contains(&format!("ka.user.name = \"{user}\"")));
+        assert_eq!(users, expected, "{silences}");
+    }
 }
 
 /// Returns the body with which PagerDuty reports that a person has acknowledged or resolved the

@@ -20,7 +20,7 @@ use axum::routing::get;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
-use tiercel_alert::Text;
+use tiercel_alert::{Priority, Text};
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_history::Filter;
 use tiercel_notify::{ActionLink, LinkAction, LinkError, escape_html};
@@ -243,11 +243,11 @@ impl Target {
             LinkAction::Silence {
                 rule,
                 hostname,
+                priority,
                 incident,
             } => {
-                return Ok(Self::Silences(
-                    silences(api, rule, hostname, *incident).await?,
-                ));
+                let silences = silences(api, rule, hostname, *priority, *incident).await?;
+                return Ok(Self::Silences(silences));
             }
             LinkAction::Acknowledge { incidents } => incidents
                 .iter()
@@ -329,11 +329,13 @@ impl Target {
 }
 
 /// Returns the matchers of the silences for a rule on a host, or on all hosts if `hostname` is
-/// empty. With an incident, the silences are also limited to its origin.
+/// empty. With an incident, the silences are also limited to its origin. `priority` is that of the
+/// link's message.
 async fn silences(
     api: &Api,
     rule: &str,
     hostname: &str,
+    priority: Priority,
     incident: Option<AlertId>,
 ) -> Result<Vec<Matchers>, ApiError> {
     let equals = |field, value| {
@@ -348,7 +350,13 @@ async fn silences(
 
     let mut silences = match incident {
         None => vec![vec![equals("rule", rule)?]],
-        Some(id) => origin_matchers(api, id, &equals("rule", rule)?).await?,
+        Some(id) => {
+            // Only alerts like those of the message count. Otherwise another sender of a workload
+            // could widen the silence, for example to a further Kubernetes user.
+            let mut like_message = vec![equals("rule", rule)?, origin_silences::noticed(priority)];
+            like_message.extend(on_host.clone());
+            origin_matchers(api, id, &like_message).await?
+        }
     };
     for matchers in &mut silences {
         matchers.extend(on_host.clone());
@@ -356,19 +364,19 @@ async fn silences(
     Ok(silences.into_iter().map(Matchers::new).collect())
 }
 
-/// Returns the matchers of the silences for one rule from the origin of an incident, on any host.
+/// Returns the matchers of the silences for the selected alerts of an incident, on any host.
 async fn origin_matchers(
     api: &Api,
     id: AlertId,
-    rule: &Matcher,
+    selection: &[Matcher],
 ) -> Result<Vec<Vec<Matcher>>, ApiError> {
     let incident = incidents::get(api, id).ok_or_else(|| incidents::not_found(id))?;
-    let of_rule = Filter {
-        conditions: query::conditions([rule])?,
+    let selected = Filter {
+        conditions: query::conditions(selection)?,
         ..Filter::default()
     };
 
-    let proposal = origin_silences::propose(api, &[incident], of_rule, Hosts::All).await?;
+    let proposal = origin_silences::propose(api, &[incident], selected, Hosts::All).await?;
     if proposal.silences.is_empty() {
         return Err(rejected(&proposal.omissions.join("; ")));
     }

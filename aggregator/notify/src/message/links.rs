@@ -6,7 +6,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tiercel_alert::{Alert, FieldValue, RowKey, Text};
+use tiercel_alert::{Alert, FieldValue, Priority, RowKey, Text};
 use tiercel_proto::AlertId;
 use tiercel_state::{Content, IncidentStatus, LinkKey, Notification, NotificationId, UnixMillis};
 
@@ -61,6 +61,8 @@ pub enum LinkAction {
         rule: Text,
         /// The host; empty for all.
         hostname: Text,
+        /// The priority that the message shows.
+        priority: Priority,
         /// If set, the silence is only for the origin of this incident.
         incident: Option<AlertId>,
     },
@@ -237,6 +239,7 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
         let silence = LinkAction::Silence {
             rule: alert.rule.clone(),
             hostname: alert.hostname.clone(),
+            priority: alert.priority,
             incident: only_incident,
         };
         actions.push(("Silence for 2 h", silence));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
-use tiercel_detection::search::matcher::Matcher;
+use tiercel_alert::Priority;
 use tiercel_rest as rest;
 use tiercel_state::{Decision, Incident, SeenIncident, UserAction, rfc3339};
 
@@ -103,11 +103,9 @@ pub(crate) async fn propose_silences(
         Hosts::OfIncidents
     };
 
-    // Alerts below a notice do not change the revision, so the user may not have seen them. Another
-    // sender of a workload could use them to slip a rule into the silence.
     let mut filter = principal.filter()?;
-    let is_seen = Matcher::parse("priority <= notice").expect("the matcher is valid");
-    filter.conditions.extend(query::conditions([&is_seen])?);
+    let noticed = origin_silences::noticed(Priority::Notice);
+    filter.conditions.extend(query::conditions([&noticed])?);
     let proposal = origin_silences::propose(&api, &incidents, filter, hosts).await?;
 
     let silences = proposal
