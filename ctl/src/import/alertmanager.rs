@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::converter::{Converter, Reason};
 use super::input::{expect_one_of, parse};
-use super::labels::field_of_label;
+use super::labels::{field_of_label, is_ambiguous};
 use super::options::{discard, merge};
 use super::rule::{Rule, rules};
 use super::section::{Section, text};
@@ -231,7 +231,7 @@ fn convert_grouping(
     route: &mut Value,
 ) {
     if let Some(labels) = converter.take_list(source, "group_by") {
-        route["group_by"] = labels.iter().map(|label| field_of_label(label)).collect();
+        route["group_by"] = convert_labels(&labels, source, converter).into();
     } else if is_top || source.value["group_by"].is_array() {
         route["group_by"] = json!([]);
     }
@@ -290,13 +290,31 @@ fn convert_inhibit_rule(rule: &Section<'_>, converter: &mut Converter) -> Value 
     }
 
     let equal = converter.take_list(rule, "equal").unwrap_or_default();
-    let equal: Vec<_> = equal.iter().map(|label| field_of_label(label)).collect();
+    let equal = convert_labels(&equal, rule, converter);
     json!({
         "source_matchers": source_matchers,
         "target_matchers": target_matchers,
         "equal": equal,
         "equal_if_missing": true,
     })
+}
+
+/// Returns the field for a label in `source`, with a note if the label can mean another field.
+fn convert_label(label: &str, source: &Section<'_>, converter: &mut Converter) -> String {
+    if is_ambiguous(label) {
+        let reason = "the label is taken for a custom field; if it is a field of Falco, write it with its dots";
+        converter.leave_out(&format!("{} ({label})", source.path), reason);
+    }
+    field_of_label(label)
+}
+
+fn convert_labels(
+    labels: &[String],
+    source: &Section<'_>,
+    converter: &mut Converter,
+) -> Vec<String> {
+    let convert = |label: &String| convert_label(label, source, converter);
+    labels.iter().map(convert).collect()
 }
 
 /// Replaces an empty list with a matcher for all alerts. A list becomes empty if it only had
@@ -409,7 +427,7 @@ impl<'a> Matcher<'a> {
                 let reason = "the matcher is now tested with each tag, not with their list";
                 converter.leave_out(&path, reason);
             }
-            let field = field_of_label(self.label);
+            let field = convert_label(self.label, source, converter);
             return Some(format!("{field} {} {}", self.operator, self.value));
         };
 

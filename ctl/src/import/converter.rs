@@ -264,7 +264,26 @@ impl Converter {
                 set(target, "tls", true.into());
             }
 
-            let authority = address.split('/').next().unwrap_or_default();
+            let (address, query) = address.split_once('?').unwrap_or((address, ""));
+            if !query.is_empty() {
+                self.leave_out(&setting.path, "the parameters of its URL have no effect");
+            }
+
+            // The path of an AMQP URL is the virtual host.
+            let (authority, path) = address.split_once('/').unwrap_or((address, ""));
+            if !path.is_empty() && scheme.starts_with("amqp") {
+                let vhost = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+                set(target, "vhost", vhost.as_ref().into());
+            } else if !path.is_empty() {
+                self.leave_out(&setting.path, "the path of its URL has no effect");
+            }
+            if ["ws", "wss"].contains(&scheme) {
+                self.leave_out(
+                    &setting.path,
+                    "WebSocket is not supported; use the plain port",
+                );
+            }
+
             let (credentials, host) = authority.rsplit_once('@').unwrap_or(("", authority));
             if !credentials.is_empty() {
                 let reason = "write its credentials to `username` and `password_file`";

@@ -1,7 +1,7 @@
 //! Converts templates of Go (https://pkg.go.dev/text/template) to those of Jinja: fields, `if`,
 //! `range` and common functions.
 
-use super::labels::field_of_label;
+use super::labels::{field_of_label, is_ambiguous};
 
 /// What the dot stands for in a Go template, as in `{{ .Rule }}`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -314,6 +314,8 @@ fn label(subject: &str, name: &str) -> Option<String> {
         "SortedPairs" | "Names" | "Values" | "Remove" => None,
         "source" => Some(quoted("falco")),
         "severity" => Some(format!("({subject} | label(\"severity\"))")),
+        // Such a template is left out with a note, because it could show nothing.
+        _ if is_ambiguous(name) => None,
         _ => Some(format!(
             "({subject} | label({}))",
             quoted(&field_of_label(name))

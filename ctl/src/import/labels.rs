@@ -4,22 +4,52 @@ use serde_json::Value;
 
 use super::options::insert;
 
-/// Returns the field of an alert that falcosidekick sends as this label: `proc_name` is
-/// `proc.name`.
-pub(super) fn field_of_label(label: &str) -> String {
-    /// Prefixes of fields with several levels: each underscore stands for a dot.
-    const NESTED: [&str; 3] = ["k8s_", "container_", "ka_"];
-    /// Prefixes of fields with two levels: only the first underscore stands for a dot.
-    const FLAT: [&str; 7] = ["proc_", "fd_", "user_", "group_", "evt_", "thread_", "ct_"];
+/// The fields that are common in the outputs of rules, separated by spaces.
+const COMMON_FIELDS: &str = "\
+    container.id container.name container.image container.image.repository container.image.tag \
+    container.image.digest container.privileged container.mounts container.start_ts container.type \
+    evt.type evt.time evt.res evt.args evt.arg.flags evt.arg.name evt.arg.path evt.arg.filename \
+    fd.name fd.directory fd.filename fd.type fd.l4proto fd.cip fd.sip fd.lip fd.rip fd.cport \
+    fd.sport fd.lport fd.rport group.gid group.name k8s.ns.name k8s.pod.name k8s.pod.uid \
+    k8s.pod.ip k8s.pod.labels k8s.deployment.name ka.user.name ka.verb ka.uri ka.target.name \
+    ka.target.namespace ka.target.resource ka.response.code proc.name proc.exe proc.exepath \
+    proc.cmdline proc.args proc.cwd proc.pid proc.ppid proc.tty proc.pname proc.pexe proc.pexepath \
+    proc.pcmdline proc.sname thread.tid thread.cap_effective user.uid user.name user.loginuid \
+    user.loginname";
 
-    match label {
-        "alertname" => "rule".to_owned(),
-        "severity" => "priority".to_owned(),
-        "eventsource" => "source".to_owned(),
-        _ if NESTED.iter().any(|prefix| label.starts_with(prefix)) => label.replace('_', "."),
-        _ if FLAT.iter().any(|prefix| label.starts_with(prefix)) => label.replacen('_', ".", 1),
-        _ => label.to_owned(),
-    }
+/// Returns the field of an alert that falcosidekick sends as this label: `proc_name` is
+/// `proc.name`. Any other label is the custom field of that name, such as `k8s_cluster`.
+pub(super) fn field_of_label(label: &str) -> String {
+    let field = match label {
+        "alertname" => "rule",
+        "severity" => "priority",
+        "eventsource" => "source",
+        _ => COMMON_FIELDS
+            .split(' ')
+            .find(|field| field.replace('.', "_") == label)
+            .unwrap_or(label),
+    };
+    field.to_owned()
+}
+
+/// Returns whether the label can be a rare field of Falco as well as a custom field. Its name does
+/// not tell, because falcosidekick turns dots into underscores.
+pub(super) fn is_ambiguous(label: &str) -> bool {
+    const CLASSES: [&str; 10] = [
+        "container",
+        "ct",
+        "evt",
+        "fd",
+        "group",
+        "k8s",
+        "ka",
+        "proc",
+        "thread",
+        "user",
+    ];
+
+    let class = label.split_once('_').map(|(class, _)| class);
+    class.is_some_and(|class| CLASSES.contains(&class)) && field_of_label(label) == label
 }
 
 /// Adds a label with the value of an output field, under the name that falcosidekick gives the

@@ -597,6 +597,82 @@ fn configuration_is_found_in_the_files_that_contain_it() {
 }
 
 #[test]
+fn each_part_of_the_url_of_a_broker_is_converted_or_named() {
+    check(
+        Falcosidekick,
+        "
+rabbitmq: {url: 'amqp://rabbit:5672/security%2Feu?heartbeat=5', queue: falco}
+mqtt: {broker: 'ws://broker:8083/mqtt', topic: falco}
+",
+        expect![[r#"
+            route:
+              receiver: discard
+              routes: []
+            receivers:
+              - name: rabbitmq
+                rabbitmq:
+                  vhost: security/eu
+                  address: rabbit:5672
+                  routing_key: falco
+              - name: mqtt
+                mqtt:
+                  address: broker:8083
+                  topic: falco
+              - name: discard
+                mode: notify
+                file:
+                  path: /dev/null
+            ---
+            Not imported:
+              rabbitmq.url: the parameters of its URL have no effect
+              mqtt.broker: the path of its URL has no effect
+              mqtt.broker: WebSocket is not supported; use the plain port
+        "#]],
+    );
+}
+
+#[test]
+fn label_that_resembles_a_field_of_falco_stays_a_custom_field() {
+    check(
+        Alertmanager,
+        r#"
+route:
+  receiver: default
+  group_by: [k8s_ns_name, evt_arg_flags, container_start_ts, user_team]
+  routes: [{receiver: europe, matchers: ['k8s_cluster="eu"']}]
+receivers: [{name: default}, {name: europe}]
+"#,
+        expect![[r#"
+            route:
+              receiver: default
+              group_by:
+                - k8s.ns.name
+                - evt.arg.flags
+                - container.start_ts
+                - user_team
+              group_wait: 30s
+              routes:
+                - matchers:
+                    - k8s_cluster = "eu"
+                  receiver: europe
+            receivers:
+              - name: default
+                mode: notify
+                file:
+                  path: /dev/null
+              - name: europe
+                mode: notify
+                file:
+                  path: /dev/null
+            ---
+            Not imported:
+              receivers[default], receivers[europe]: nothing to send to: it discards notifications
+              route (user_team), route.routes[0] (k8s_cluster): the label is taken for a custom field; if it is a field of Falco, write it with its dots
+        "#]],
+    );
+}
+
+#[test]
 fn settings_keep_their_meaning_or_are_named() {
     // `check` imports a configuration. Its snapshot has the converted configuration, then `---`,
     // then the report for the user. Each setting of these outputs must be in one of the two, unless
