@@ -126,6 +126,7 @@ fn command(alerts: u64) -> Command {
         generation: Generation(1),
         lane: Lane::Important,
         first: Sequence(alerts + 1),
+        previous_time_nanos: None,
     };
     let items = (alerts..alerts + ALERTS_PER_COMMAND)
         .map(|number| Item::Alert(alert(number)))

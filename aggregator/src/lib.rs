@@ -24,6 +24,7 @@
 pub mod agents;
 pub mod app;
 pub mod backups;
+mod certificates;
 pub mod dispatch;
 pub mod health;
 pub mod history;

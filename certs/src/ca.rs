@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, SanType,
@@ -174,6 +176,14 @@ impl Ca {
                 path: files.certificate.clone(),
                 source,
             })?;
+
+        // While the CA is being replaced, the file also has the other root certificate.
+        let is_root = certificate.subject() == certificate.issuer();
+        let certificate_pem = if is_root && certified.cert.len() > 1 {
+            crate::token::to_pem(&STANDARD.encode(&certified.cert[0]))
+        } else {
+            certificate_pem
+        };
         let ca = Self {
             issuer: Issuer::new(params, key),
             certificate_pem,

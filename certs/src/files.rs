@@ -127,6 +127,14 @@ pub(crate) fn replace(
     replaced.and(cleaned_up)
 }
 
+/// Replaces a file of CA certificates, unless it has these certificates already.
+pub fn replace_ca_file(path: &Path, ca_pem: &str) -> Result<(), CertsError> {
+    if crate::ca_certificates(path).is_ok_and(|known| known == ca_pem) {
+        return Ok(());
+    }
+    replace_file(&resolve(path)?, ca_pem, CERTIFICATE_MODE)
+}
+
 /// Returns the absolute path without links, so that a link is not replaced with a file.
 fn resolve(path: &Path) -> Result<PathBuf, CertsError> {
     let absolute = std::path::absolute(path).map_err(|source| write_error(path, source))?;

@@ -89,10 +89,10 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
             .await?;
     }
 
-    // The Secret of the agents has two files from the Secret of the aggregators.
-    let for_agents: Data = ["ca.crt", "agent-token"]
-        .iter()
-        .filter_map(|file| aggregator.get_key_value(*file))
+    // Agents need only the CA: they join with the tokens of their service account.
+    let for_agents: Data = aggregator
+        .get_key_value("ca.crt")
+        .into_iter()
         .map(|(file, text)| (file.clone(), text.clone()))
         .collect();
     if secrets.read(&format!("{name}-agent")).await?.as_ref() != Some(&for_agents) {
@@ -124,8 +124,8 @@ fn read_ca(
     Ok((ca, reason.is_some()))
 }
 
-/// Returns the Secret of the aggregators with valid certificates. Its tokens are never replaced:
-/// aggregators read them only at startup, and external senders have copies.
+/// Returns the Secret of the aggregators with valid certificates. Its token is never replaced:
+/// aggregators read it only at startup, and external senders have copies.
 fn renew(
     mut data: Data,
     ca: &Ca,
@@ -137,10 +137,8 @@ fn renew(
         println!("new certificates: {reason}");
         data.extend(issue(ca, arguments, directory, now)?);
     }
-    for file in ["agent-token", "http-input-token"] {
-        data.entry(file.to_owned())
-            .or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
-    }
+    data.entry("http-input-token".to_owned())
+        .or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
     Ok(data)
 }
 
@@ -366,7 +364,7 @@ mod tests {
             Some("the aggregators have other names")
         );
 
-        // A renewal replaces all files except for the tokens and the certificate of the CA.
+        // A renewal replaces all files except for the token and the certificate of the CA.
         let renewed = renew(
             data.clone(),
             &ca,
@@ -379,6 +377,6 @@ mod tests {
             .keys()
             .filter(|file| data[*file] == renewed[*file])
             .collect();
-        assert_eq!(kept, ["agent-token", "ca.crt", "http-input-token"]);
+        assert_eq!(kept, ["ca.crt", "http-input-token"]);
     }
 }

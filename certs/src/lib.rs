@@ -20,9 +20,9 @@ mod validity;
 
 pub use ca::{CA_DAYS, Ca, DEFAULT_TRUST_DOMAIN};
 pub use error::CertsError;
-pub use files::KeyPairFiles;
+pub use files::{KeyPairFiles, replace_ca_file};
 pub use inspect::{EXPIRY_WARNING_DAYS, Inspection, inspect};
 pub use issue::{CERTIFICATE_DAYS, Issued, Request, SigningRequest};
-pub use renew::{Names, renew};
-pub use token::{split_token, token_with_ca};
+pub use renew::{Names, renew, renew_files};
+pub use token::{ca_certificates, is_service_account_token, split_token, token_with_ca};
 pub use validity::Validity;

@@ -25,6 +25,22 @@ pub fn renew(
     additional: Names,
     validity: Validity,
 ) -> Result<KeyPairFiles, CertsError> {
+    let files = KeyPairFiles {
+        certificate: certificate.to_owned(),
+        key: certificate.with_extension("key"),
+    };
+    renew_files(ca, &files, additional, validity)?;
+    Ok(files)
+}
+
+/// Like [`renew`], for a key with any name.
+pub fn renew_files(
+    ca: &Ca,
+    files: &KeyPairFiles,
+    additional: Names,
+    validity: Validity,
+) -> Result<(), CertsError> {
+    let certificate = files.certificate.as_path();
     let old = inspect(certificate)?;
     let wrong = |reason| CertsError::Content {
         path: certificate.to_owned(),
@@ -51,10 +67,5 @@ pub fn renew(
     };
     let issued = ca.issue_with_role(&request, identity.client_role().unwrap_or_default())?;
 
-    let files = KeyPairFiles {
-        certificate: certificate.to_owned(),
-        key: certificate.with_extension("key"),
-    };
-    replace(&files, &issued.certificate_pem, &issued.key_pem)?;
-    Ok(files)
+    replace(files, &issued.certificate_pem, &issued.key_pem)
 }

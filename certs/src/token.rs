@@ -21,22 +21,36 @@ pub fn token_with_ca(secret: &str, ca_file: &Path) -> Result<String, CertsError>
     Ok(format!("{secret}:{}", certificates.join(",")))
 }
 
+/// Returns the certificates of a PEM file as [`split_token`] does. Nothing else of the file is
+/// returned, because it might also contain a key.
+pub fn ca_certificates(ca_file: &Path) -> Result<String, CertsError> {
+    let token = token_with_ca("", ca_file)?;
+    Ok(split_token(&token).1.unwrap_or_default())
+}
+
+/// Returns whether a token is a JSON Web Token, as Kubernetes issues them for service accounts.
+pub fn is_service_account_token(token: &str) -> bool {
+    token.starts_with("eyJ") && token.matches('.').count() == 2
+}
+
 /// Returns the secret, and the certificates in PEM if the token has any.
 pub fn split_token(token: &str) -> (&str, Option<String>) {
     let Some((secret, certificates)) = token.split_once(':') else {
         return (token, None);
     };
 
-    let mut text = String::new();
-    for certificate in certificates.split(',') {
-        text += "-----BEGIN CERTIFICATE-----\n";
-        for line in certificate.as_bytes().chunks(PEM_LINE_CHARS) {
-            text += &String::from_utf8_lossy(line);
-            text += "\n";
-        }
-        text += "-----END CERTIFICATE-----\n";
-    }
+    let text = certificates.split(',').map(to_pem).collect();
     (secret, Some(text))
+}
+
+/// Returns the PEM form of a certificate in Base64.
+pub(crate) fn to_pem(certificate: &str) -> String {
+    let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
+    for line in certificate.as_bytes().chunks(PEM_LINE_CHARS) {
+        text += &String::from_utf8_lossy(line);
+        text += "\n";
+    }
+    text + "-----END CERTIFICATE-----\n"
 }
 
 #[cfg(test)]

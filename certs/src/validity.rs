@@ -25,6 +25,14 @@ impl Validity {
         }
     }
 
+    /// Returns a period of `days` that is valid by each of two clocks, one of which may be wrong.
+    pub fn days_by_both(one: SystemTime, other: SystemTime, days: u32) -> Self {
+        Self {
+            not_before: Self::days(one.min(other), days).not_before,
+            not_after: Self::days(one.max(other), days).not_after,
+        }
+    }
+
     /// Returns a period that ended `days_ago`, for tests.
     pub fn ended(now: SystemTime, days_ago: u32) -> Self {
         Self {

@@ -3,14 +3,15 @@
 #
 # With KUBECONFIG, it uses the namespace tiercel-test of that cluster, and removes it afterwards.
 # Without, it starts a cluster on this machine with the images of `make packages`, and adds the
-# tests that need access to the node, and those in falco.sh. There, TESTS can select from `chart
-# members falco`, or be `release` for the results of `make release`. With IPV6=1, that cluster has
-# no IPv4; then select `chart` or `members`.
+# tests that need access to the node, and those in identity.sh and falco.sh. There, TESTS can select
+# from `chart identity members falco`, or be `release` for the results of `make release`. With
+# IPV6=1, that cluster has no IPv4; then do not select `falco`.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
 PATH=$PATH:$root/.tools/kubernetes/bin
 source "$root/dev/kubernetes/falco.sh"
+source "$root/dev/kubernetes/identity.sh"
 install_arguments=(--set agent.config.containers.kubernetes_api.enabled=true "$@")
 namespace=tiercel-test
 
@@ -42,12 +43,22 @@ is_notified() {
     grep "Sensitive file read.*k8s_pod_name=$1"
 }
 
+agent_image() {
+  kubectl -n "$namespace" get daemonset tiercel-agent \
+    -o 'jsonpath={.spec.template.spec.containers[0].image}'
+}
+
+# start_shell NAMESPACE POD [OPTION...]: starts a pod in which the test can run commands
+start_shell() {
+  expect kubectl -n "$1" get serviceaccount default
+  kubectl -n "$1" run "$2" --image "$(agent_image)" "${@:3}" --command -- \
+    sh -c 'trap exit TERM; sleep 3600 & wait'
+  kubectl -n "$1" wait --for condition=Ready "pod/$2" --timeout 3m
+}
+
 # alert POD: reads the password file in a new pod, and waits for the notification about it
 alert() {
-  local image
-  image=$(kubectl -n "$namespace" get daemonset tiercel-agent \
-    -o 'jsonpath={.spec.template.spec.containers[0].image}')
-  kubectl -n "$namespace" run "$1" --image "$image" --restart Never --command -- \
+  kubectl -n "$namespace" run "$1" --image "$(agent_image)" --restart Never --command -- \
     sh -c "echo >/etc/shadow; cat /etc/shadow; sleep 5"
   expect is_notified "$1"
 }
@@ -68,8 +79,7 @@ has_owner() { ctl alerts list --output json | grep "\"k8smeta.workload.name\": *
 test_owners() {
   step 'name the Deployment and the CronJob of a pod'
   local image work='echo >/etc/shadow; for i in $(seq 10); do cat /etc/shadow; sleep 2; done'
-  image=$(kubectl -n "$namespace" get daemonset tiercel-agent \
-    -o 'jsonpath={.spec.template.spec.containers[0].image}')
+  image=$(agent_image)
   kubectl -n "$namespace" create deployment shop --image "$image" -- sh -c "$work"
   kubectl -n "$namespace" create cronjob report --image "$image" --schedule '* * * * *' \
     -- sh -c "$work"
@@ -115,6 +125,65 @@ test_changes() {
   follow kubernetes 'cluster backup'
   [ -s tiercel.backup ]
   follow upgrading
+}
+
+doctor_says() { { ctl cluster doctor || true; } | grep -F "$1"; }
+
+# Other warnings can remain, because nothing listens at the URL of the receiver.
+doctor_omits() {
+  ctl cluster doctor >doctor.txt || true
+  grep quorum: doctor.txt && ! grep -F "$1" doctor.txt
+}
+
+test_missing_secret() {
+  step 'restart a majority of the aggregators without the Secret of a receiver'
+  kubectl -n "$namespace" delete secret receivers
+  kubectl -n "$namespace" delete pod tiercel-aggregator-{1,2}
+  expect kubectl -n "$namespace" wait --for condition=Ready pod/tiercel-aggregator-{1,2} --timeout 1s
+  expect ctl cluster wait
+  expect doctor_says slack-url
+
+  # Each change needs a quorum, and so one of the restarted members.
+  ctl user add without-secret
+
+  kubectl -n "$namespace" create secret generic receivers --from-file=slack-url
+  expect doctor_omits slack-url
+}
+
+# reads_metrics NAMESPACE POD HOST:PORT
+reads_metrics() {
+  kubectl -n "$1" exec "$2" -- sh -c "timeout 5 wget -qO- http://$3/metrics" |
+    grep -c '^tiercel_'
+}
+lacks_metrics() { ! reads_metrics "$@"; }
+
+# Only members may connect to the port for Raft, so a stranger that can is not subject to policies.
+enforces_policies() {
+  kubectl -n "$namespace" exec stranger -- \
+    sh -c 'nc -w 3 tiercel-aggregator-1.tiercel-aggregator 5051 -e true || echo blocked' |
+    grep -x blocked
+}
+
+test_scrapers() {
+  step 'let all pods read the metrics, and then only the scrapers'
+  local target monitoring=$namespace-monitoring
+  local targets=("tiercel.$namespace.svc:2801" "tiercel-agent.$namespace.svc:8765")
+  kubectl create namespace "$monitoring"
+  start_shell "$monitoring" prometheus --labels app.kubernetes.io/name=prometheus
+  start_shell "$namespace" stranger
+  for target in "${targets[@]}"; do expect reads_metrics "$namespace" stranger "$target"; done
+
+  follow kubernetes 'scrapers:'
+  sed -i "s/name: monitoring/name: $monitoring/" scrapers.yaml
+  follow kubernetes 'values scrapers.yaml'
+  if enforces_policies; then
+    for target in "${targets[@]}"; do expect lacks_metrics "$namespace" stranger "$target"; done
+  else
+    skip 'this cluster does not enforce NetworkPolicies, so strangers can still read the metrics'
+  fi
+  for target in "${targets[@]}"; do expect reads_metrics "$monitoring" prometheus "$target"; done
+
+  kubectl -n "$namespace" delete pod stranger
 }
 
 has_voters() {
@@ -219,7 +288,7 @@ test_privileges() {
 
 uninstall() {
   helm -n "$namespace" uninstall tiercel || true
-  kubectl delete namespace "$namespace" --wait=false
+  kubectl delete namespace "$namespace"{,-monitoring} --ignore-not-found --wait=false
 }
 
 show_pods() {
@@ -237,6 +306,8 @@ in_existing_cluster() {
   test_owners
   test_lost_volume
   test_changes
+  test_missing_secret
+  test_scrapers
 }
 
 in_new_cluster() {
@@ -255,7 +326,7 @@ in_new_cluster() {
     install_arguments+=(--set "agent.securityContext.capabilities.add={${capabilities// /}}")
   fi
   (cd "$root/target/packages" && follow air-gapped)
-  for test in ${TESTS:-chart members falco}; do "test_$test"; done
+  for test in ${TESTS:-chart identity members falco}; do "test_$test"; done
 }
 
 test_chart() {
@@ -265,6 +336,8 @@ test_chart() {
   test_owners
   test_lost_volume
   test_changes
+  test_missing_secret
+  test_scrapers
   test_privileges
   uninstall
 }

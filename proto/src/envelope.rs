@@ -1,9 +1,9 @@
 //! The IDs of alerts. An ID consists of spool ID, generation, lane and sequence, which correspond
 //! to producer ID, epoch, partition and sequence in Kafka.
 //!
-//! An ID is never reused, not even after a power cut that truncates the spool, because each start
-//! of the agent opens a new generation. The cluster therefore counts each alert exactly once with
-//! one integer per lane.
+//! An ID is never reused, whatever has happened to the disk of the agent, because each start of the
+//! agent draws a new spool ID. The cluster therefore counts each alert exactly once with one integer
+//! per lane.
 
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Alert, Priority};
 
-/// ID of a spool directory: 16 random bytes, generated with the directory.
+/// ID of the spool in one run of an agent: 16 random bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SpoolId(pub [u8; 16]);
 
@@ -63,8 +63,7 @@ impl FromStr for SpoolId {
     }
 }
 
-/// The number of times that the agent has started with this spool. It is written to disk before the
-/// first alert of a run gets its sequence.
+/// The number of times that the agent has started. It orders the alerts of different runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Generation(pub u32);
 

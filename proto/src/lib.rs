@@ -24,9 +24,15 @@ pub use truncate::{ALERT_BYTES_MAX, NAME_BYTES_MAX, TRUNCATED_FIELD};
 /// The description of the default rules has 45 KiB.
 pub const RULES_BYTES_MAX: usize = 256 << 10;
 
+/// Returns the digest by which heartbeats name a description of rules.
+pub fn description_sha256(description: &[u8]) -> String {
+    hex::encode(ring::digest::digest(&ring::digest::SHA256, description))
+}
+
 /// Messages and services of Tiercel's own protocols, version 1.
 #[expect(
     clippy::allow_attributes_without_reason,
+    clippy::large_enum_variant,
     reason = "generated code; the .proto files hold the documentation"
 )]
 pub mod v1 {

@@ -139,6 +139,7 @@ pub(super) async fn send_alert(client: &ClientTls, address: SocketAddr) -> anyho
         generation: 1,
         lane: 1,
         first_sequence: 1,
+        previous_time_unix_nanos: None,
         items: vec![v1::Item {
             kind: Some(item::Kind::Alert(alert)),
         }],
@@ -195,7 +196,12 @@ fn ingest_accepts_only_agents_of_the_installation() {
         setup.forge(&own, "expired", Role::Agent, "web-1", over),
         Role::Agent,
     );
-    setup.check_rejected(&expired, "certificate expired 3 days ago");
+
+    // An expired certificate passes the handshake, so that it can be renewed. It cannot send alerts.
+    let refused = setup.runtime.block_on(send_alert(&expired, setup.ingest()));
+    let reason = format!("{:#}", refused.unwrap_err());
+    assert!(reason.contains("has expired at"), "{reason}");
+
     let anonymous = ClientTls::anonymous(&setup.ca()).unwrap();
     setup.check_rejected(&anonymous, "no certificate presented");
 

@@ -295,25 +295,11 @@ fn fault_of_each_component_is_shown_until_its_repair() {
             .collect::<Vec<_>>(),
     );
 
-    // Now the server rejects only the rule Poison. Its notification is given up once the receiver
-    // has accepted another one (D). After the next success (E), the receiver is only degraded. From
-    // then on, the reason names the command that resends the notification.
+    // Now the server rejects only the rule Poison. It accepts the minimal notification, so the whole
+    // one is given up at once. The receiver is only degraded, and the reason names the command that
+    // resends the notification.
     server.lock().unwrap().rejects_poison = true;
-    post("Poison");
-    let failed = || check(&cluster, follower, "receiver/notify-400", "failed", "400");
-    wait_for_success("a notification to be rejected", LIMIT, failed).unwrap();
-    post("D");
-    let given_up = || {
-        check(
-            &cluster,
-            follower,
-            "receiver/notify-400",
-            "failed",
-            "notifications resend",
-        )
-    };
-    wait_for_success("the rejected notification to be given up", LIMIT, given_up).unwrap();
-    post("E");
+    ["Poison", "D", "E"].into_iter().for_each(post);
     let degraded = || {
         check(
             &cluster,
@@ -323,7 +309,7 @@ fn fault_of_each_component_is_shown_until_its_repair() {
             "notifications resend",
         )
     };
-    wait_for_success("the next notification", LIMIT, degraded).unwrap();
+    wait_for_success("a notification to be given up", LIMIT, degraded).unwrap();
 
     // The archive gives up the alert too.
     let degraded = || {

@@ -5,6 +5,7 @@ mod health;
 mod helm;
 mod import;
 mod lifecycle;
+mod lifetime;
 mod monitoring;
 mod openapi;
 mod proxy;

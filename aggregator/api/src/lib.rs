@@ -48,9 +48,10 @@ use server::assets::add_security_headers;
 
 pub use auth::{Authenticator, FirstUser, Token, TokenError, add_first_user};
 pub use error::ApiError;
-pub use node::agent_ca::AgentCa;
+pub use node::agent_ca::{AgentCa, IssueError, IssueTimes};
 pub use node::cluster::{ClusterView, ReplicatedCounters, StoreAlerts};
 pub use node::inputs::{InputStats, Rejection, RejectionReason};
+pub use node::kubernetes::Kubernetes;
 pub use node::operations::Operations;
 pub use resources::rule_sets::advice_by_rule;
 pub use server::readiness;

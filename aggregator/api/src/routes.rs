@@ -436,6 +436,13 @@ fn cluster() -> Vec<Endpoint> {
         ),
         route(
             POST,
+            "/cluster/confirm-time",
+            "Confirm time",
+            ManageMembers,
+            cluster::confirm_time,
+        ),
+        route(
+            POST,
             "/cluster/finalize-upgrade",
             "Finalize upgrade",
             FinalizeUpgrade,

@@ -64,6 +64,7 @@ impl FakeCluster {
             generation,
             lane,
             first,
+            previous_time_nanos: None,
         };
         let items = records(count)
             .into_iter()
@@ -87,6 +88,19 @@ impl FakeCluster {
     }
 }
 
+impl FakeCluster {
+    /// Adds a component that has failed.
+    pub fn fail(&self, name: &str, reason: &str) {
+        let component = tiercel_health::Component {
+            name: name.to_owned(),
+            state: tiercel_health::State::Failed,
+            reason: reason.to_owned(),
+            since_ms: NOW.0,
+        };
+        self.health.lock().unwrap().components.push(component);
+    }
+}
+
 impl ClusterView for FakeCluster {
     fn status(&self) -> ClusterStatus {
         self.status.lock().unwrap().clone()
@@ -106,6 +120,10 @@ impl ClusterView for FakeCluster {
 
     fn now(&self) -> UnixMillis {
         NOW
+    }
+
+    fn wall_time(&self) -> UnixMillis {
+        tiercel_raft::wall_clock()
     }
 
     fn read(&self, read_state: &mut dyn FnMut(&State)) {
@@ -173,6 +191,10 @@ impl Operations for FakeCluster {
         }))
     }
 
+    fn measure_wall_time(&self) -> BoxFuture<'_, UnixMillis> {
+        Box::pin(std::future::ready(self.wall_time()))
+    }
+
     fn catch_up(&self) -> BoxFuture<'_, Result<(), OperationError>> {
         let error = self.error.lock().unwrap().clone();
         Box::pin(std::future::ready(
@@ -218,20 +240,15 @@ fn status() -> ClusterStatus {
     }
 }
 
-/// Returns the health of a node that passes every readiness check. `is_known` says that the node
-/// has verified its membership. The numbers are arbitrary.
+/// Returns the health of a node that is ready. The numbers are arbitrary.
 pub fn health() -> Health {
     let now = UnixMillis(1_795_430_034_000);
     Health {
-        now,
-        certificate_ends_at: now.plus_ms(30 * 24 * 3_600_000),
-        certificate_error: None,
         disk: Some(DiskSpace {
             free_bytes: 60,
             total_bytes: 100,
         }),
         log_bytes: 7,
-        is_known: true,
         quarantine: None,
         writes: WriteStats::default(),
         leader_changes: 1,
@@ -328,6 +345,7 @@ pub fn records(count: u64) -> Vec<Record> {
                 row: identity.row,
                 tactics: Tactics::default(),
                 is_recovery: false,
+                time_nanos: alert.time.0,
                 fingerprint: Fingerprint(0xfeed),
                 spread_key: SpreadKey(0xfeed),
                 targets: Arc::from([Target::alone("audit")]),

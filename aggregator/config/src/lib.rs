@@ -8,6 +8,7 @@
 //! Start with [`Config::parse`]. `raw.rs` describes the file as it is written, `validate.rs` checks
 //! it and applies the defaults, and [`sync`] keeps the file and the cluster in step.
 
+mod last_valid;
 mod raw;
 mod shared;
 pub mod sync;
@@ -27,6 +28,7 @@ use tiercel_alert::Text;
 use tiercel_certs::KeyPairFiles;
 use tiercel_config::{ConfigErrors, ConfigWarning, Document, KeyHashes, environment};
 use tiercel_history::{ClickHouseOptions, Retention};
+use tiercel_http_client::HttpOptions;
 use tiercel_notify::AlertTemplate;
 use tiercel_raft::{Member, NodeId};
 use tiercel_state::Access;
@@ -39,6 +41,11 @@ pub use shared::{ConfigStatus, CurrentConfig, NoQuorum, SharedConfig, Watchdog};
 
 /// The configuration file that is read if no other one is given.
 pub const DEFAULT_PATH: &str = "/etc/tiercel/aggregator.yaml";
+
+const DEFAULT_DATA_DIR: &str = "/var/lib/tiercel/aggregator";
+
+/// What the names of environment variables with settings begin with.
+const VARIABLE_PREFIX: &str = "TIERCEL_AGGREGATOR__";
 
 /// The validated configuration, with defaults.
 #[derive(Debug, Clone)]
@@ -63,8 +70,10 @@ pub struct Config {
     pub bracket_replacer: Option<String>,
     pub http_input_token_file: Option<PathBuf>,
     pub tls: TlsFiles,
+    /// Key of a CA in `tls.ca`, with which this node renews its own certificate.
+    pub ca_key_file: Option<PathBuf>,
     /// CA that issues certificates to agents, if this node has one.
-    pub agent_ca: Option<KeyPairFiles>,
+    pub agent_ca: Option<AgentCaSettings>,
     /// Members and timeouts of the cluster.
     pub cluster: Cluster,
     /// Limits for stored alerts.
@@ -86,6 +95,25 @@ pub struct Config {
     pub keys: KeyHashes,
     /// Values that are valid, but probably mistakes.
     pub warnings: Vec<ConfigWarning>,
+    /// The errors in the file, if the node [starts in spite of them](Self::load_for_start).
+    pub file_errors: Vec<String>,
+}
+
+/// The section `agent_ca`, without its token.
+#[derive(Debug, Clone)]
+pub struct AgentCaSettings {
+    pub files: KeyPairFiles,
+    /// How long after its expiration a certificate is still renewed.
+    pub renewal_grace: Duration,
+    pub kubernetes: Option<KubernetesSettings>,
+}
+
+/// The Kubernetes cluster whose nodes may join.
+#[derive(Debug, Clone)]
+pub struct KubernetesSettings {
+    /// The name by which Kubernetes knows the service account of the agents.
+    pub agent_user: String,
+    pub api_server: HttpOptions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -234,7 +262,7 @@ impl Config {
         let mut document = Document::parse(
             &path.display().to_string(),
             text,
-            "TIERCEL_AGGREGATOR__",
+            VARIABLE_PREFIX,
             variables,
         );
 

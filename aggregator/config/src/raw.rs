@@ -148,6 +148,9 @@ pub(super) struct RawTls {
     pub(super) cert_file: PathBuf,
     /// Private key, PEM.
     pub(super) key_file: PathBuf,
+    /// Private key of a CA in `ca_file`, PEM. With it, this node renews its own certificate. Default:
+    /// only `tiercel-certs renew` does.
+    pub(super) ca_key_file: Option<PathBuf>,
 }
 
 /// CA with which this node issues certificates to agents that join, and renews them.
@@ -162,6 +165,26 @@ pub(super) struct RawAgentCa {
     /// File with a token of at least 16 characters with which any number of hosts can join, for
     /// automatic installations. Default: only tokens from `tiercelctl agents token create` are
     /// valid.
+    pub(super) token_file: Option<PathBuf>,
+    /// How long after its expiration a certificate is still renewed, unless its agent was revoked or
+    /// removed. At most 365d. Default: 90d.
+    pub(super) renewal_grace: Option<Located<TimeSpan>>,
+    pub(super) kubernetes: Option<RawKubernetes>,
+}
+
+/// Lets the nodes of a Kubernetes cluster join with the service account tokens of their pods, whose
+/// audience is `tiercel`. A pod can join only under the name of its node.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RawKubernetes {
+    /// The service account of the agents, as NAMESPACE/NAME.
+    pub(super) service_account: Located<String>,
+    /// URL of the API server. Default: https://kubernetes.default.svc.
+    pub(super) url: Option<String>,
+    /// CA certificate of the API server, PEM. Default: that of this pod's service account.
+    pub(super) ca_file: Option<PathBuf>,
+    /// File with a token that may create TokenReviews and get nodes. Default: that of this pod's
+    /// service account.
     pub(super) token_file: Option<PathBuf>,
 }
 

@@ -153,6 +153,8 @@ pub struct ConfigStatus {
     pub file_errors: Vec<String>,
     /// Keys that have changed in the file, but are read only at the start. Separated by commas.
     pub changed_keys: String,
+    /// The parts that are off, because their files could not be read at the start.
+    pub start_errors: Vec<String>,
 }
 
 impl<T: Into<SharedConfig>> From<T> for CurrentConfig {

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use crate::{Config, ConfigStatus, CurrentConfig, SharedConfig};
+use crate::{Config, ConfigStatus, CurrentConfig, SharedConfig, last_valid};
 
 /// How often the file is read, and unusable receivers are tried again. A changed file is used only
 /// when two reads in a row agree, because an editor may still be writing it.
@@ -44,15 +44,22 @@ pub fn start(
     let hangup = || signal(SignalKind::hangup()).context("failed to listen for SIGHUP");
 
     // The file was parsed at the start of the program, but is not yet submitted to the cluster.
+    let is_valid = config.file_errors.is_empty();
     let watcher = FileWatcher {
         cluster: cluster.clone(),
         current: current.clone(),
         file: file.to_owned(),
         keys: config.keys.clone(),
         text: config.text.clone(),
-        is_parsed: true,
-        unsubmitted: Some(config.shared.clone()),
+        data_dir: config.data_dir.clone(),
+        is_parsed: is_valid,
+        unsubmitted: is_valid.then(|| config.shared.clone()),
     };
+    if is_valid {
+        last_valid::keep(file, &config.text, &config.data_dir);
+    } else {
+        watcher.reject(config.file_errors.clone());
+    }
 
     report_health(cluster, current);
     tokio::spawn(follow_versions(
@@ -115,6 +122,8 @@ fn first_problem(status: &ConfigStatus, is_outdated: bool) -> Option<String> {
         ))
     } else if let Some(error) = status.errors.first() {
         Some(format!("this node cannot use all receivers: {error}"))
+    } else if let Some(error) = status.start_errors.first() {
+        Some(format!("{error}; restart this node after the repair"))
     } else if !status.changed_keys.is_empty() {
         Some(format!(
             "restart this node to use the changes of {}",
@@ -175,6 +184,7 @@ struct FileWatcher {
     cluster: Cluster,
     current: CurrentConfig,
     file: PathBuf,
+    data_dir: PathBuf,
     /// Hashes of the values with which this node started, for the keys that need a restart.
     keys: KeyHashes,
     text: String,
@@ -246,9 +256,12 @@ impl FileWatcher {
     async fn parse(&mut self) {
         let file = self.file.clone();
         let text = self.text.clone();
-        let read =
-            tokio::task::spawn_blocking(move || Config::parse(&file, &text, environment())).await;
-        let config = match read {
+        let data_dir = self.data_dir.clone();
+        let read = tokio::task::spawn_blocking(move || {
+            Config::parse(&file, &text, environment())
+                .inspect(|_| last_valid::keep(&file, &text, &data_dir))
+        });
+        let config = match read.await {
             Ok(Ok(config)) => config,
             Ok(Err(errors)) => return self.reject(errors.lines()),
             Err(_) => return,

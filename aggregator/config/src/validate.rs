@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,14 +21,15 @@ use tiercel_state::{Access, GroupBy, InhibitRule, Policy, Route, TimeInterval};
 use tiercel_tls::ClientRole;
 
 use crate::raw::{
-    RawApiProxy, RawBackend, RawBackup, RawClientRole, RawCluster, RawConfig, RawDedup, RawHistory,
-    RawInhibitRule, RawListen, RawMember, RawNoQuorum, RawOidc, RawOidcRole, RawRateLimit,
-    RawRoute, RawSharedConfig, RawToken, RawWatchdog,
+    RawAgentCa, RawApiProxy, RawBackend, RawBackup, RawClientRole, RawCluster, RawConfig, RawDedup,
+    RawHistory, RawInhibitRule, RawKubernetes, RawListen, RawMember, RawNoQuorum, RawOidc,
+    RawOidcRole, RawRateLimit, RawRoute, RawSharedConfig, RawToken, RawWatchdog,
 };
 use crate::time_intervals::{find_intervals, time_intervals};
 use crate::{
-    ApiProxy, ApiSettings, ApiToken, BackupRetention, Cluster, Config, HttpInputTls, Listen,
-    NoQuorum, OidcRole, OidcSettings, Schedule, SharedConfig, TlsFiles, Watchdog,
+    AgentCaSettings, ApiProxy, ApiSettings, ApiToken, BackupRetention, Cluster, Config,
+    DEFAULT_DATA_DIR, HttpInputTls, KubernetesSettings, Listen, NoQuorum, OidcRole, OidcSettings,
+    Schedule, SharedConfig, TlsFiles, Watchdog,
 };
 
 const fn seconds(seconds: u64) -> TimeSpan {
@@ -89,6 +91,13 @@ const WATCHDOG_INTERVAL_DEFAULT: TimeSpan = seconds(60);
 const NO_QUORUM_AFTER_MIN: TimeSpan = seconds(10);
 const NO_QUORUM_AFTER_DEFAULT: TimeSpan = seconds(90);
 
+/// The state remembers removed agents for longer than the longest grace period.
+const RENEWAL_GRACE_MAX: TimeSpan = seconds(365 * 24 * 3600);
+const RENEWAL_GRACE_DEFAULT: TimeSpan = seconds(90 * 24 * 3600);
+
+const KUBERNETES_URL_DEFAULT: &str = "https://kubernetes.default.svc";
+const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
 /// Checks the sections of this node. Errors are reported to `document`, and an invalid value is
 /// replaced by its default.
 pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Document) -> Config {
@@ -105,9 +114,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
     Config {
         node_id: raw.node.id.map(|id| id.value),
         node_name: raw.node.name,
-        data_dir: raw
-            .data_dir
-            .unwrap_or_else(|| "/var/lib/tiercel/aggregator".into()),
+        data_dir: raw.data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into()),
         listen: listen(raw.listen, document),
         http_input_tls: raw.http_input.tls.map(|tls| HttpInputTls {
             cert_file: tls.cert_file,
@@ -136,11 +143,10 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
             proxy: api_proxy(raw.api.proxy, document),
             oidc: raw.api.oidc.map(|oidc| self::oidc(oidc, document)),
         },
-        agent_ca: raw.agent_ca.map(|ca| KeyPairFiles {
-            certificate: ca.cert_file,
-            key: ca.key_file,
-        }),
+        ca_key_file: raw.tls.ca_key_file,
+        agent_ca: raw.agent_ca.map(|ca| agent_ca(ca, document)),
         notes: raw.notes,
+        file_errors: Vec::new(),
         // The caller fills in the text of the file.
         text: String::new(),
         shared: Arc::new(shared),
@@ -208,6 +214,44 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
         receivers,
         external_url,
         source,
+    }
+}
+
+fn agent_ca(raw: RawAgentCa, document: &mut Document) -> AgentCaSettings {
+    let TimeSpan(renewal_grace) = document.in_range(
+        raw.renewal_grace,
+        ..=RENEWAL_GRACE_MAX,
+        RENEWAL_GRACE_DEFAULT,
+    );
+    AgentCaSettings {
+        files: KeyPairFiles {
+            certificate: raw.cert_file,
+            key: raw.key_file,
+        },
+        renewal_grace,
+        kubernetes: raw.kubernetes.map(|raw| kubernetes(raw, document)),
+    }
+}
+
+fn kubernetes(raw: RawKubernetes, document: &mut Document) -> KubernetesSettings {
+    let account = &raw.service_account;
+    let (namespace, name) = account.value.split_once('/').unwrap_or_default();
+    if namespace.is_empty() || name.is_empty() {
+        document.error(
+            account,
+            "expected NAMESPACE/NAME, such as tiercel/tiercel-agent",
+        );
+    }
+
+    let of_this_pod = |file| Path::new(SERVICE_ACCOUNT_DIRECTORY).join(file);
+    KubernetesSettings {
+        agent_user: format!("system:serviceaccount:{namespace}:{name}"),
+        api_server: HttpOptions {
+            url: Some(raw.url.unwrap_or_else(|| KUBERNETES_URL_DEFAULT.to_owned())),
+            ca_file: Some(raw.ca_file.unwrap_or_else(|| of_this_pod("ca.crt"))),
+            bearer_token_file: Some(raw.token_file.unwrap_or_else(|| of_this_pod("token"))),
+            ..HttpOptions::default()
+        },
     }
 }
 

@@ -45,7 +45,6 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::SystemTime;
 
 pub use backend::Backend;
 pub use backend::counts::FacetQuery;
@@ -142,37 +141,71 @@ impl History {
         Ok(())
     }
 
-    /// Updates the backup in the directory `history` in `backups`: copies the alerts that are
-    /// missing or damaged there, and applies the retention. Calls `progress` every few hundred
-    /// megabytes.
-    pub fn back_up(&self, backups: &Path, progress: impl Fn()) -> Result<Contents, HistoryError> {
+    /// Gives the alerts in `data_dir` from after `now` that time, because the cluster's clock is set
+    /// back. No node may be using the history.
+    pub fn set_clock_back(
+        data_dir: &Path,
+        retention: Retention,
+        now: UnixMillis,
+    ) -> Result<(), HistoryError> {
+        let directory = data_dir.join(DIRECTORY);
+        if Segments::open(&directory, retention)?.set_clock_back(now)? {
+            // The file with the metric series stores the position of the last counted alert.
+            drop(std::fs::remove_file(directory.join(series::FILE_NAME)));
+        }
+        Ok(())
+    }
+
+    /// Sets the time by which the age of alerts is judged. The history reads no clock, because a
+    /// wrong one would delete all alerts. Until the first call, no alert is too old.
+    pub fn set_time(&self, now: UnixMillis) {
+        *lock(&self.store.time) = now;
+    }
+
+    /// Makes `directory` a copy of the history: adds the alerts that are missing or damaged there,
+    /// and applies the retention. Files are replaced and never changed, so they may be hard links
+    /// into an earlier backup. Calls `progress` every few hundred megabytes.
+    pub fn back_up(&self, directory: &Path, progress: impl Fn()) -> Result<Contents, HistoryError> {
         let latest = self.store.queue.latest();
         // If the writer is stalled, the result reports the queued alerts as missing.
         self.store.queue.flush();
-        copy(
-            &self.store.blocks(),
-            latest,
-            backups,
-            self.store.segments.retention,
-            progress,
-        )
+
+        let target = Segments::open(directory, self.store.segments.retention)?;
+        let now = self.store.time();
+        copy(&self.store.blocks(), latest, &target, now, progress)
     }
 
-    /// Adds the alerts of a backup to the history in `data_dir`. `latest` is the position of the
-    /// restored state.
+    /// Adds the alerts of the backup in `directory` to the history in `data_dir`. `latest` is the
+    /// position of the restored state. The alerts are restored whatever their age is by now.
     pub fn restore(
-        backups: &Path,
+        directory: &Path,
         latest: ArchiveCursor,
         data_dir: &Path,
         retention: Retention,
     ) -> Result<Contents, HistoryError> {
-        copy(
-            &Segments::open(&backups.join(DIRECTORY), retention)?.blocks(),
-            latest,
-            data_dir,
-            retention,
-            || {},
-        )
+        let backup = Segments::open(directory, retention)?;
+        let blocks = backup.blocks();
+        let backed_up_at = blocks.last().map(|last| last.span().through.received_at);
+        let now = latest.received_at.min(backed_up_at.unwrap_or_default());
+
+        let target = Segments::open(&data_dir.join(DIRECTORY), retention)?;
+        copy(&blocks, latest, &target, now, || {})
+    }
+
+    /// Counts the alerts in `data_dir` that are older than the retention time at `now`. No node may
+    /// be using the history.
+    pub fn count_expired(
+        data_dir: &Path,
+        retention: Retention,
+        now: UnixMillis,
+    ) -> Result<usize, HistoryError> {
+        let oldest_kept = retention.oldest_kept(now);
+        let mut count = 0;
+        for block in Segments::open(&data_dir.join(DIRECTORY), retention)?.blocks() {
+            let cursors = block.read(|reader| reader.cursors())?.unwrap_or_default();
+            count += cursors.partition_point(|cursor| cursor.received_at < oldest_kept);
+        }
+        Ok(count)
     }
 
     /// Returns whether the writer works but is far behind, so that the state machine would soon
@@ -279,17 +312,15 @@ impl Drop for History {
     }
 }
 
-/// Copies blocks into the history in `parent`, which no node may be using. The result reports the
-/// alerts up to `latest` that this history still lacks.
+/// Copies blocks into other segments, and applies the retention at the time `now`. The result reports
+/// the alerts up to `latest` that the segments still lack.
 fn copy(
     blocks: &[Arc<block::Block>],
     latest: ArchiveCursor,
-    parent: &Path,
-    retention: Retention,
+    segments: &Segments,
+    now: UnixMillis,
     progress: impl Fn(),
 ) -> Result<Contents, HistoryError> {
-    let segments = Segments::open(&parent.join(DIRECTORY), retention)?;
-
     // Reading a damaged block turns it into a gap, which the copy then fills.
     for block in segments.blocks() {
         block.read(|reader| reader.verify())?;
@@ -303,7 +334,7 @@ fn copy(
 
     // The retention applies to the copy too. No other files count towards its size.
     let other_bytes = 0;
-    segments.trim(SystemTime::now().into(), other_bytes)?;
+    segments.trim(now, other_bytes)?;
 
     // A span is the range of alerts that a block covers. Gaps are found only between spans, so an
     // empty span at `latest` makes the alerts after the last block a gap too.
@@ -311,11 +342,12 @@ fn copy(
     let is_behind = blocks
         .last()
         .is_none_or(|last| last.span().through.number < latest.number);
-    let gaps = retention.gaps_between(
+    let gaps = segments.retention.gaps_between(
         blocks
             .iter()
             .map(|block| block.span())
             .chain(is_behind.then_some(Span::at(latest))),
+        now,
     );
     Ok(Contents {
         alerts: blocks.iter().map(|block| block.summary.rows).sum(),

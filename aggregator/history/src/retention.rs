@@ -1,6 +1,6 @@
 //! Limits of the history, and the sizes of segments and blocks that follow from them.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use tiercel_state::UnixMillis;
 
@@ -47,8 +47,12 @@ impl Retention {
 
     /// Returns the gaps before and between these spans, oldest first, except gaps whose alerts have
     /// expired anyway.
-    pub(crate) fn gaps_between(&self, spans: impl Iterator<Item = Span>) -> Vec<Span> {
-        let oldest_kept = self.oldest_kept(SystemTime::now().into());
+    pub(crate) fn gaps_between(
+        &self,
+        spans: impl Iterator<Item = Span>,
+        now: UnixMillis,
+    ) -> Vec<Span> {
+        let oldest_kept = self.oldest_kept(now);
         Span::between(spans.collect())
             .into_iter()
             .filter(|gap| gap.through.received_at >= oldest_kept)

@@ -238,7 +238,8 @@ impl Store {
             .filter(|block| !block.is_damaged())
             .map(|block| block.span());
         let spans = intact.chain(self.queue.out_of_reach().map(Span::at));
-        describe(self.segments.retention.gaps_between(spans), query)
+        let gaps = self.segments.retention.gaps_between(spans, self.time());
+        describe(gaps, query)
     }
 }
 

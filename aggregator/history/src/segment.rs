@@ -343,6 +343,40 @@ impl Segments {
         })
     }
 
+    /// Gives the alerts from after `now` that time, and keeps their order. Returns whether there were
+    /// any.
+    pub(crate) fn set_clock_back(&self, now: UnixMillis) -> Result<bool, HistoryError> {
+        let moved = |cursor: ArchiveCursor| ArchiveCursor {
+            received_at: cursor.received_at.min(now),
+            ..cursor
+        };
+
+        let _changing = lock(&self.changing);
+        let mut later = self.list();
+        later.retain(|segment| segment.span.through.received_at > now);
+        for segment in &later {
+            let mut writer =
+                BlockWriter::new(moved(segment.span.after), self.retention.block_bytes());
+            for block in &segment.blocks {
+                let rows: Vec<u32> =
+                    (0..u32::try_from(block.summary.rows).unwrap_or(u32::MAX)).collect();
+                let Some(alerts) = block.read(|reader| reader.alerts(&rows))? else {
+                    // A damaged block becomes a gap.
+                    writer.jump_to(moved(block.span().through));
+                    continue;
+                };
+                for (cursor, alert) in alerts {
+                    writer.push(&Row::of_alert(moved(cursor), alert));
+                }
+                writer.extend_to(moved(block.span().through));
+            }
+
+            writer.finish_block();
+            self.replace(std::slice::from_ref(segment), &writer.blocks)?;
+        }
+        Ok(!later.is_empty())
+    }
+
     /// Renames the segments that have alerts from after `now`, so that the history ignores them.
     /// Returns whether there were any.
     pub(crate) fn set_aside_after(self, now: UnixMillis) -> Result<bool, HistoryError> {

@@ -18,7 +18,7 @@ use crate::series::{self, SeriesTable};
 use crate::trim::Removed;
 use crate::{HistoryError, Retention, lock};
 
-/// Name of the directory in `data_dir`, and in that of the backups.
+/// Name of the directory in `data_dir`.
 pub const DIRECTORY: &str = "history";
 
 /// Statistics of the history and its writer.
@@ -71,6 +71,8 @@ pub(crate) struct Store {
     pub(crate) cache: Mutex<AlertCache>,
     pub(crate) series: Mutex<SeriesTable>,
     pub(crate) stats: Mutex<HistoryStats>,
+    /// The time by which the age of alerts is judged; see [`History::set_time`](crate::History).
+    pub(crate) time: Mutex<UnixMillis>,
 }
 
 impl Store {
@@ -89,10 +91,15 @@ impl Store {
             )),
             cache: Mutex::default(),
             stats: Mutex::default(),
+            time: Mutex::default(),
             segments,
         };
         store.update_totals();
         Ok(store)
+    }
+
+    pub(crate) fn time(&self) -> UnixMillis {
+        *lock(&self.time)
     }
 
     /// Adds the next alerts. Returns the number of alerts that are missing before or between them.
@@ -208,7 +215,7 @@ impl Store {
         drop(recent);
 
         self.segments.insert(blocks, &reserved)?;
-        self.trim(std::time::SystemTime::now().into())?;
+        self.trim(self.time())?;
         self.update_totals();
         Ok(())
     }
@@ -252,7 +259,7 @@ impl Store {
             .chain([recent.span()])
             .chain(latest.map(Span::at));
         drop(recent);
-        self.segments.retention.gaps_between(spans)
+        self.segments.retention.gaps_between(spans, self.time())
     }
 
     /// Computes the [`Totals`] in the statistics again.

@@ -1,10 +1,9 @@
 //! Adds accepted alerts to the history, writes segments and applies the retention.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use tiercel_proto::error::Chain;
-use tiercel_state::UnixMillis;
 
 use crate::queue::Work;
 use crate::store::Store;
@@ -66,7 +65,7 @@ impl Writer {
 
         // With unlimited retention, series do not expire either.
         if self.store.segments.retention.age_max != Duration::MAX {
-            lock(&self.store.series).remove_idle(SystemTime::now().into());
+            lock(&self.store.series).remove_idle(self.store.time());
         }
 
         self.write(work.must_flush);
@@ -78,7 +77,7 @@ impl Writer {
     /// retried until it succeeds or the queue is closed: a broken disk must not block the shutdown.
     fn write(&mut self, must_flush: bool) {
         loop {
-            let now = UnixMillis::from(SystemTime::now());
+            let now = self.store.time();
             *lock(&self.store.segments.progress_at) = Instant::now();
             let written = self.store.write(must_flush, now);
             let must_retry = written.is_err() && !self.store.queue.is_closed();

@@ -1,7 +1,8 @@
 //! Finds out whether an archive rejects single alerts or accepts nothing at all.
 //!
 //! Services respond with status 400 in both cases: to a value that is too long, and to a typo in
-//! the name of an index. Only in the first case may the alerts be skipped.
+//! the name of an index. Only in the first case may the alerts be skipped. The same goes for any other
+//! status, which can come from a web firewall that dislikes the text of one alert.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -13,7 +14,7 @@ use tiercel_proto::envelope::SpoolId;
 use tiercel_state::{AlertOutcome, ArchiveAlert, Sender, UnixMillis, internal_alert};
 use uuid::Uuid;
 
-use crate::{Archive, DeliveryError, RejectedAlert};
+use crate::{Archive, DeliveryError, Refusal, RejectedAlert};
 
 const TEST_RULE: &str = "Tiercel internal: archive test";
 
@@ -25,7 +26,8 @@ const COMMON_NUMBERS: &str = "proc.tty user.loginuid user.uid";
 /// Stores the alerts that the archive selects, and returns the alerts that must be skipped.
 ///
 /// An alert is skipped if the archive has rejected it twice, and has accepted a test alert in
-/// between. Later alerts cannot serve as this test, because they must not overtake earlier ones.
+/// between. Later alerts cannot serve as this test, because they must not overtake earlier ones. With
+/// `doubts_outage`, a [`Refusal::AsOutage`] counts as a rejection too, but must be repeated more often.
 ///
 /// # Errors
 /// [`DeliveryError::Permanent`] if the archive rejects a batch of several alerts as a whole. A
@@ -33,13 +35,14 @@ const COMMON_NUMBERS: &str = "proc.tty user.loginuid user.uid";
 pub async fn store_or_give_up(
     archive: &dyn Archive,
     alerts: &[ArchiveAlert],
+    doubts_outage: bool,
 ) -> Result<Vec<RejectedAlert>, DeliveryError> {
     let mut alerts: Vec<_> = alerts
         .iter()
         .filter(|alert| archive.selects(alert))
         .cloned()
         .collect();
-    let rejected = store_once(archive, &alerts).await?;
+    let rejected = store_once(archive, &alerts, doubts_outage).await?;
     let Some(RejectedAlert { alert_id, reason }) = rejected.first() else {
         return Ok(rejected);
     };
@@ -50,10 +53,14 @@ pub async fn store_or_give_up(
         return Err(DeliveryError::retryable(false, anyhow!("{reason}")));
     }
 
-    // The archive works, so the rejected alerts get their second and last attempt.
-    let ids: BTreeSet<_> = rejected.iter().map(|alert| &alert.alert_id).collect();
-    alerts.retain(|alert| ids.contains(&alert.alert_id.to_string()));
-    store_once(archive, &alerts).await
+    // The archive works, so the rejected alerts get their last attempts.
+    let mut rejected = rejected;
+    for _ in 0..Refusal::repetitions(doubts_outage) {
+        let ids: BTreeSet<_> = rejected.iter().map(|alert| &alert.alert_id).collect();
+        alerts.retain(|alert| ids.contains(&alert.alert_id.to_string()));
+        rejected = store_once(archive, &alerts, doubts_outage).await?;
+    }
+    Ok(rejected)
 }
 
 /// Makes one attempt to store a single alert outside the ordered sequence of batches. Returns the
@@ -73,12 +80,22 @@ pub async fn store_out_of_order(
 async fn store_once(
     archive: &dyn Archive,
     alerts: &[ArchiveAlert],
+    doubts_outage: bool,
 ) -> Result<Vec<RejectedAlert>, DeliveryError> {
     if alerts.is_empty() {
-        Ok(Vec::new())
-    } else {
-        rejected_by(archive, alerts, archive.store(alerts)).await
+        return Ok(Vec::new());
     }
+
+    let as_rejection = |error: DeliveryError| match error.refusal() {
+        Some(refusal) if refusal == Refusal::OfRequest || doubts_outage => {
+            let (DeliveryError::Permanent { source } | DeliveryError::Retryable { source, .. }) =
+                error;
+            DeliveryError::Permanent { source }
+        }
+        Some(_) | None => error,
+    };
+    let attempt = async { archive.store(alerts).await.map_err(as_rejection) };
+    rejected_by(archive, alerts, attempt).await
 }
 
 /// Waits for an attempt to store `alerts`, within the time limit of the archive.
@@ -193,7 +210,7 @@ mod tests {
         let mut results = Vec::new();
         for sequence in 1..=3 {
             results.push(
-                match store_or_give_up(&*archive, &[examples::archived(sequence)]).await {
+                match store_or_give_up(&*archive, &[examples::archived(sequence)], false).await {
                     Ok(rejected) if rejected.is_empty() => "stored",
                     Ok(_) => "given up",
                     Err(DeliveryError::Retryable { source, .. })
@@ -228,6 +245,19 @@ mod tests {
             check(|request, _, _| request > 1).await,
             (vec!["stored", "waits", "waits"], "1".to_owned())
         );
+    }
+
+    #[tokio::test]
+    async fn server_that_fails_every_second_request_is_not_taken_for_a_firewall() {
+        let requests = Arc::new(std::sync::atomic::AtomicUsize::new(0));
+        let url = testing::serve(0, move |_, _| {
+            let number = requests.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            [StatusCode::SERVICE_UNAVAILABLE, StatusCode::OK][number % 2].into_response()
+        });
+
+        let archive = testing::archive("webhook", &format!("url: '{url}'"));
+        let rejected = store_or_give_up(&*archive, &[examples::archived(1)], true).await;
+        assert!(rejected.unwrap().is_empty());
     }
 
     #[tokio::test]

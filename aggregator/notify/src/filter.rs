@@ -135,10 +135,12 @@ mod tests {
         });
 
         // A batch without any matching alert succeeds too.
-        crate::store_or_give_up(&*archive, &alerts[..1])
+        crate::store_or_give_up(&*archive, &alerts[..1], false)
             .await
             .unwrap();
-        crate::store_or_give_up(&*archive, &alerts).await.unwrap();
+        crate::store_or_give_up(&*archive, &alerts, false)
+            .await
+            .unwrap();
 
         let stored = std::fs::read_to_string(&file).unwrap();
         let stored: Vec<_> = stored

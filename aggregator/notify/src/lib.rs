@@ -190,7 +190,51 @@ pub enum DeliveryError {
     Permanent { source: anyhow::Error },
 }
 
+/// A failure that the content of the request may have caused. A web firewall, for example, responds
+/// to the text of an attack with any status that its operator has chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refusal {
+    /// The server blames the request.
+    OfRequest,
+    /// The server blames itself, which is usually true. Only repeated failures cast doubt on that.
+    AsOutage,
+}
+
+impl Refusal {
+    /// Returns how often a request is repeated, after the server has accepted another one, before its
+    /// content counts as the cause. A server in trouble fails some requests by chance.
+    pub fn repetitions(doubts_outage: bool) -> usize {
+        if doubts_outage { 5 } else { 1 }
+    }
+}
+
 impl DeliveryError {
+    /// Returns how the server has refused the request. It has not if there was no response, or if the
+    /// response asks for a pause with status 429.
+    pub fn refusal(&self) -> Option<Refusal> {
+        let Self::Retryable { after, source, .. } = self else {
+            return Some(Refusal::OfRequest);
+        };
+
+        match source.downcast_ref::<RequestError>()?.status?.as_u16() {
+            429 if after.is_some() => None,
+            408 | 425 | 429 => Some(Refusal::AsOutage),
+            400..500 => Some(Refusal::OfRequest),
+            _ => Some(Refusal::AsOutage),
+        }
+    }
+
+    /// Whether the receiver may have processed the request despite the error.
+    pub fn may_have_arrived(&self) -> bool {
+        matches!(
+            self,
+            Self::Retryable {
+                may_have_arrived: true,
+                ..
+            }
+        )
+    }
+
     /// Returns an error after which a retry may succeed, and for which no pause was requested.
     pub(crate) fn retryable(may_have_arrived: bool, source: impl Into<anyhow::Error>) -> Self {
         Self::Retryable {

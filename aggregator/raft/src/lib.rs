@@ -44,7 +44,7 @@ pub use cluster::{Cluster, PROPOSE_TIMEOUT};
 pub use disk::DiskSpace;
 pub use failure::Failure;
 pub use health::doctor::HealthReport;
-pub use health::{Health, describe_component};
+pub use health::{Health, MEMBERS, describe_component};
 pub use log::{LogError, LogOwner, WRITE_BUCKETS_SECONDS, WriteStats};
 pub use membership::admin::OPERATION_TIMEOUT;
 pub use membership::join::{JoinError, join, owner_of};

@@ -58,7 +58,12 @@ impl Cluster {
         if is_new && !config.members.is_empty() {
             tokio::spawn(cluster.bootstrap(config, failure.clone()).run());
         }
-        tokio::spawn(cluster.peer_monitor(set_known, failure).run());
+        let monitor = PeerMonitor {
+            cluster: cluster.clone(),
+            is_known: set_known,
+            failure,
+        };
+        tokio::spawn(monitor.run());
 
         let inner = &cluster.inner;
         let disk_trend = inner.disk_trend.clone();
@@ -79,21 +84,6 @@ impl Cluster {
             founders: config.members.clone(),
             name: self.inner.name.clone(),
             may_bootstrap: config.bootstrap,
-            failure,
-            stop: self.inner.stop.clone(),
-        }
-    }
-
-    fn peer_monitor(
-        &self,
-        is_known: watch::Sender<bool>,
-        failure: Arc<watch::Sender<Option<Failure>>>,
-    ) -> PeerMonitor {
-        PeerMonitor {
-            raft: self.inner.raft.clone(),
-            peers: self.inner.peers.clone(),
-            peer_statuses: self.inner.peer_statuses.clone(),
-            is_known,
             failure,
             stop: self.inner.stop.clone(),
         }

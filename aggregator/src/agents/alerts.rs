@@ -8,9 +8,39 @@ use tiercel_state::{
 
 use crate::ingest::Parser;
 
-const OFFLINE: &str = "Tiercel internal: agent offline";
-const STOPPED: &str = "Tiercel internal: agent stopped";
-const ONLINE: &str = "Tiercel internal: agent online";
+/// What the cluster reports about a listed agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Event {
+    /// The agent has ended or hangs, although its node may be running.
+    Offline,
+    /// The whole node has stopped responding, as one does that is switched off.
+    Unreachable,
+    /// The agent has not come back after a clean shutdown.
+    Stopped,
+    Online,
+    /// Kubernetes has removed the node.
+    NodeRemoved,
+}
+
+impl Event {
+    /// Returns the event for a change, if there is one. `known` is the agent before the change, and
+    /// `known.is_notified` means that it was reported as gone.
+    pub(super) fn of(known: &Agent, change: &AgentChange, has_vanished: bool) -> Option<Self> {
+        match change {
+            AgentChange::Missed {
+                was: AgentState::Stopped,
+            } => Some(Self::Stopped),
+            // In Kubernetes, a node that has not been removed must be there.
+            AgentChange::Missed { .. } if has_vanished && !known.report.is_kubernetes_node => {
+                Some(Self::Unreachable)
+            }
+            AgentChange::Missed { .. } => Some(Self::Offline),
+            AgentChange::Heartbeat(_) => known.is_notified.then_some(Self::Online),
+            AgentChange::NodeRemoved => Some(Self::NodeRemoved),
+            AgentChange::Stopped | AgentChange::Refused(_) => None,
+        }
+    }
+}
 
 /// Creates the alerts about agents that go offline or return, and selects their receivers.
 #[derive(Debug)]
@@ -23,76 +53,113 @@ impl AgentAlerts {
         Self { parser }
     }
 
-    /// Returns the alert for a change of an agent, if the change requires one. `known` is the agent
-    /// before the change, and `known.is_notified` means that it was reported as gone.
+    /// Returns the alert for an event. `known` is the agent before it.
     pub(super) fn alert_for(
         &self,
         name: &Text,
         known: &Agent,
-        change: &AgentChange,
+        event: Event,
         last_heartbeat_at: UnixMillis,
         now: UnixMillis,
     ) -> Option<StoredAlert> {
-        let previous_heartbeat = rfc3339(known.last_heartbeat_at);
-        let last_heartbeat = rfc3339(last_heartbeat_at);
-        let (rule, priority, message) = match change {
-            AgentChange::Missed {
-                was: AgentState::Stopped,
-            } => (
-                STOPPED,
-                Priority::Notice,
-                format!(
-                    "Agent {name} has not restarted after its clean shutdown at {last_heartbeat}."
-                ),
-            ),
-            AgentChange::Missed {
-                was: AgentState::Connected | AgentState::Offline,
-            } => {
-                let message = format!(
-                    "Agent {name} is offline: last heartbeat at {last_heartbeat}, no clean shutdown. Check the node and its \
-                     network."
-                );
-                (OFFLINE, Priority::Critical, message)
-            }
-            AgentChange::Heartbeat(_) if known.is_notified => (
-                ONLINE,
-                Priority::Notice,
-                format!(
-                    "Agent {name} is online again. Its previous heartbeat was at {previous_heartbeat}."
-                ),
-            ),
-            AgentChange::Heartbeat(_) | AgentChange::Stopped => return None,
-        };
-
-        let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
-
         // The alert about the return of an agent names the heartbeat before the gap.
-        let reported_heartbeat = if known.is_notified {
-            &previous_heartbeat
+        let heartbeat = rfc3339(if known.is_notified {
+            known.last_heartbeat_at
         } else {
-            &last_heartbeat
+            last_heartbeat_at
+        });
+
+        let (rule, priority, message) = match event {
+            Event::Offline => (
+                "Tiercel internal: agent offline",
+                Priority::Critical,
+                format!(
+                    "Agent {name} is offline: last heartbeat at {heartbeat}, no clean shutdown. Check the node and its \
+                     network."
+                ),
+            ),
+            Event::Unreachable => (
+                "Tiercel internal: node unreachable",
+                Priority::Warning,
+                format!(
+                    "Node {name} has not responded since {heartbeat}: it is switched off or cut off. If it is gone for \
+                     good, run `tiercelctl agents remove {name}`."
+                ),
+            ),
+            Event::Stopped => (
+                "Tiercel internal: agent stopped",
+                Priority::Notice,
+                format!("Agent {name} has not restarted after its clean shutdown at {heartbeat}."),
+            ),
+            Event::Online => (
+                "Tiercel internal: agent online",
+                Priority::Notice,
+                format!("Agent {name} is online again. Its previous heartbeat was at {heartbeat}."),
+            ),
+            Event::NodeRemoved => (
+                "Tiercel internal: node removed",
+                Priority::Notice,
+                format!(
+                    "Kubernetes has removed node {name}. Its last heartbeat was at {heartbeat}."
+                ),
+            ),
         };
-        let state = if rule == ONLINE { "ok" } else { "failed" };
+
+        let is_fine = matches!(event, Event::Online | Event::NodeRemoved);
         let fields = vec![
             text("agent.boot_id", &known.report.boot_id),
-            text("agent.last_heartbeat_at", reported_heartbeat),
+            text("agent.last_heartbeat_at", &heartbeat),
             text("agent.name", name),
             text("agent.version", &known.report.version),
-            text(COMPONENT_STATE_FIELD, state),
-            text("origin.name", "agent"),
+            text(COMPONENT_STATE_FIELD, if is_fine { "ok" } else { "failed" }),
         ];
+        self.store(name, fields, internal_alert(rule, priority, &message, now))
+    }
+
+    /// Returns the alert about an agent whose certificate is refused.
+    pub(super) fn about_refusal(
+        &self,
+        name: &Text,
+        reason: &str,
+        now: UnixMillis,
+    ) -> Option<StoredAlert> {
+        let rule = "Tiercel internal: agent refused";
+        let message = format!("Agent {name} cannot deliver its alerts: {reason}.");
+        let fields = vec![
+            text("agent.name", name),
+            text(COMPONENT_STATE_FIELD, "failed"),
+        ];
+        self.store(
+            name,
+            fields,
+            internal_alert(rule, Priority::Error, &message, now),
+        )
+    }
+
+    /// All alerts about one agent have the same origin, so that its return resolves their incident.
+    fn store(
+        &self,
+        name: &Text,
+        mut fields: Vec<(Text, FieldValue)>,
+        alert: Alert,
+    ) -> Option<StoredAlert> {
+        fields.push(text("origin.name", "agent"));
         let alert = Alert {
             hostname: name.clone(),
             fields,
-            ..internal_alert(rule, priority, &message, now)
+            ..alert
         };
 
         match self.parser.validate(&alert, Sender::cluster()) {
             Ok(stored) => Some(stored),
             Err(error) => {
-                tracing::error!(%error, agent = &**name, rule, "failed to create alert about agent");
+                tracing::error!(%error, agent = &**name, rule = &*alert.rule, "failed to create alert about agent");
                 None
             }
         }
     }
+}
+
+fn text(key: &str, value: &str) -> (Text, FieldValue) {
+    (key.into(), FieldValue::Text(value.into()))
 }

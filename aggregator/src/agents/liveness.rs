@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tiercel_alert::Text;
+use tiercel_health::{Component, State};
 use tiercel_state::{
-    Agent, AgentChange, AgentReport, AgentState, AgentUpdate, Agents, HeartbeatReport, UnixMillis,
+    Agent, AgentChange, AgentReport, AgentState, AgentUpdate, Agents, HeartbeatReport, Presence,
+    UnixMillis,
 };
 
-use super::alerts::AgentAlerts;
+use super::alerts::{AgentAlerts, Event};
 
 /// How often a heartbeat is written to the log if only the counters of the agent have changed.
 const REFRESH_MS: u64 = 5 * 60_000;
@@ -25,6 +27,12 @@ const CHANGES_MS: u64 = 10_000;
 /// had no quorum or was suspended, so the timeout starts again for every agent. Otherwise an outage
 /// of the cluster would make agents look offline.
 const GAP_MAX: Duration = Duration::from_secs(10);
+
+/// An agent is listed as refused when it has been refused for this long. One that returns with an
+/// expired certificate is refused for a moment, until it has renewed it.
+const REFUSED_AFTER: Duration = Duration::from_secs(10);
+/// Refusals that are further apart are unrelated: an agent tries at least every 30 s.
+const REFUSALS_APART_MAX: Duration = Duration::from_secs(90);
 
 /// The same time on two clocks.
 #[derive(Debug, Clone, Copy)]
@@ -45,6 +53,15 @@ pub(super) struct LivenessTracker {
     /// replicated state that were not yet reported as gone. The value is `None` until this leader
     /// receives a heartbeat of the agent.
     heartbeats: BTreeMap<Text, Option<LastHeartbeat>>,
+    refusals: BTreeMap<Text, Refusals>,
+}
+
+/// The recent attempts of an agent whose certificate is refused.
+#[derive(Debug)]
+struct Refusals {
+    first_at: Instant,
+    last_at: Instant,
+    reason: Text,
 }
 
 /// The last heartbeat that this leader received from an agent.
@@ -52,7 +69,7 @@ pub(super) struct LivenessTracker {
 struct LastHeartbeat {
     at: Instant,
     report: AgentReport,
-    is_stopping: bool,
+    presence: Presence,
 }
 
 impl LivenessTracker {
@@ -61,12 +78,14 @@ impl LivenessTracker {
             since: now,
             checked_at: None,
             heartbeats: BTreeMap::new(),
+            refusals: BTreeMap::new(),
         }
     }
 
     /// Removes all heartbeats, because another node is the leader.
     pub(super) fn reset(&mut self) {
         self.heartbeats.clear();
+        self.refusals.clear();
         self.checked_at = None;
     }
 
@@ -76,12 +95,24 @@ impl LivenessTracker {
             let age = Duration::from_millis(heartbeat.ago_ms);
             let at = now.checked_sub(age).unwrap_or(now);
 
+            if let Presence::Refused(reason) = heartbeat.presence {
+                let earlier = self.refusals.get(&heartbeat.agent);
+                let refusals = Refusals {
+                    first_at: earlier.map_or(at, |earlier| earlier.first_at),
+                    last_at: at,
+                    reason,
+                };
+                self.refusals.insert(heartbeat.agent, refusals);
+                continue;
+            }
+
+            self.refusals.remove(&heartbeat.agent);
             let known = self.heartbeats.entry(heartbeat.agent).or_default();
             if known.as_ref().is_none_or(|known| known.at <= at) {
                 *known = Some(LastHeartbeat {
                     at,
                     report: heartbeat.report,
-                    is_stopping: heartbeat.is_stopping,
+                    presence: heartbeat.presence,
                 });
             }
         }
@@ -124,13 +155,17 @@ impl LivenessTracker {
                 return false;
             }
 
+            let presence = last.as_ref().map(|last| &last.presence);
+            let is_stopping = presence == Some(&Presence::Stopping);
+            let has_vanished = presence == Some(&Presence::Vanished);
+
             let change = match (last.as_ref(), known) {
                 (_, Some(known)) if is_missed => Some(AgentChange::Missed { was: known.state }),
-                (Some(last), Some(known)) if last.is_stopping => {
+                (Some(_), Some(known)) if is_stopping => {
                     (known.state == AgentState::Connected).then_some(AgentChange::Stopped)
                 }
                 // Not every heartbeat is written to the log: `is_due` limits how often.
-                (Some(last), known) if !last.is_stopping => {
+                (Some(last), known) if !is_stopping && !has_vanished => {
                     is_due(last, known, now).then(|| AgentChange::Heartbeat(last.report.clone()))
                 }
                 (Some(_) | None, Some(_) | None) => None,
@@ -142,7 +177,8 @@ impl LivenessTracker {
                     .as_ref()
                     .map_or(committed_at, |last| last.log_time(now).max(committed_at));
                 let alert = known.and_then(|known| {
-                    alerts.alert_for(name, known, &change, last_heartbeat_at, now.log)
+                    let event = Event::of(known, &change, has_vanished)?;
+                    alerts.alert_for(name, known, event, last_heartbeat_at, now.log)
                 });
                 updates.push(AgentUpdate {
                     agent: name.clone(),
@@ -156,6 +192,49 @@ impl LivenessTracker {
             // would propose that agent again.
             known.is_some() || !agents.are_full()
         });
+
+        updates.extend(self.check_refusals(agents, now, alerts));
+        updates
+    }
+
+    /// Returns the changes for agents that have been refused for a while.
+    fn check_refusals(
+        &mut self,
+        agents: &Agents,
+        now: Now,
+        alerts: &AgentAlerts,
+    ) -> Vec<AgentUpdate> {
+        self.refusals.retain(|_, refusals| {
+            now.here.saturating_duration_since(refusals.last_at) < REFUSALS_APART_MAX
+        });
+
+        let mut updates = Vec::new();
+        for (name, refusals) in &self.refusals {
+            // A connected agent has another certificate, and the refused one is that of a thief.
+            let is_due = match agents.get(name) {
+                None => !agents.are_full(),
+                Some(known) if known.state == AgentState::Refused => {
+                    now.log.since_ms(known.last_heartbeat_at) >= REFRESH_MS
+                }
+                Some(known) => known.state != AgentState::Connected,
+            };
+            if !is_due || refusals.last_at < refusals.first_at + REFUSED_AFTER {
+                continue;
+            }
+
+            let reason = Component {
+                name: "certificate".to_owned(),
+                state: State::Failed,
+                reason: refusals.reason.to_string(),
+                since_ms: now.log.0,
+            };
+            updates.push(AgentUpdate {
+                agent: name.clone(),
+                last_heartbeat_at: now.log,
+                change: AgentChange::Refused(reason),
+                alert: alerts.about_refusal(name, &refusals.reason, now.log),
+            });
+        }
         updates
     }
 
@@ -239,7 +318,7 @@ mod tests {
             }
         }
 
-        fn record(&mut self, second: u64, agent: &str, is_stopping: bool) {
+        fn record(&mut self, second: u64, agent: &str, presence: Presence) {
             let report = AgentReport {
                 events: second,
                 ..AgentReport::default()
@@ -248,7 +327,7 @@ mod tests {
                 agent: agent.into(),
                 ago_ms: 0,
                 report,
-                is_stopping,
+                presence,
                 address: None,
             };
             self.liveness.record(vec![heartbeat], self.now(second).here);
@@ -266,6 +345,8 @@ mod tests {
                     AgentChange::Heartbeat(_) => "heartbeat",
                     AgentChange::Stopped => "stopped",
                     AgentChange::Missed { .. } => "missed",
+                    AgentChange::Refused(_) => "refused",
+                    AgentChange::NodeRemoved => "removed",
                 };
                 let rule_end = update
                     .alert
@@ -299,14 +380,40 @@ mod tests {
     #[test]
     fn offline_and_online_are_reported_once() {
         let mut fixture = Fixture::new();
-        fixture.record(0, "web-1", false);
+        fixture.record(0, "web-1", Presence::Running);
         assert_eq!(fixture.check(0), ["web-1 heartbeat"]);
         assert_eq!(fixture.check_until(1..=59), [""; 0]);
         assert_eq!(fixture.check(60), ["web-1 missed: agent offline"]);
         assert_eq!(fixture.check_until(61..=200), [""; 0]);
-        fixture.record(201, "web-1", false);
+        fixture.record(201, "web-1", Presence::Running);
         assert_eq!(fixture.check(201), ["web-1 heartbeat: agent online"]);
         assert_eq!(fixture.check(202), [""; 0]);
+    }
+
+    #[test]
+    fn node_that_has_vanished_differs_from_an_agent_that_was_killed() {
+        let mut fixture = Fixture::new();
+        fixture.record(0, "web-1", Presence::Running);
+        fixture.record(0, "web-2", Presence::Running);
+        fixture.check(0);
+        fixture.record(0, "web-2", Presence::Vanished);
+        let changes = fixture.check_until(1..=90);
+        let expected = [
+            "web-1 missed: agent offline",
+            "web-2 missed: node unreachable",
+        ];
+        assert_eq!(changes, expected);
+    }
+
+    #[test]
+    fn repeated_refusals_are_one_change() {
+        let mut fixture = Fixture::new();
+        let mut changes = Vec::new();
+        for second in 0..240 {
+            fixture.record(second, "web-1", Presence::Refused("it has expired".into()));
+            changes.extend(fixture.check(second));
+        }
+        assert_eq!(changes, ["web-1 refused: agent refused"]);
     }
 
     #[test]
@@ -314,7 +421,7 @@ mod tests {
         let mut fixture = Fixture::new();
         let mut entries = 0;
         for second in (0..3_600).step_by(10) {
-            fixture.record(second, "web-1", false);
+            fixture.record(second, "web-1", Presence::Running);
             entries += fixture.check(second).len();
         }
         assert_eq!(
@@ -326,16 +433,16 @@ mod tests {
     #[test]
     fn restart_after_clean_shutdown_is_not_reported() {
         let mut fixture = Fixture::new();
-        fixture.record(0, "web-1", false);
-        fixture.record(0, "web-2", false);
+        fixture.record(0, "web-1", Presence::Running);
+        fixture.record(0, "web-2", Presence::Running);
         fixture.check(0);
-        fixture.record(5, "web-1", true);
-        fixture.record(5, "web-2", true);
+        fixture.record(5, "web-1", Presence::Stopping);
+        fixture.record(5, "web-2", Presence::Stopping);
         assert_eq!(fixture.check(5), ["web-1 stopped", "web-2 stopped"]);
-        fixture.record(9, "web-1", false);
+        fixture.record(9, "web-1", Presence::Running);
         assert_eq!(fixture.check(9), ["web-1 heartbeat"]);
         fixture.check_until(10..=59);
-        fixture.record(60, "web-1", false);
+        fixture.record(60, "web-1", Presence::Running);
         assert_eq!(
             fixture.check_until(60..=70),
             ["web-2 missed: agent stopped"]
@@ -345,7 +452,7 @@ mod tests {
     #[test]
     fn outage_of_the_cluster_does_not_make_agents_offline() {
         let mut fixture = Fixture::new();
-        fixture.record(0, "web-1", false);
+        fixture.record(0, "web-1", Presence::Running);
         fixture.check_until(0..=50);
         // No quorum for an hour.
         assert_eq!(fixture.check_until(3_650..=3_709), [""; 0]);
@@ -355,7 +462,7 @@ mod tests {
     #[test]
     fn new_leader_detects_an_agent_that_was_already_offline() {
         let mut fixture = Fixture::new();
-        fixture.record(0, "web-1", false);
+        fixture.record(0, "web-1", Presence::Running);
         fixture.check(0);
         fixture.liveness.reset();
         assert_eq!(fixture.check_until(5..=64), [""; 0]);

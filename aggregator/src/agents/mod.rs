@@ -7,6 +7,7 @@
 mod alerts;
 mod liveness;
 mod monitor;
+mod removed_nodes;
 mod rule_drift;
 
 pub use monitor::start;

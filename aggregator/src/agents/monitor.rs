@@ -1,19 +1,26 @@
 //! The periodic task: followers forward heartbeats to the leader, the leader commits changes of
 //! agents.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tiercel_api::AgentCa;
 use tiercel_raft::{Cluster, Member, NodeId, ProposeError};
-use tiercel_state::{AgentUpdates, Command};
+use tiercel_state::{AgentChange, AgentState, AgentUpdate, AgentUpdates, Command};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::alerts::AgentAlerts;
+use super::alerts::{AgentAlerts, Event};
 use super::liveness::{LivenessTracker, Now};
+use super::removed_nodes;
 use crate::ingest::AlertSubmitter;
 
 /// How often heartbeats are forwarded to the leader, or checked by it.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often Kubernetes is asked about the nodes of offline agents. It can take minutes to delete the
+/// node of a machine that is gone.
+const NODES_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Limit for heartbeats in one request to the leader. At their maximum size they fit into one
 /// message.
@@ -23,12 +30,19 @@ const HEARTBEATS_MAX: usize = 600;
 const UPDATES_MAX: usize = 300;
 
 /// Monitors agents until `stop` is cancelled. Must be called inside a tokio runtime.
-pub fn start(cluster: Cluster, submitter: AlertSubmitter, stop: CancellationToken) {
+pub fn start(
+    cluster: Cluster,
+    submitter: AlertSubmitter,
+    agent_ca: Option<Arc<AgentCa>>,
+    stop: CancellationToken,
+) {
     let monitor = AgentMonitor {
         liveness: LivenessTracker::new(Instant::now()),
         alerts: AgentAlerts::new(submitter.parser().clone()),
         cluster,
         submitter,
+        agent_ca,
+        nodes_checked_at: Instant::now(),
     };
     tokio::spawn(monitor.run(stop));
 }
@@ -38,6 +52,9 @@ struct AgentMonitor {
     submitter: AlertSubmitter,
     liveness: LivenessTracker,
     alerts: AgentAlerts,
+    /// Has the API server of Kubernetes, if nodes join through it.
+    agent_ca: Option<Arc<AgentCa>>,
+    nodes_checked_at: Instant,
 }
 
 impl AgentMonitor {
@@ -111,6 +128,8 @@ impl AgentMonitor {
                 .check(state.agents(), offline_after, now, &self.alerts)
         });
 
+        self.add_removed_nodes(&mut updates).await;
+
         while !updates.is_empty() {
             let rest = updates.split_off(updates.len().min(UPDATES_MAX));
             let agent_updates = AgentUpdates {
@@ -124,5 +143,55 @@ impl AgentMonitor {
             updates = rest;
         }
         Ok(())
+    }
+
+    /// Removes the missing agents whose nodes Kubernetes has removed, instead of reporting them.
+    async fn add_removed_nodes(&mut self, updates: &mut Vec<AgentUpdate>) {
+        let Some(kubernetes) = self.agent_ca.as_deref().and_then(AgentCa::kubernetes) else {
+            return;
+        };
+
+        let missed = updates
+            .iter()
+            .filter(|update| matches!(update.change, AgentChange::Missed { .. }));
+        let mut missing = Vec::from_iter(missed.map(|update| update.agent.clone()));
+        self.cluster.read(|state| {
+            let agents = state.agents();
+            if self.nodes_checked_at.elapsed() >= NODES_INTERVAL {
+                self.nodes_checked_at = Instant::now();
+                let offline = agents.iter().filter(|(_, it)| {
+                    [AgentState::Offline, AgentState::Refused].contains(&it.state)
+                });
+                missing.extend(offline.map(|(name, _)| name.clone()));
+            }
+            missing.retain(|name| {
+                agents
+                    .get(name)
+                    .is_some_and(|it| it.report.is_kubernetes_node)
+            });
+        });
+
+        let removed = removed_nodes::find(kubernetes, missing).await;
+        updates.retain(|update| !removed.contains(&update.agent));
+
+        let now = self.cluster.now();
+        for name in removed {
+            let Some(known) = self
+                .cluster
+                .read(|state| state.agents().get(&name).cloned())
+            else {
+                continue;
+            };
+            let last_heartbeat_at = known.last_heartbeat_at;
+            let event = Event::NodeRemoved;
+            updates.push(AgentUpdate {
+                alert: self
+                    .alerts
+                    .alert_for(&name, &known, event, last_heartbeat_at, now),
+                agent: name,
+                last_heartbeat_at,
+                change: AgentChange::NodeRemoved,
+            });
+        }
     }
 }

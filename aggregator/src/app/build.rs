@@ -13,7 +13,7 @@ use tiercel_tls::Credentials;
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::{error, info};
 
 use super::credentials::Secrets;
 use super::data_dir::{NodeIdentity, open_history};
@@ -25,7 +25,7 @@ use crate::dispatch::archives::{self, Archives};
 use crate::http_input::{self, HttpInput};
 use crate::ingest::{self, AlertSubmitter, CustomData, MemorySpool, Parser};
 use crate::metrics::Metrics;
-use crate::{backups, dispatch, health, history, watchdog};
+use crate::{backups, certificates, dispatch, health, history, watchdog};
 
 /// The parts of the node that all other parts use.
 struct Core {
@@ -49,11 +49,13 @@ pub(super) async fn start(
 ) -> anyhow::Result<Node> {
     let Secrets {
         credentials,
+        renewal,
         agent_ca,
         auth,
         first_user,
         http_input_tls,
         http_input_token,
+        errors,
     } = secrets;
     let name = config
         .node_name
@@ -61,6 +63,7 @@ pub(super) async fn start(
         .unwrap_or_else(|| credentials.identity().name().to_owned());
     let settings = cluster_config(config, identity, &listeners);
     let core = Core::start(config, settings, &credentials, runtimes).await?;
+    errors.iter().for_each(|error| core.start_without(error));
 
     // `within` makes the tasks that a part spawns run on the given runtime.
     within(&runtimes.consensus, || {
@@ -71,18 +74,27 @@ pub(super) async fn start(
     })?;
 
     within(&runtimes.ingest, || {
-        core.start_background_tasks(config, file)
+        certificates::start(
+            core.cluster.clone(),
+            credentials.clone(),
+            renewal,
+            agent_ca.clone(),
+            core.stop.clone(),
+        );
+        core.start_background_tasks(config, file, agent_ca.clone())
     })?;
-    within(&runtimes.ingest, || {
-        core.add_first_user(&name, first_user, &listeners.api)
-    });
+    if let Some(user) = first_user {
+        within(&runtimes.ingest, || {
+            core.add_first_user(&name, user, &listeners.api)
+        });
+    }
 
     let dispatch = dispatch::start(core.cluster.clone(), core.config.clone());
     let archives = within(&runtimes.ingest, || core.start_archives());
 
     let spool = MemorySpool::start(core.submitter.clone());
     let input = core.http_input(&spool, &credentials, http_input_token);
-    let api = core.api(config, &name, &input, auth, agent_ca)?;
+    let api = core.api(config, &name, &input, auth, agent_ca);
     let streams = api.streams.clone();
 
     let rejections = credentials.rejections();
@@ -138,6 +150,7 @@ impl Core {
         let history = Arc::new(open_history(config)?);
         let cluster =
             start_cluster(settings, credentials, &history, runtimes.consensus.handle()).await?;
+        history.set_time(cluster.expiry_time());
 
         let custom = custom_data(config);
         // The shared settings from the file apply only until the cluster has stored a version of
@@ -155,6 +168,13 @@ impl Core {
             submitter,
             stop: CancellationToken::new(),
         })
+    }
+
+    /// Reports a part that the node runs without.
+    fn start_without(&self, error: &anyhow::Error) {
+        let error = format!("{error:#}");
+        error!(error, "starting without a part of the configuration");
+        self.config.status().start_errors.push(error);
     }
 
     fn parser(&self) -> Parser {
@@ -190,7 +210,12 @@ impl Core {
     /// monitors of agents and of health, the repair of the history, the watchdog, the report about
     /// times without a quorum, and the synchronisation of the configuration `file` with the
     /// cluster.
-    fn start_background_tasks(&self, config: &Config, file: &Path) -> anyhow::Result<()> {
+    fn start_background_tasks(
+        &self,
+        config: &Config,
+        file: &Path,
+        agent_ca: Option<Arc<AgentCa>>,
+    ) -> anyhow::Result<()> {
         let Self {
             cluster,
             submitter,
@@ -207,7 +232,7 @@ impl Core {
             );
         }
 
-        agents::start(cluster.clone(), submitter.clone(), stop.clone());
+        agents::start(cluster.clone(), submitter.clone(), agent_ca, stop.clone());
         health::start(
             cluster.clone(),
             self.history.clone(),
@@ -280,15 +305,19 @@ impl Core {
         input: &HttpInput,
         auth: Arc<Authenticator>,
         agent_ca: Option<Arc<AgentCa>>,
-    ) -> anyhow::Result<Api> {
-        let backend: Arc<dyn Backend> = match &config.clickhouse {
+    ) -> Api {
+        let clickhouse = config.clickhouse.as_ref().and_then(|options| {
+            ClickHouse::new(options, Handle::current())
+                .context("failed to use ClickHouse, so searches use the history of this node")
+                .inspect_err(|error| self.start_without(error))
+                .ok()
+        });
+        let backend: Arc<dyn Backend> = match clickhouse {
+            Some(clickhouse) => Arc::new(clickhouse),
             None => self.history.backend(),
-            Some(options) => Arc::new(
-                ClickHouse::new(options, Handle::current()).context("failed to use ClickHouse")?,
-            ),
         };
 
-        Ok(Api {
+        Api {
             node_name: node_name.into(),
             view: Arc::new(self.cluster.clone()),
             operations: Arc::new(self.cluster.clone()),
@@ -301,7 +330,7 @@ impl Core {
             agent_ca,
             streams: StreamPermits::default(),
             notes: config.notes.as_slice().into(),
-        })
+        }
     }
 }
 

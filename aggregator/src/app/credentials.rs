@@ -2,42 +2,71 @@
 
 use std::sync::Arc;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow, bail};
 use rustls::ServerConfig;
 use tiercel_aggregator_config::{ApiToken, Config};
 use tiercel_api::{AgentCa, Authenticator, FirstUser, Token};
-use tiercel_tls::{ClientRole, Credentials, Role, TlsFiles, https_config};
+use tiercel_health::State;
+use tiercel_tls::{ClientRole, Credentials, HttpsFiles, Role, TlsFiles};
+
+use crate::certificates::OwnRenewal;
 
 /// All certificates, tokens and passwords of the node. They are read before anything starts, so
 /// that the command `check` finds the same errors as `run`.
 pub(super) struct Secrets {
     pub(super) credentials: Credentials,
+    pub(super) renewal: Option<OwnRenewal>,
     pub(super) agent_ca: Option<Arc<AgentCa>>,
     pub(super) auth: Arc<Authenticator>,
-    pub(super) first_user: FirstUser,
+    pub(super) first_user: Option<FirstUser>,
     pub(super) http_input_tls: Option<ServerConfig>,
     pub(super) http_input_token: Option<Token>,
+    /// The files that cannot be used. Their parts admit nobody until the next start. A running node
+    /// would survive that, so one that has run before starts nevertheless.
+    pub(super) errors: Vec<anyhow::Error>,
 }
 
 impl Secrets {
+    /// Fails only without the certificate of the node itself.
     pub(super) fn load(config: &Config) -> anyhow::Result<Self> {
         let credentials = load_credentials(&config.tls)?;
         let identity = credentials.identity();
         let agent_ca = config
             .agent_ca
             .as_ref()
-            .map(|files| AgentCa::load(files, config.tls.ca.clone(), identity.trust_domain()))
-            .transpose()
-            .context("failed to load `agent_ca`")?;
+            .map(|ca| AgentCa::new(ca, config.tls.ca.clone(), identity.trust_domain()));
+
+        let mut errors = Vec::new();
+        let first_user = FirstUser::load(&config.api);
+        let http_input_token = load_http_input_token(config).unwrap_or_else(|error| {
+            errors.push(error);
+            Some(Token::unknown())
+        });
 
         Ok(Self {
-            agent_ca: agent_ca.map(Arc::new),
-            auth: Arc::new(Authenticator::load(&config.api)?),
-            first_user: FirstUser::load(&config.api)?,
-            http_input_tls: load_http_input_tls(config)?,
-            http_input_token: load_http_input_token(config)?,
             credentials,
+            renewal: OwnRenewal::new(config),
+            agent_ca: agent_ca.map(Arc::new),
+            auth: Arc::new(Authenticator::load(&config.api, &mut errors)),
+            first_user: first_user.map_err(|error| errors.push(error)).ok(),
+            http_input_tls: load_http_input_tls(config, &mut errors),
+            http_input_token,
+            errors,
         })
+    }
+
+    /// Fails if any file cannot be used, also one that is read again when it changes.
+    pub(super) fn require_all(&mut self) -> anyhow::Result<()> {
+        if !self.errors.is_empty() {
+            return Err(self.errors.remove(0));
+        }
+        if let Some((State::Failed, reason)) = self.agent_ca.as_deref().map(AgentCa::health) {
+            bail!("failed to load `agent_ca`: {reason}");
+        }
+        if let Some(error) = self.renewal.as_ref().and_then(OwnRenewal::error) {
+            bail!("failed to load `tls.ca_key_file`: {error}");
+        }
+        Ok(())
     }
 }
 
@@ -57,13 +86,13 @@ pub(super) fn address_for_members(config: &Config) -> Option<&str> {
 }
 
 /// Loads the certificate of the HTTP input, if it uses TLS.
-fn load_http_input_tls(config: &Config) -> anyhow::Result<Option<ServerConfig>> {
-    let Some(tls) = &config.http_input_tls else {
-        return Ok(None);
-    };
-    https_config(&tls.cert_file, &tls.key_file, tls.client_ca_file.as_deref())
-        .map(Some)
-        .context("failed to load `http_input.tls`")
+fn load_http_input_tls(config: &Config, errors: &mut Vec<anyhow::Error>) -> Option<ServerConfig> {
+    let tls = config.http_input_tls.as_ref()?;
+    let files = HttpsFiles::new(&tls.cert_file, &tls.key_file, tls.client_ca_file.as_deref());
+    if let Some(error) = files.error() {
+        errors.push(anyhow!("failed to load `http_input.tls`: {error}"));
+    }
+    Some(files.into_config())
 }
 
 /// Loads the token that senders to the HTTP input must present, if one is configured.

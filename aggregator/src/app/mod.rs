@@ -36,7 +36,10 @@ pub fn run(config: Config, file: &Path) -> anyhow::Result<()> {
 
 async fn serve(config: &Config, file: &Path, runtimes: &Runtimes) -> anyhow::Result<()> {
     config.log_warnings();
-    let secrets = Secrets::load(config)?;
+    let mut secrets = Secrets::load(config)?;
+    if is_new(config) {
+        secrets.require_all()?;
+    }
     if let Err(error) = secrets.credentials.verify(address_for_members(config)) {
         error!(%error, "this node is isolated until its certificate is replaced");
     }
@@ -59,18 +62,23 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
     }
 
     // A node that has joined does not need its token any more.
-    let is_new =
-        std::fs::read_dir(&config.data_dir).map_or(true, |mut files| files.next().is_none());
     if let Some(file) = &config.cluster.join_token_file
-        && (is_new || file.exists())
+        && (is_new(config) || file.exists())
     {
         read_join_token(file)?;
     }
 
-    let Secrets { credentials, .. } = Secrets::load(config)?;
+    let mut secrets = Secrets::load(config)?;
+    secrets.require_all()?;
+    let credentials = secrets.credentials;
     credentials.verify(address_for_members(config))?;
     info!(identity = %credentials.identity(), "certificates are valid");
     Ok(())
+}
+
+/// Whether the node has never run.
+fn is_new(config: &Config) -> bool {
+    std::fs::read_dir(&config.data_dir).map_or(true, |mut files| files.next().is_none())
 }
 
 /// Raises the limit of open files to what the system permits. Each agent needs a file descriptor,

@@ -1,7 +1,9 @@
-//! The backup directory. Other files in it are ignored.
+//! The backup directory. A backup is a file with the state, and optionally a directory with the alerts.
+//! A completed backup is never changed. Other files in the directory are ignored.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
+use std::ops::RangeInclusive;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,9 +15,17 @@ use tiercel_aggregator_config::BackupRetention;
 use tiercel_disk::DiskError;
 use tiercel_history::{Contents, History};
 use tiercel_state::UnixMillis;
+use uuid::Uuid;
 
 /// Name of a backup file, with the time of the backup in UTC.
 const NAME: &str = "tiercel-%Y%m%dT%H%M%SZ.backup";
+
+/// The directory with the alerts of a backup that is being written. The ID of the node follows, because
+/// the previous leader may still be writing to a shared folder.
+const PARTIAL_HISTORY: &str = "history.partial";
+
+/// The file in a directory of alerts that has the ID of their cluster.
+const CLUSTER_FILE: &str = "cluster";
 
 /// Only the owner may read a backup: its alerts contain user names, file names and command lines.
 const FILE_MODE: u32 = 0o600;
@@ -42,17 +52,69 @@ pub(super) fn write(folder: &Path, at: UnixMillis, backup: &[u8]) -> anyhow::Res
     written.map(|()| path)
 }
 
-/// Adds new alerts to the copy of the history in the backup directory.
+/// Returns the directory with the alerts of a backup file.
+pub fn history_of(backup: &Path) -> PathBuf {
+    backup.with_extension("history")
+}
+
+/// Writes the alerts for the backup of this time. Its directory begins with hard links to the files
+/// of the previous backup, which therefore stays as it is and costs no further space.
 pub(super) fn write_history(
     folder: &Path,
+    at: UnixMillis,
+    (cluster, node): (Uuid, u64),
     history: &History,
     progress: impl Fn(),
 ) -> anyhow::Result<Contents> {
-    let copy = folder.join(tiercel_history::DIRECTORY);
-    let created = fs::create_dir_all(folder)
-        .and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&copy));
-    created.with_context(|| format!("failed to create {}", copy.display()))?;
-    Ok(history.back_up(folder, progress)?)
+    // An attempt that failed may have left the directory behind.
+    let partial = folder.join(format!("{PARTIAL_HISTORY}-{node}"));
+    drop(fs::remove_dir_all(&partial));
+    fs::create_dir_all(folder)
+        .and_then(|()| DirBuilder::new().mode(0o700).create(&partial))
+        .and_then(|()| write_durably(&partial.join(CLUSTER_FILE), cluster.as_bytes()))
+        .with_context(|| format!("failed to create {}", partial.display()))?;
+
+    // Without hard links, as on some network file systems, all alerts are copied.
+    if let Some(previous) = newest_history(folder, cluster)
+        && let Err(error) = link_files(&previous, &partial)
+    {
+        tracing::warn!(%error, "failed to link the alerts of the previous backup, copying them");
+    }
+
+    let contents = history.back_up(&partial, progress)?;
+    let directory = history_of(&folder.join(name(at)?));
+    File::open(&partial)
+        .and_then(|partial| partial.sync_all())
+        .and_then(|()| fs::rename(&partial, &directory))
+        .with_context(|| format!("failed to create {}", directory.display()))?;
+    Ok(contents)
+}
+
+/// Returns the alerts of the newest backup of this cluster. A cluster that it was restored from may
+/// have given the same positions to other alerts.
+fn newest_history(folder: &Path, cluster: Uuid) -> Option<PathBuf> {
+    let backups = backups(folder).ok()?;
+    let mut directories = backups.iter().rev().map(|(_, path)| history_of(path));
+    directories.find(|directory| {
+        fs::read(directory.join(CLUSTER_FILE)).is_ok_and(|id| id == cluster.as_bytes())
+    })
+}
+
+fn link_files(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        if name != CLUSTER_FILE {
+            fs::hard_link(from.join(&name), to.join(&name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the alerts for the backup of this time, whose file could not be written.
+pub(super) fn discard_history(folder: &Path, at: UnixMillis) {
+    if let Ok(name) = name(at) {
+        drop(fs::remove_dir_all(history_of(&folder.join(name))));
+    }
 }
 
 fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -67,15 +129,23 @@ fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Returns the time of the newest backup in the directory.
-pub(super) fn newest(folder: &Path) -> Option<UnixMillis> {
-    backups(folder).ok()?.into_iter().map(|(at, _)| at).max()
+/// Returns the time of the newest backup in the directory. Backups from after `now` are from a wrong
+/// clock, and do not count.
+pub(super) fn newest(folder: &Path, now: UnixMillis) -> Option<UnixMillis> {
+    let times = backups(folder).ok()?.into_iter().map(|(at, _)| at);
+    times.filter(|at| *at <= now).max()
 }
 
-/// Removes backups that exceed the retention, and returns their number.
-pub(super) fn tidy(folder: &Path, keep: BackupRetention, now: UnixMillis) -> io::Result<usize> {
+/// Removes backups that exceed the retention, and returns their number. Only backups in the period
+/// `counted` are counted and removed; its end is the present time.
+pub(super) fn tidy(
+    folder: &Path,
+    keep: BackupRetention,
+    counted: RangeInclusive<UnixMillis>,
+) -> io::Result<usize> {
+    let now = *counted.end();
     let mut backups = backups(folder)?;
-    backups.sort();
+    backups.retain(|(at, _)| counted.contains(at));
     // The newest backup is always kept.
     backups.pop();
 
@@ -87,17 +157,21 @@ pub(super) fn tidy(folder: &Path, keep: BackupRetention, now: UnixMillis) -> io:
     };
     for (_, path) in &backups[..old] {
         fs::remove_file(path)?;
+        if history_of(path).exists() {
+            fs::remove_dir_all(history_of(path))?;
+        }
     }
     Ok(old)
 }
 
-/// Lists the backups in the directory with their times, in no particular order.
+/// Lists the backups in the directory with their times, the oldest first.
 fn backups(folder: &Path) -> io::Result<Vec<(UnixMillis, PathBuf)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         found.extend(made_at(&path).map(|at| (at, path)));
     }
+    found.sort();
     Ok(found)
 }
 
@@ -145,12 +219,15 @@ mod tests {
     #[test]
     fn only_old_backups_are_removed() {
         let folder = folder_of(4);
-        assert_eq!(newest(folder.path()), Some(UnixMillis(3 * DAY_MS)));
+        assert_eq!(
+            newest(folder.path(), UnixMillis(9 * DAY_MS)),
+            Some(UnixMillis(3 * DAY_MS))
+        );
         assert_eq!(
             tidy(
                 folder.path(),
                 BackupRetention::Newest(2),
-                UnixMillis(3 * DAY_MS)
+                UnixMillis(0)..=UnixMillis(3 * DAY_MS)
             )
             .unwrap(),
             2
@@ -170,7 +247,7 @@ mod tests {
             tidy(
                 folder.path(),
                 BackupRetention::For(Duration::from_hours(48)),
-                UnixMillis(4 * DAY_MS)
+                UnixMillis(0)..=UnixMillis(4 * DAY_MS)
             )
             .unwrap(),
             2
@@ -179,7 +256,7 @@ mod tests {
             tidy(
                 folder.path(),
                 BackupRetention::For(Duration::from_hours(48)),
-                UnixMillis(90 * DAY_MS)
+                UnixMillis(0)..=UnixMillis(90 * DAY_MS)
             )
             .unwrap(),
             1
@@ -188,6 +265,22 @@ mod tests {
             names(folder.path()),
             ["notes.txt", "tiercel-19700104T000000Z.backup"]
         );
+    }
+
+    #[test]
+    fn backup_from_a_wrong_clock_neither_delays_nor_replaces_others() {
+        let folder = folder_of(2);
+        let from_the_future = name(UnixMillis(400 * DAY_MS)).unwrap();
+        fs::write(folder.path().join(from_the_future), "").unwrap();
+
+        let now = UnixMillis(DAY_MS);
+        assert_eq!(newest(folder.path(), now), Some(now));
+        let removed = tidy(
+            folder.path(),
+            BackupRetention::Newest(2),
+            UnixMillis(0)..=now,
+        );
+        assert_eq!(removed.unwrap(), 0);
     }
 
     #[test]

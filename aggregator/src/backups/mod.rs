@@ -4,4 +4,5 @@
 mod folder;
 mod scheduler;
 
+pub use folder::history_of;
 pub use scheduler::start;

@@ -1,5 +1,6 @@
 //! The periodic task: checks whether a backup is due and whether this member must write it.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +11,10 @@ use tiercel_aggregator_config::Schedule;
 use tiercel_health::{Components, LOSS_SHOWN, State};
 use tiercel_history::{Contents, History};
 use tiercel_raft::{BackupFailure, BackupRecord, Cluster, wall_clock};
-use tiercel_state::UnixMillis;
+use tiercel_state::{TimeJump, UnixMillis};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
+use uuid::Uuid;
 
 use super::folder;
 
@@ -37,7 +39,7 @@ pub fn start(cluster: Cluster, history: Arc<History>, schedule: Schedule, stop: 
     tokio::spawn(async move {
         let record = BackupRecord {
             every_ms: u64::try_from(schedule.interval.as_millis()).unwrap_or(u64::MAX),
-            succeeded_at: folder::newest(&schedule.directory),
+            succeeded_at: folder::newest(&schedule.directory, cluster.now().max(wall_clock())),
             failure: None,
         };
         let mut scheduler = BackupScheduler {
@@ -48,12 +50,12 @@ pub fn start(cluster: Cluster, history: Arc<History>, schedule: Schedule, stop: 
         };
 
         loop {
-            scheduler.report(wall_clock());
+            scheduler.report(scheduler.cluster.now());
             tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
                 () = stop.cancelled() => return,
             }
-            if scheduler.is_backup_writer() && scheduler.is_due(wall_clock()) {
+            if scheduler.is_backup_writer() && scheduler.is_due(scheduler.cluster.now()) {
                 scheduler.write().await;
             }
         }
@@ -70,7 +72,8 @@ struct BackupScheduler {
 impl BackupScheduler {
     /// Updates the state of the component `backups`, and publishes the record of this member.
     fn report(&self, now: UnixMillis) {
-        let last = self.last_backup().max(self.record.succeeded_at);
+        let own = self.record.succeeded_at.filter(|at| is_plausible(*at, now));
+        let last = self.last_backup(now).max(own);
         let age = last.map(|last| Duration::from_secs(now.since_ms(last) / 1000));
 
         // A failure no longer counts if any member has written a backup since.
@@ -93,11 +96,12 @@ impl BackupScheduler {
     }
 
     /// Returns the time of the newest backup that any member has written.
-    fn last_backup(&self) -> Option<UnixMillis> {
+    fn last_backup(&self, now: UnixMillis) -> Option<UnixMillis> {
         self.cluster
             .backup_records()
             .values()
             .filter_map(|record| record.succeeded_at)
+            .filter(|at| is_plausible(*at, now))
             .max()
     }
 
@@ -119,12 +123,12 @@ impl BackupScheduler {
             since.is_none_or(|since| Duration::from_millis(now.since_ms(since)) >= pause)
         };
         let failed_at = self.record.failure.as_ref().map(|failure| failure.at);
-        has_passed(self.last_backup(), self.schedule.interval)
+        has_passed(self.last_backup(now), self.schedule.interval)
             && has_passed(failed_at, RETRY_INTERVAL)
     }
 
     async fn write(&mut self) {
-        let at = wall_clock();
+        let at = self.cluster.now();
         match self.try_to_write(at).await {
             Ok(()) => {
                 self.record.succeeded_at = Some(at);
@@ -147,16 +151,23 @@ impl BackupScheduler {
         let history = self.history.clone();
         let components = self.cluster.components().clone();
         let schedule = self.schedule.clone();
+        let cluster = self.cluster.status().cluster_id.unwrap_or_default();
+        let writer = (cluster, self.cluster.node());
+
+        // After a jump of the time or a restore, the backups from before it stay for a day.
+        let jump = self.cluster.read(|state| state.time_jump(at));
+        let counted_since = jump.map_or(UnixMillis(0), TimeJump::at);
 
         let work = move || {
             // Copy the history before writing the backup file. After a restart, an existing backup
             // file counts as a success, so it must not exist without the history.
             if schedule.include_history {
-                back_up_history(&schedule.directory, &history, &components)?;
+                back_up_history(&schedule.directory, at, writer, &history, &components)?;
             }
-            let path = folder::write(&schedule.directory, at, &backup)?;
+            let path = folder::write(&schedule.directory, at, &backup)
+                .inspect_err(|_| folder::discard_history(&schedule.directory, at))?;
             info!(path = %path.display(), bytes = backup.len(), "backup written and verified");
-            remove_old_backups(&schedule, at);
+            remove_old_backups(&schedule, counted_since..=at);
             Ok(())
         };
         tokio::task::spawn_blocking(work)
@@ -165,14 +176,23 @@ impl BackupScheduler {
     }
 }
 
-/// Updates the copy of the history in `directory`, and warns if alerts are missing in it.
+/// Whether a backup can have been made at this time. One from the future would stop all others.
+fn is_plausible(at: UnixMillis, now: UnixMillis) -> bool {
+    at <= now.plus(POLL_INTERVAL)
+}
+
+/// Copies the history for the backup of this time, and warns if alerts are missing in the copy.
+/// `writer` has the IDs of the cluster and of this node.
 fn back_up_history(
     directory: &Path,
+    at: UnixMillis,
+    writer: (Uuid, u64),
     history: &History,
     components: &Components,
 ) -> anyhow::Result<()> {
     let progress = || components.progress(COMPONENT, PROGRESS_TIMEOUT);
-    let Contents { alerts, missing } = folder::write_history(directory, history, progress)?;
+    let Contents { alerts, missing } =
+        folder::write_history(directory, at, writer, history, progress)?;
     info!(alerts, "history backed up");
 
     if let Some(missing) = missing {
@@ -184,9 +204,9 @@ fn back_up_history(
 }
 
 /// Applies the retention. A failure is only logged, because the new backup is complete anyway.
-fn remove_old_backups(schedule: &Schedule, now: UnixMillis) {
+fn remove_old_backups(schedule: &Schedule, counted: RangeInclusive<UnixMillis>) {
     let directory = &schedule.directory;
-    match folder::tidy(directory, schedule.keep, now) {
+    match folder::tidy(directory, schedule.keep, counted) {
         Ok(0) => {}
         Ok(removed) => info!(removed, "removed old backups"),
         Err(error) => {

@@ -8,12 +8,13 @@ use std::str::FromStr as _;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use tiercel_aggregator::app;
+use tiercel_aggregator::backups::history_of;
 use tiercel_aggregator_config::{Config, DEFAULT_PATH};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
-use tiercel_history::Contents;
+use tiercel_history::{Contents, History};
 use tiercel_proto::error::Chain;
-use tiercel_raft::{Failure, Losses, NodeId};
+use tiercel_raft::{Failure, Losses, NodeId, wall_clock};
 use tiercel_state::PendingPolicy;
 
 const EXAMPLES: &str = "\
@@ -111,6 +112,10 @@ struct RecoverArguments {
     /// and changes are lost
     #[arg(long)]
     lost_log: bool,
+    /// Set the time of the cluster back to that of this machine, after wrong clocks have advanced it.
+    /// All later times of alerts and incidents become the present time
+    #[arg(long)]
+    set_clock_back: bool,
 }
 
 /// Runs the command given by the arguments.
@@ -145,7 +150,10 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn run(arguments: &ConfigArguments) -> anyhow::Result<()> {
-    app::run(Config::load(&arguments.config)?, &arguments.config)
+    app::run(
+        Config::load_for_start(&arguments.config)?,
+        &arguments.config,
+    )
 }
 
 fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
@@ -188,8 +196,20 @@ fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
             println!("alerts in the history: {alerts}; warning: the backup lacks {missing}");
         }
         None => {
-            println!("no alerts were restored: there is no directory `history` beside the backup")
+            let directory = history_of(&arguments.backup);
+            println!(
+                "no alerts were restored: there is no directory {}",
+                directory.display()
+            )
         }
+    }
+
+    let expired = History::count_expired(&config.data_dir, config.retention, wall_clock())?;
+    if expired > 0 {
+        println!(
+            "warning: {expired} of these alerts are older than `history.retention_time`, and are removed in 24 hours; \
+             to keep them, raise that key before then"
+        );
     }
     Ok(())
 }
@@ -203,7 +223,8 @@ fn recover(arguments: &RecoverArguments) -> anyhow::Result<()> {
         members: arguments.lost_members.iter().copied().collect(),
         log: arguments.lost_log,
     };
-    let summary = recovery::recover(&Config::load(&arguments.config.config)?, &losses)?;
+    let config = Config::load(&arguments.config.config)?;
+    let summary = recovery::recover(&config, &losses, arguments.set_clock_back)?;
     println!("{}", recovery::describe(&summary));
     Ok(())
 }

@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use tiercel_aggregator::app::{
     FIRST_NODE, continue_history, find_owner, load_credentials, open_history, runtime,
 };
+use tiercel_aggregator::backups::history_of;
 use tiercel_aggregator_config::Config;
 use tiercel_history::{Contents, History};
 use tiercel_raft::{Losses, Member, NodeId, RestoreOptions, RestoreSummary};
@@ -22,26 +23,43 @@ pub(super) fn restore(
 ) -> anyhow::Result<(RestoreSummary, Option<Contents>)> {
     std::fs::create_dir_all(&config.data_dir)
         .with_context(|| format!("failed to create {}", config.data_dir.display()))?;
-    let options = options(config, config.node_id.unwrap_or(FIRST_NODE))?;
+
+    // The backup stays as it is, so nothing is lost if the clock of this machine is the wrong one.
+    let options = RestoreOptions {
+        sets_clock_back: true,
+        ..options(config, config.node_id.unwrap_or(FIRST_NODE))?
+    };
     let summary = tiercel_raft::restore(&options, backup, pending).context("failed to restore")?;
 
-    let backups = backup
-        .parent()
-        .filter(|parent| parent.join(tiercel_history::DIRECTORY).is_dir());
-    let history = backups
-        .map(|backups| {
-            History::restore(backups, summary.latest, &config.data_dir, config.retention)
+    let history = Some(history_of(backup))
+        .filter(|directory| directory.is_dir())
+        .map(|directory| {
+            History::restore(
+                &directory,
+                summary.latest,
+                &config.data_dir,
+                config.retention,
+            )
         })
         .transpose();
     let history = history
         .context("restored the state, but not the history; empty data_dir before you try again")?;
 
+    History::set_clock_back(
+        &config.data_dir,
+        config.retention,
+        summary.latest.received_at,
+    )?;
     continue_history(config, summary.latest.received_at)?;
     Ok((summary, history))
 }
 
 /// Creates a new cluster from the data of this node.
-pub(super) fn recover(config: &Config, losses: &Losses) -> anyhow::Result<RestoreSummary> {
+pub(super) fn recover(
+    config: &Config,
+    losses: &Losses,
+    sets_clock_back: bool,
+) -> anyhow::Result<RestoreSummary> {
     let node = if losses.log {
         config.node_id.unwrap_or(FIRST_NODE)
     } else {
@@ -50,7 +68,10 @@ pub(super) fn recover(config: &Config, losses: &Losses) -> anyhow::Result<Restor
             .and_then(|owner| owner.node)
             .context("this node was never a member of a cluster: check data_dir, or use `restore` with a backup")?
     };
-    let options = options(config, node)?;
+    let options = RestoreOptions {
+        sets_clock_back,
+        ..options(config, node)?
+    };
     let credentials = load_credentials(&config.tls)?;
     let history = Arc::new(open_history(config)?);
 
@@ -60,6 +81,13 @@ pub(super) fn recover(config: &Config, losses: &Losses) -> anyhow::Result<Restor
     let summary = recovered.context("failed to recover")?;
     drop(history);
 
+    if sets_clock_back {
+        History::set_clock_back(
+            &config.data_dir,
+            config.retention,
+            summary.latest.received_at,
+        )?;
+    }
     continue_history(config, summary.latest.received_at)?;
     Ok(summary)
 }
@@ -105,5 +133,6 @@ fn options(config: &Config, node: NodeId) -> anyhow::Result<RestoreOptions> {
         node,
         member,
         author: Author::new(AuthorKind::Member, identity.name()),
+        sets_clock_back: false,
     })
 }

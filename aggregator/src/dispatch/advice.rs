@@ -24,7 +24,10 @@ pub(super) fn rules_of(state: &State, content: &Content) -> Option<RuleSet> {
     if finding.sender.kind != SenderKind::Agent {
         return None;
     }
-    state.rule_sets().get(&agent.report.rules_sha256).cloned()
+    state
+        .rule_sets()
+        .get(&agent.report.rules_description_sha256)
+        .cloned()
 }
 
 impl Advice {

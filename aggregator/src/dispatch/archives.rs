@@ -12,6 +12,7 @@ use tiercel_alert::Text;
 use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_history::{ArchivePage, Members, Replica};
 use tiercel_notify::{Archive, Batching, DeliveryError, RejectedAlert, store_or_give_up};
+use tiercel_proto::AlertId;
 use tiercel_raft::Cluster;
 use tiercel_state::{ArchiveAlert, ArchiveCursor, ArchivedBatch, Command, UnixMillis};
 use tokio::time::sleep;
@@ -26,6 +27,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Shortest pause after a failed attempt.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+
+/// For this long after an archive has rejected single alerts, any refusal may be about single alerts.
+const DOUBT_DURATION: Duration = Duration::from_mins(10);
 
 /// The tasks of all archives.
 #[derive(Debug)]
@@ -75,6 +79,7 @@ pub fn start(
                     history: history.clone(),
                     circuit_breaker: CircuitBreaker::default(),
                     batch_alerts_max: usize::MAX,
+                    rejected_at: None,
                     current_term: None,
                 };
                 let stop_worker = stop.child_token();
@@ -114,6 +119,8 @@ struct ArchiveWorker<M> {
     /// The size of the next batch. It shrinks when the archive rejects a batch, and doubles after
     /// each success, up to the limit of the archive.
     batch_alerts_max: usize,
+    /// When the archive last rejected a batch or an alert.
+    rejected_at: Option<Instant>,
     /// The term in which this node leads and has applied the cursors of previous leaders.
     current_term: Option<u64>,
 }
@@ -202,11 +209,16 @@ impl<M: Members> ArchiveWorker<M> {
         // `given_up` has the single alerts that the archive has rejected for good; they are
         // skipped. A permanent error means that it has rejected a batch of several alerts as a
         // whole.
-        let given_up = match store_or_give_up(archive, alerts).await {
+        let doubts_outage = self.circuit_breaker.is_open()
+            || self
+                .rejected_at
+                .is_some_and(|at| at.elapsed() < DOUBT_DURATION);
+        let given_up = match store_or_give_up(archive, alerts, doubts_outage).await {
             Ok(given_up) => given_up,
             Err(DeliveryError::Permanent { .. }) => {
                 // The batch is halved until the alert that the archive rejects is alone in it.
                 self.batch_alerts_max = alerts.len() / 2;
+                self.rejected_at = Some(Instant::now());
                 return Ok(Duration::ZERO);
             }
             Err(DeliveryError::Retryable {
@@ -238,12 +250,15 @@ impl<M: Members> ArchiveWorker<M> {
             components.warn(&self.component, reason, LOSS_SHOWN);
         }
 
-        let rejected = given_up.len() as u64;
+        let rejected: Vec<AlertId> = given_up
+            .iter()
+            .filter_map(|alert| alert.alert_id.parse().ok())
+            .collect();
         self.commit(ArchivedBatch {
             receiver: self.name.clone(),
             after: Some(after),
             through,
-            archived: sent.saturating_sub(rejected),
+            archived: sent.saturating_sub(rejected.len() as u64),
             rejected,
         })
         .await
@@ -264,7 +279,7 @@ impl<M: Members> ArchiveWorker<M> {
             after: None,
             through,
             archived: 0,
-            rejected: 0,
+            rejected: Vec::new(),
         })
         .await
     }
@@ -356,8 +371,9 @@ impl<M: Members> ArchiveWorker<M> {
 
         for RejectedAlert { alert_id, reason } in given_up {
             error!(receiver, alert = alert_id, reason, "archive rejected alert");
-            let command = format!("tiercelctl receiver resend {receiver} {alert_id}");
-            let reason = format!("gave up an alert, which `{command}` sends again: {reason}");
+            self.rejected_at = Some(Instant::now());
+            let command = format!("tiercelctl receiver resend {receiver}");
+            let reason = format!("set aside an alert, which `{command}` sends again: {reason}");
             self.cluster
                 .components()
                 .warn(&self.component, &reason, LOSS_SHOWN);

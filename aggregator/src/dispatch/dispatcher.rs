@@ -11,7 +11,7 @@ use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
 use tiercel_notify::InstrumentedNotifier;
 use tiercel_raft::{Cluster, Leadership, ProposeError};
-use tiercel_state::{Command, NotificationId, Owner};
+use tiercel_state::{Author, AuthorKind, Command, NotificationId, Owner, UserAction};
 use tokio::sync::oneshot;
 use tokio_stream::wrappers::WatchStream;
 use tracing::{error, info, warn};
@@ -147,8 +147,8 @@ impl Dispatcher {
         }
     }
 
-    /// Proposes to expire the claims of previous leaders, or else a clock tick if the state has
-    /// something to do at this time.
+    /// Proposes to expire the claims of previous leaders, or else to confirm a jump of the time, or
+    /// else a clock tick if the state has something to do at this time.
     fn tick(&mut self, owner: Owner, ctx: &mut Context<Self>) {
         let at = self.claim_store.now();
         let (claims, tick_due) = self.claim_store.cluster.read(|state| {
@@ -172,6 +172,12 @@ impl Dispatcher {
                 at,
                 attempts: retried,
                 failed,
+            }
+        } else if self.claim_store.cluster.may_confirm_jump() {
+            Command::UserAction {
+                at,
+                author: Author::new(AuthorKind::Member, self.claim_store.cluster.name()),
+                action: UserAction::ConfirmTime { time: at },
             }
         } else if tick_due {
             Command::Tick { at }

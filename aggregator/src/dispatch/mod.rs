@@ -10,6 +10,7 @@ mod claim_store;
 mod dispatcher;
 mod expired_claims;
 mod receiver_worker;
+mod refusals;
 mod rejections;
 mod window;
 

@@ -18,6 +18,7 @@ use tracing::{debug, info, warn};
 
 use super::circuit_breaker::{ATTEMPTS_MAX, CircuitBreaker, delay};
 use super::claim_store::ClaimStore;
+use super::refusals::{Delivery, deliver};
 use super::rejections::{Rejection, Rejections};
 use super::window::Window;
 
@@ -36,6 +37,9 @@ const RETRY_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Limit for the length of an error text that is committed to the Raft log.
 const ERROR_BYTES_MAX: usize = 512;
+
+/// From this attempt on, a server that blames itself is suspected of refusing the content.
+const SUSPICIOUS_ATTEMPT: u32 = 3;
 
 /// There may be due notifications.
 #[derive(Debug, Clone, Copy, Message)]
@@ -240,7 +244,13 @@ impl ReceiverWorker {
     fn send(&mut self, claim: Claim, ctx: &mut Context<Self>) {
         let key = (claim.id, claim.attempt);
         self.under_way.insert(key);
-        let attempt = attempt(self.claim_store.clone(), self.config.get(), claim);
+        let doubts_outage = self.circuit_breaker.is_open() || claim.attempt >= SUSPICIOUS_ATTEMPT;
+        let attempt = attempt(
+            self.claim_store.clone(),
+            self.config.get(),
+            claim,
+            doubts_outage,
+        );
         ctx.spawn(attempt.into_actor(self).map(move |end, worker, ctx| {
             worker.under_way.remove(&key);
             if let Some(end) = end {
@@ -266,7 +276,14 @@ impl ReceiverWorker {
                 if end.is_sent {
                     self.record_success(id, attempt);
                 }
-                return AttemptResult::Delivered { reference };
+                let Some(refusal) = end.refusal else {
+                    return AttemptResult::Delivered { reference };
+                };
+
+                let error = cut(refusal.to_string());
+                let receiver = &*self.receiver;
+                warn!(receiver, %id, attempt, %error, "notification was refused, sent a minimal one and moved it to dead letters");
+                return AttemptResult::DeliveredMinimal { reference, error };
             }
             Err(failure) => failure,
         };
@@ -312,7 +329,7 @@ impl ReceiverWorker {
                 FailureReason::ResultUnknown,
                 "result unknown, not retried because of at-most-once delivery",
             )
-        } else if now >= end.renewed_at.plus(RETRY_AGE_MAX) {
+        } else if self.claim_store.cluster.expiry_time() >= end.renewed_at.plus(RETRY_AGE_MAX) {
             (
                 FailureReason::Expired,
                 "not delivered within 24 h, moved to dead letters",
@@ -478,6 +495,8 @@ impl Handler<Shutdown> for ReceiverWorker {
 /// The result of an attempt.
 struct End {
     result: Result<Option<Text>, DeliveryError>,
+    /// Set if the receiver has refused the notification, and `result` is that of its minimal form.
+    refusal: Option<DeliveryError>,
     /// Whether the receiver was contacted. False for an update that the receiver does not support.
     is_sent: bool,
     /// Whether the notification is an alert, not an update of an earlier message. A rejected update
@@ -493,6 +512,7 @@ impl End {
     fn unsent(result: Result<Option<Text>, DeliveryError>, renewed_at: UnixMillis) -> Self {
         Self {
             result,
+            refusal: None,
             is_sent: false,
             is_alert: false,
             is_at_most_once: false,
@@ -503,7 +523,12 @@ impl End {
 
 /// Sends a claimed notification, and uses `config` throughout even if the configuration is reloaded
 /// meanwhile. Returns `None` if the claim is no longer valid.
-async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Claim) -> Option<End> {
+async fn attempt(
+    claim_store: ClaimStore,
+    config: Arc<SharedConfig>,
+    claim: Claim,
+    doubts_outage: bool,
+) -> Option<End> {
     let Claim {
         owner,
         id,
@@ -543,13 +568,16 @@ async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Clai
         return None;
     }
 
-    let result = notifier.deliver_within(time_left, &notification).await;
+    let deadline = Instant::now() + time_left;
+    let Delivery { result, refusal } =
+        deliver(notifier, &notification, deadline, doubts_outage).await;
 
     // A notifier skips updates that its receiver does not support, without contacting it.
     let is_sent = notifier.sends(&notification);
     let is_alert = notification.event == NotificationEvent::Alert;
     Some(End {
         result,
+        refusal,
         is_sent,
         is_alert,
         is_at_most_once: notifier.is_at_most_once(),

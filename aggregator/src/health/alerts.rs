@@ -4,13 +4,20 @@ use std::collections::BTreeMap;
 
 use tiercel_alert::{Alert, FieldValue, Priority, Text};
 use tiercel_health::{Component, State};
-use tiercel_raft::{NodeId, describe_component};
+use tiercel_raft::{MEMBERS, NodeId, describe_component};
 use tiercel_state::{Agent, AgentState, Agents, COMPONENT_STATE_FIELD, UnixMillis, internal_alert};
 
 use crate::ingest::IDENTITY_COMPONENT;
 
 /// An outage is reported after this many rounds of one second. Retries cover shorter outages.
 const ROUNDS_MIN: u32 = 20;
+
+/// The same for the component `members`. Restarting a member, or adding one, takes less time.
+const MEMBERS_ROUNDS_MIN: u32 = 180;
+
+/// The components of members that raise no alerts, because other alerts say the same: those about
+/// `members`, and those about each agent.
+const WITHOUT_ALERTS: [&str; 3] = ["member", "commits", super::AGENTS];
 
 /// The member or agent that a component belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,7 +42,15 @@ struct Outage {
 
 impl Outage {
     fn is_due(&self) -> bool {
-        self.component.state != self.reported && self.rounds >= ROUNDS_MIN
+        self.component.state != self.reported && self.rounds >= rounds_min(&self.component)
+    }
+}
+
+fn rounds_min(component: &Component) -> u32 {
+    if component.name == MEMBERS {
+        MEMBERS_ROUNDS_MIN
+    } else {
+        ROUNDS_MIN
     }
 }
 
@@ -81,13 +96,17 @@ impl Outages {
     pub(super) fn update(&mut self, components: impl IntoIterator<Item = (Owner, Component)>) {
         let mut before = std::mem::take(&mut self.0);
         for (owner, component) in components {
+            if matches!(owner, Owner::Node(_)) && WITHOUT_ALERTS.contains(&&*component.name) {
+                continue;
+            }
+
             let key = (owner, component.name.clone());
             let (rounds, reported) = before
                 .remove(&key)
                 .map_or((0, State::Ok), |outage| (outage.rounds, outage.reported));
 
             // A recovery is only kept, and later reported, if the outage was long enough.
-            if component.state != State::Ok || rounds >= ROUNDS_MIN {
+            if component.state != State::Ok || rounds >= rounds_min(&component) {
                 let outage = Outage {
                     component,
                     rounds: rounds.saturating_add(1),
@@ -128,7 +147,7 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
 
     let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
     let owner_name = match owner {
-        // The node is `None` for a receiver, which belongs to the whole cluster.
+        // The node is `None` for a component of the whole cluster, such as a receiver.
         Owner::Node(node) => node.map(|node| format!("node {node}")),
         Owner::Agent(name) => Some(format!("agent {name}")),
     };

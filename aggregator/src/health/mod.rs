@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
-use tiercel_state::{Admission, Batch, Command, Item, Numbering, Sender, UnixMillis};
+use tiercel_state::{Admission, AgentState, Batch, Command, Item, Numbering, Sender, UnixMillis};
+use tiercel_tls::Role;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -27,6 +28,7 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 /// round is not enough: after a pause of the whole process, its actors only seem to be stuck.
 const FATAL_ROUNDS_MAX: u32 = 5;
 
+const AGENTS: &str = "agents";
 const HISTORY: &str = "history";
 const INCIDENTS: &str = "incidents";
 
@@ -77,6 +79,7 @@ impl Monitor {
         // Update the components for the history, for the configuration (which shows warnings about
         // custom fields), and for the receivers.
         self.update_history();
+        self.update_agents();
         if let Some(warning) = self.parser.custom_data().take_warning() {
             self.cluster.components().warn(
                 tiercel_aggregator_config::sync::COMPONENT,
@@ -124,7 +127,32 @@ impl Monitor {
         }
     }
 
+    /// Counts the agents that should deliver alerts and do not. A revoked agent should not.
+    fn update_agents(&self) {
+        let mut offline = 0;
+        let mut refused = 0;
+        self.cluster.read(|state| {
+            for (name, agent) in state.agents().iter() {
+                let is_revoked = || state.revocations().get(Role::Agent, name).is_some();
+                offline += usize::from(agent.state == AgentState::Offline);
+                refused += usize::from(agent.state == AgentState::Refused && !is_revoked());
+            }
+        });
+
+        let components = self.cluster.components();
+        if offline + refused == 0 {
+            return components.set(AGENTS, State::Ok, "");
+        }
+        let reason = format!(
+            "{offline} offline and {refused} refused; `tiercelctl agents list` shows them, and `tiercelctl agents \
+             remove` removes those that are gone for good"
+        );
+        components.set(AGENTS, State::Degraded, &reason);
+    }
+
     fn update_history(&mut self) {
+        self.history.set_time(self.cluster.expiry_time());
+
         let stats = self.history.stats();
         let components = self.cluster.components();
         if self.progress_at != stats.progress_at {

@@ -14,7 +14,7 @@ use tiercel_certs::{Ca, DEFAULT_TRUST_DOMAIN, Request, Validity};
 use tiercel_notify::{AlertTemplate, Receivers};
 use tiercel_raft::ProposeError;
 use tiercel_state::Route;
-use tiercel_tls::{Role, https_config};
+use tiercel_tls::{HttpsFiles, Role};
 
 use tiercel_tls::Rejections;
 
@@ -245,7 +245,7 @@ async fn tls_is_used_with_a_certificate() {
 
     // A client without a certificate is accepted only if the server has no CA for clients.
     for client_ca in [None, Some(&*ca)] {
-        let tls = https_config(&server.certificate, &server.key, client_ca).unwrap();
+        let tls = HttpsFiles::new(&server.certificate, &server.key, client_ca).into_config();
         let server = TestServer::open_with(Some(tls), CustomData::default(), None);
         let post = |client: Client| {
             client
@@ -530,10 +530,7 @@ async fn other_paths_match_falcosidekick() {
     );
 
     // Without a leader, the node is not ready but still healthy.
-    {
-        let mut status = server.cluster.status.lock().unwrap();
-        (status.leader, status.last_quorum_contact_ms) = (None, None);
-    }
+    server.cluster.fail("commits", "no leader");
     let (status, text) = server.get("/readyz").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
     assert!(text.contains("no leader"), "{text}");

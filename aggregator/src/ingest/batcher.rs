@@ -318,6 +318,7 @@ mod tests {
             generation: Generation(1),
             lane,
             first: Sequence(1),
+            previous_time_nanos: None,
         };
         vec![Batch {
             numbering,
@@ -462,6 +463,7 @@ mod tests {
             rule: "r".repeat(1024).into(),
             priority: tiercel_alert::Priority::Warning,
             hostname: "h".repeat(1024).into(),
+            time_nanos: u64::MAX,
             sender: Sender {
                 kind: SenderKind::Agent,
                 name: "h".repeat(1024).into(),

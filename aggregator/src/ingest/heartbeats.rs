@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tiercel_alert::Text;
 use tiercel_health::{Component, State};
 use tiercel_proto::v1;
-use tiercel_state::{AgentReport, HeartbeatReport};
+use tiercel_state::{AgentReport, HeartbeatReport, Presence};
 
 use super::certificate_use::CertificateUses;
 
@@ -56,7 +56,7 @@ struct PendingHeartbeats {
 struct LastHeartbeat {
     at: Instant,
     report: AgentReport,
-    is_stopping: bool,
+    presence: Presence,
     address: Option<SocketAddr>,
 }
 
@@ -85,7 +85,7 @@ impl HeartbeatBuffer {
             let last = LastHeartbeat {
                 at: now.checked_sub(age).unwrap_or(now),
                 report: heartbeat.report,
-                is_stopping: heartbeat.is_stopping,
+                presence: heartbeat.presence,
                 address: heartbeat.address,
             };
             pending.add(heartbeat.agent, last);
@@ -103,7 +103,7 @@ impl HeartbeatBuffer {
                     agent,
                     ago_ms: u64::try_from(ago).unwrap_or(u64::MAX),
                     report: last.report,
-                    is_stopping: last.is_stopping,
+                    presence: last.presence,
                     address: last.address,
                 }
             })
@@ -135,11 +135,19 @@ impl HeartbeatBuffer {
     }
 }
 
+impl LastHeartbeat {
+    /// The later one wins. But a thief with a revoked certificate must not displace the heartbeats of
+    /// the agent with the same name.
+    fn replaces(&self, other: &Self) -> bool {
+        (!self.presence.is_refused(), self.at) >= (!other.presence.is_refused(), other.at)
+    }
+}
+
 impl PendingHeartbeats {
     fn add(&mut self, agent: Text, heartbeat: LastHeartbeat) {
         let is_full = self.heartbeats.len() >= HEARTBEATS_MAX;
         match self.heartbeats.entry(agent) {
-            Entry::Occupied(mut known) if known.get().at <= heartbeat.at => {
+            Entry::Occupied(mut known) if heartbeat.replaces(known.get()) => {
                 known.insert(heartbeat);
             }
             Entry::Occupied(_) => {}
@@ -166,6 +174,7 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
         kernel: short(&hello.kernel_release),
         boot_id: short(&hello.boot_id),
         rules_sha256: short(&heartbeat.rules_sha256),
+        rules_description_sha256: short(&heartbeat.rules_description_sha256),
         programs_sha256: short(&heartbeat.programs_sha256),
         missing: missing_hooks.take(MISSING_MAX).map(short).collect(),
         not_monitored: heartbeat
@@ -190,6 +199,7 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
             .map(component)
             .collect(),
         addresses: addresses(heartbeat),
+        is_kubernetes_node: hello.is_kubernetes_node,
     }
 }
 
@@ -231,7 +241,11 @@ mod tests {
             agent: agent.into(),
             ago_ms,
             report: AgentReport::default(),
-            is_stopping,
+            presence: if is_stopping {
+                Presence::Stopping
+            } else {
+                Presence::Running
+            },
             address: None,
         }
     }

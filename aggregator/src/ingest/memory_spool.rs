@@ -204,6 +204,7 @@ impl Forwarder {
             // The sender waits for the response, so its alerts are proposed at once.
             lane: Lane::Critical,
             first: self.stream.next,
+            previous_time_nanos: None,
         };
         let alerts = self.batch.iter().flat_map(|request| &request.alerts);
         let items = alerts.cloned().map(Item::Alert).collect();
@@ -219,8 +220,14 @@ impl Forwarder {
                 Ok(())
             }
             // The cluster has stored nothing, usually because it has expired this inactive
-            // generation. The retry starts a new generation.
-            Some(BatchReply::Gap { .. } | BatchReply::Conflict | BatchReply::Full) => {
+            // generation, or because this machine was reverted to a snapshot with its memory. The
+            // retry starts a new generation.
+            Some(
+                BatchReply::Unverified { .. }
+                | BatchReply::Gap { .. }
+                | BatchReply::Conflict
+                | BatchReply::Full,
+            ) => {
                 self.stream = Stream::new();
                 Err(ProposeError::Busy)
             }

@@ -2,6 +2,7 @@
 //! and returns acks.
 
 mod actor;
+mod admission;
 mod batcher;
 mod bundles;
 mod certificate_use;

@@ -12,6 +12,7 @@ use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_proto::v1;
 use tiercel_raft::wall_clock;
 use tiercel_state::{Batch, Item, Numbering, Sender, SenderKind, StoredAlert, is_reserved};
+use tiercel_tls::is_same_host;
 
 use super::custom::CustomData;
 
@@ -20,11 +21,12 @@ const REASON_BYTES_MAX: usize = 256;
 
 /// Skip reasons that agents use. They become keys of replicated counters, so only known ones are
 /// permitted.
-const SKIP_REASONS: [&str; 4] = [
+const SKIP_REASONS: [&str; 5] = [
     "over_quota",
     "disk_failed",
     "damaged",
     "acked_by_previous_cluster",
+    "acked_under_previous_id",
 ];
 /// The skip reason that is stored instead of an unknown one.
 const OTHER_REASON: &str = "other";
@@ -112,6 +114,7 @@ impl Parser {
             generation: Generation(message.generation),
             lane,
             first: Sequence(message.first_sequence),
+            previous_time_nanos: message.previous_time_unix_nanos,
         };
         let sender = Sender {
             kind: SenderKind::Agent,
@@ -173,13 +176,17 @@ impl Parser {
 
     /// Replaces the host name by the name in the certificate of the agent, which may not report
     /// alerts of other nodes. The reported name is kept in a field.
+    ///
+    /// Not even the domain may differ: the agent `web-1.evil` must not speak for `web-1`.
     fn check_hostname(&self, message: &mut v1::Alert, agent: &Text) {
-        if is_same_host(&message.hostname, agent) {
+        if message.hostname == **agent {
             return;
         }
         let reported = std::mem::replace(&mut message.hostname, agent.to_string());
         if !reported.is_empty() {
-            self.replaced_hostnames.fetch_add(1, Ordering::Relaxed);
+            let is_other_host = !is_same_host(&reported, agent);
+            self.replaced_hostnames
+                .fetch_add(is_other_host.into(), Ordering::Relaxed);
             let value = Some(v1::FieldValue::from(&FieldValue::Text(reported.into())));
             let field = v1::Field {
                 name: REPORTED_HOSTNAME.to_owned(),
@@ -190,19 +197,6 @@ impl Parser {
             message.fields.insert(0, field);
         }
     }
-}
-
-/// Whether two host names are equal, or differ only by a domain, like `web-1` and
-/// `web-1.example.org`.
-fn is_same_host(left: &str, right: &str) -> bool {
-    let (short, long) = if left.len() <= right.len() {
-        (left, right)
-    } else {
-        (right, left)
-    };
-    let start = long.get(..short.len());
-    start.is_some_and(|start| start.eq_ignore_ascii_case(short))
-        && matches!(long.as_bytes().get(short.len()), None | Some(b'.'))
 }
 
 fn invalid(reason: &str) -> Item {
@@ -316,7 +310,8 @@ mod tests {
 
         // Converts an alert of `sender` with the host name `reported`, and expects that it is
         // stored with `hostname`. The sender also forges the field `REPORTED_HOSTNAME`. If the host
-        // name `is_replaced`, that is counted, and the field must hold the reported name instead.
+        // name changes, the field must hold the reported name instead. If it `is_replaced` by that
+        // of another host, that is counted.
         let check = |sender: Sender, reported: &str, hostname: &str, is_replaced: bool| {
             let before = parser.replaced_hostnames();
             let mut alert = Alert::from_falco_json(&testing::falco_json(1, reported)).unwrap();
@@ -326,7 +321,8 @@ mod tests {
             let stored = parser.validate(&alert, sender).unwrap();
             let alert = stored.decode().unwrap();
             assert_eq!((&*stored.hostname, &*alert.hostname), (hostname, hostname));
-            let field = if is_replaced { reported } else { "forged" };
+            let is_kept = reported == hostname || reported.is_empty();
+            let field = if is_kept { "forged" } else { reported };
             assert_eq!(
                 alert.field(REPORTED_HOSTNAME),
                 Some(&FieldValue::Text(field.into()))
@@ -346,11 +342,17 @@ mod tests {
             check(testing::agent("web-1"), reported, "web-1", true);
         }
 
-        // Case does not matter, and one of the two names may lack the domain.
+        // Another spelling of the agent's own name is no forgery, but is not stored either: it can
+        // be the exact name of another node.
         for reported in ["web-1", "WEB-1", "web-1.example.org"] {
-            check(testing::agent("web-1"), reported, reported, false);
+            check(testing::agent("web-1"), reported, "web-1", false);
         }
-        check(testing::agent("web-1.example.org"), "web-1", "web-1", false);
+        check(
+            testing::agent("web-1.example.org"),
+            "web-1",
+            "web-1.example.org",
+            false,
+        );
 
         // Another domain means another host.
         check(
@@ -433,6 +435,7 @@ mod tests {
                     generation: 1,
                     lane: 1,
                     first_sequence: 1,
+                    previous_time_unix_nanos: None,
                     items,
                 },
             )

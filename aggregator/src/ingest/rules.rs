@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tiercel_alert::Text;
+use tiercel_proto::description_sha256;
 use tiercel_raft::Cluster;
 use tiercel_state::{Author, AuthorKind, RuleSet, UserAction};
 
@@ -12,30 +13,34 @@ use tiercel_state::{Author, AuthorKind, RuleSet, UserAction};
 /// can report the same new digest at once, but the rules are needed from only one of them.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(5);
 
-/// When this node last requested the rules of an agent.
+/// An agent is not asked again before this time, so that one with ever new digests leaves most turns
+/// to the others.
+const AGENT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The agents whose rules this node has requested recently, and when; the oldest first.
 #[derive(Debug, Clone, Default)]
-pub(super) struct RuleRequests(Arc<Mutex<Option<Instant>>>);
+pub(super) struct RuleRequests(Arc<Mutex<Vec<(Text, Instant)>>>);
 
 impl RuleRequests {
-    /// Returns whether an agent with this digest should send its rules now.
-    pub(super) fn is_due(&self, cluster: &Cluster, sha256: &str, now: Instant) -> bool {
-        if sha256.is_empty() || cluster.read(|state| state.rule_sets().get(sha256).is_some()) {
-            return false;
-        }
+    /// Returns whether this agent should send its rules now.
+    pub(super) fn take_turn(&self, agent: &Text, now: Instant) -> bool {
+        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.retain(|(_, at)| now.saturating_duration_since(*at) < AGENT_INTERVAL);
 
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due =
-            last.is_none_or(|last| now.saturating_duration_since(last) >= REQUEST_INTERVAL);
-        if is_due {
-            *last = Some(now);
+        let has_to_wait = recent.iter().any(|(asked, at)| {
+            asked == agent || now.saturating_duration_since(*at) < REQUEST_INTERVAL
+        });
+        if !has_to_wait {
+            recent.push((agent.clone(), now));
         }
-        is_due
+        !has_to_wait
     }
 }
 
 /// Stores the rules of an agent in the cluster. If that fails, they are requested again after a
 /// later heartbeat.
-pub(super) async fn store(cluster: Cluster, agent: Text, sha256: Text, description: Bytes) {
+pub(super) async fn store(cluster: Cluster, agent: Text, description: Bytes) {
+    let sha256 = Text::from(description_sha256(&description));
     let author = Author::new(AuthorKind::Agent, agent.clone());
     let action = UserAction::StoreRules(RuleSet {
         sha256: sha256.clone(),

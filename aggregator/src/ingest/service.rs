@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
-use tiercel_api::AgentCa;
-use tiercel_http_server::{Limits, Protocol, Server};
+use tiercel_api::{AgentCa, IssueError, IssueTimes};
+use tiercel_http_server::{ConnectionEnd, Limits, Protocol, Server};
 use tiercel_proto::v1;
 use tiercel_proto::v1::ingest_server::{Ingest, IngestServer};
 use tiercel_tls::{Credentials, PENDING_MAX, Role, ServerTls, peer};
@@ -20,7 +20,8 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::info;
 
-use super::session::{Session, check_revocation};
+use super::admission::Refusal;
+use super::session::Session;
 use super::submit::AlertSubmitter;
 
 /// Limit for messages of agents: a batch has at most 512 KiB plus one alert of 256 KiB, and the
@@ -66,8 +67,10 @@ pub fn serve(
     .max_decoding_message_size(MESSAGE_BYTES_MAX);
     let router = Routes::new(service).into_axum_router();
 
+    // Both methods of the service check the expiration, with `Refusal::of`.
+    let tls = ServerTls::new(credentials, &[Role::Agent]).accepting_expired();
     let serving = Server::new("listen.ingest", LIMITS, router, credentials.rejections())
-        .with_tls(ServerTls::new(credentials, &[Role::Agent]).grpc_config())
+        .with_tls(tls.grpc_config())
         .serve(listener.into(), stop)?;
     Ok(tokio::spawn(serving))
 }
@@ -88,10 +91,15 @@ impl Ingest for Service {
     ) -> Result<Response<Self::ForwardStream>, Status> {
         // Agents are identified by their certificate, never by a name in a message.
         let agent = peer(&request)?.clone();
-        check_revocation(&self.submitter.cluster, &agent)?;
+        let ca = self.agent_ca.as_deref();
+        if let Some(refusal) = Refusal::of(&self.submitter.cluster, &agent, ca) {
+            return Err(refusal.report(&self.submitter, &agent));
+        }
+
+        let end = request.extensions().get::<ConnectionEnd>().cloned();
         let (sender, responses) = mpsc::channel(RESPONSES_WAITING_MAX);
         let session = Session::new(self.submitter.clone(), agent, sender);
-        tokio::spawn(session.run(request.into_inner(), self.stop.clone()));
+        tokio::spawn(session.run(request.into_inner(), end, self.stop.clone()));
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }
 
@@ -116,18 +124,28 @@ impl Ingest for Service {
         // Read the time of the last revocation before checking the certificate. In the other order,
         // a revocation between the two steps would pass the check, and the new certificate would be
         // dated after it.
-        let revoked_at = cluster.read(|state| {
-            state
-                .revocations()
-                .get(Role::Agent, &agent)
-                .map(|revocation| revocation.at)
-        });
-        check_revocation(cluster, peer(&request)?)?;
+        let times = IssueTimes {
+            barred_at: cluster.read(|state| IssueTimes::barred_at(state, &agent)),
+            cluster: cluster.now(),
+            wall: cluster.wall_time(),
+        };
+        match Refusal::of(cluster, peer(&request)?, Some(ca)) {
+            None | Some(Refusal::Expired(_)) => {}
+            Some(refusal @ (Refusal::Revoked | Refusal::Lapsed(..))) => return Err(refusal.into()),
+        }
 
-        let certificate = ca.issue(&agent, &request.get_ref().signing_request, revoked_at);
-        let certificate =
-            certificate.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let certificate = ca
+            .issue(&agent, &request.get_ref().signing_request, times)
+            .map_err(|error| match error {
+                IssueError::Request(_) => Status::invalid_argument(error.to_string()),
+                IssueError::Unusable(_) => Status::unavailable(error.to_string()),
+            })?;
+        let ca = ca.trusted_ca().map_err(Status::unavailable)?;
+
         info!(agent, "renewed certificate");
-        Ok(Response::new(v1::RenewCertificateResponse { certificate }))
+        Ok(Response::new(v1::RenewCertificateResponse {
+            certificate,
+            ca,
+        }))
     }
 }

@@ -6,17 +6,20 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt as _};
 use tiercel_alert::Text;
-use tiercel_proto::envelope::{Generation, SpoolId};
+use tiercel_http_server::ConnectionEnd;
+use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
 use tiercel_proto::error::Chain;
 use tiercel_proto::v1;
-use tiercel_raft::{Admitted, Cluster, ProposeError};
-use tiercel_state::{AgentReport, BatchReply, HeartbeatReport};
+use tiercel_raft::{Admitted, ProposeError};
+use tiercel_state::{AgentReport, BatchReply, HeartbeatReport, Presence};
 use tiercel_tls::Peer;
 use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 use tracing::{debug, info, trace, warn};
 
+use super::admission::{Refusal, is_revoked};
 use super::bundles::BundleSync;
 use super::stats::add;
 use super::submit::AlertSubmitter;
@@ -32,8 +35,15 @@ const AFTER_ELECTION: Duration = Duration::from_millis(100);
 const AFTER_UNAVAILABLE: Duration = Duration::from_millis(500);
 const AFTER_BUSY: Duration = Duration::from_millis(200);
 const AFTER_UNKNOWN: Duration = Duration::from_millis(100);
-const AFTER_CONFLICT: Duration = Duration::from_secs(30);
+const AFTER_FULL: Duration = Duration::from_secs(30);
 const AT_ONCE: Duration = Duration::ZERO;
+
+/// The stream of an agent that reads no responses ends after this time. Meanwhile its revocation is not
+/// noticed.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A connection that has failed ends together with its streams.
+const CONNECTION_END_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Response = Result<v1::ForwardResponse, Status>;
 type Requests = Streaming<v1::ForwardRequest>;
@@ -50,6 +60,8 @@ pub(super) struct Session {
     hello: v1::Hello,
     /// The status of the agent in its last heartbeat.
     report: AgentReport,
+    /// When that heartbeat arrived; `None` before the first one, and after the goodbye.
+    heartbeat_at: Option<Instant>,
     /// Whether the agent was asked for its rules.
     awaits_rules: bool,
     /// Passes the bundle status of the last heartbeat to [`BundleSync`].
@@ -79,6 +91,7 @@ impl Session {
             members: v1::Members::default(),
             hello: v1::Hello::default(),
             report: AgentReport::default(),
+            heartbeat_at: None,
             awaits_rules: false,
             bundle_status: watch::Sender::default(),
         }
@@ -86,7 +99,12 @@ impl Session {
 
     /// Serves the stream until the agent closes it or the node stops. Submitted batches are
     /// answered first.
-    pub(super) async fn run(mut self, requests: Requests, stop: CancellationToken) {
+    pub(super) async fn run(
+        mut self,
+        requests: Requests,
+        connection: Option<ConnectionEnd>,
+        stop: CancellationToken,
+    ) {
         add(self.submitter.cluster.connected_agents(), 1);
         let bundles = BundleSync {
             cluster: self.submitter.cluster.clone(),
@@ -114,6 +132,35 @@ impl Session {
                 drop(self.responses.send(Err(status)).await);
             }
         }
+
+        if let Some(connection) = connection {
+            self.report_if_vanished(connection).await;
+        }
+    }
+
+    /// Tells the leader if the stream has ended because the whole node is gone, and not just the agent.
+    async fn report_if_vanished(self, connection: ConnectionEnd) {
+        let Some(heartbeat_at) = self.heartbeat_at else {
+            return;
+        };
+        let mut heartbeat = self.heartbeat(Presence::Vanished);
+
+        // The connection cannot end while the stream of responses is open.
+        let submitter = self.submitter.clone();
+        drop(self);
+        let has_vanished = timeout(CONNECTION_END_TIMEOUT, connection.has_client_vanished()).await;
+
+        // The report takes the place of the last heartbeat, so it must be a little younger. It must
+        // not be much younger, because the timeout of the agent counts from it.
+        if has_vanished == Ok(true) {
+            let age = heartbeat_at
+                .elapsed()
+                .saturating_sub(Duration::from_secs(1));
+            heartbeat.ago_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+            submitter
+                .heartbeats()
+                .record(vec![heartbeat], Instant::now());
+        }
     }
 
     /// Handles the requests of the agent and sends the responses, until the stream ends or the
@@ -133,8 +180,16 @@ impl Session {
 
         while !ended || !self.unanswered.is_empty() {
             tokio::select! {
+                // No request is handled while a revocation waits to be checked.
+                biased;
+                Ok(()) = revocations.changed() => if is_revoked(&self.submitter.cluster, &self.peer) {
+                    // A revoked agent is recorded as stopped, so that it can join again at once.
+                    self.record_heartbeat(Presence::Stopping);
+                    return Err(Refusal::Revoked.into());
+                },
                 Some(response) = self.unanswered.next(), if !self.unanswered.is_empty() => {
-                    if self.responses.send(Ok(response)).await.is_err() {
+                    let sent = self.responses.send_timeout(Ok(response), SEND_TIMEOUT);
+                    if sent.await.is_err() {
                         return Ok(());
                     }
                 }
@@ -142,12 +197,6 @@ impl Session {
                 // Tell even an idle agent about new members. Otherwise all members that it knows
                 // could be replaced without its knowledge.
                 Ok(()) = membership.changed() => self.send_members(),
-                Ok(()) = revocations.changed() => {
-                    // A revoked agent is recorded as stopped, so that it can join again at once.
-                    let is_stopping = true;
-                    check_revocation(&self.submitter.cluster, &self.peer)
-                        .inspect_err(|_| self.record_heartbeat(is_stopping))?;
-                }
                 request = requests.next(), if !ended && self.unanswered.len() < UNANSWERED_BATCHES_MAX => {
                     match request {
                         Some(Ok(request)) => self.handle(request)?,
@@ -172,7 +221,7 @@ impl Session {
             }
             Some(v1::forward_request::Kind::Goodbye(v1::Goodbye {})) => {
                 info!(agent = &*self.node, "agent is shutting down");
-                self.record_heartbeat(true);
+                self.record_heartbeat(Presence::Stopping);
                 Ok(())
             }
             Some(v1::forward_request::Kind::Rules(v1::Rules { description })) => {
@@ -190,7 +239,7 @@ impl Session {
             "heartbeat"
         );
         self.report = heartbeats::report(&self.hello, &heartbeat);
-        self.record_heartbeat(false);
+        self.record_heartbeat(Presence::Running);
 
         self.send_members();
         self.request_rules();
@@ -209,21 +258,19 @@ impl Session {
         if std::mem::take(&mut self.awaits_rules) {
             let cluster = self.submitter.cluster.clone();
             let agent = self.node.clone();
-            let sha256 = self.report.rules_sha256.clone();
-            tokio::spawn(rules::store(cluster, agent, sha256, description));
+            tokio::spawn(rules::store(cluster, agent, description));
         }
     }
 
     /// Requests the rules of the agent if the cluster does not know them. If the channel is full, a
     /// later heartbeat triggers it again.
     fn request_rules(&mut self) {
-        let Self {
-            submitter, report, ..
-        } = self;
-        if submitter
-            .rule_requests
-            .is_due(&submitter.cluster, &report.rules_sha256, Instant::now())
-        {
+        let sha256 = &self.report.rules_description_sha256;
+        let cluster = &self.submitter.cluster;
+        let is_known = cluster.read(|state| state.rule_sets().get(sha256).is_some());
+
+        let requests = &self.submitter.rule_requests;
+        if !sha256.is_empty() && !is_known && requests.take_turn(&self.node, Instant::now()) {
             let response = v1::ForwardResponse {
                 kind: Some(v1::forward_response::Kind::SendRules(v1::SendRules {})),
             };
@@ -231,17 +278,21 @@ impl Session {
         }
     }
 
-    fn record_heartbeat(&self, is_stopping: bool) {
-        let heartbeat = HeartbeatReport {
+    fn record_heartbeat(&mut self, presence: Presence) {
+        let now = Instant::now();
+        self.heartbeat_at = (presence == Presence::Running).then_some(now);
+        let heartbeat = self.heartbeat(presence);
+        self.submitter.heartbeats().record(vec![heartbeat], now);
+    }
+
+    fn heartbeat(&self, presence: Presence) -> HeartbeatReport {
+        HeartbeatReport {
             agent: self.node.clone(),
             ago_ms: 0,
             report: self.report.clone(),
-            is_stopping,
+            presence,
             address: Some(self.peer.address),
-        };
-        self.submitter
-            .heartbeats()
-            .record(vec![heartbeat], Instant::now());
+        }
     }
 
     /// Sends the list of members if it has changed. If the channel is full, the next heartbeat
@@ -293,22 +344,6 @@ impl Session {
     }
 }
 
-/// Fails with `PermissionDenied` if the certificate of the agent is revoked. Agents recognise a
-/// revocation by this status code, and try to join again.
-pub(super) fn check_revocation(cluster: &Cluster, peer: &Peer) -> Result<(), Status> {
-    if cluster.read(|state| {
-        state
-            .revocations()
-            .contains(&peer.identity, peer.not_before)
-    }) {
-        warn!(agent = peer.identity.name(), address = %peer.address, "refused a revoked certificate");
-        return Err(Status::permission_denied(
-            "the certificate of this agent is revoked; join again with a new token",
-        ));
-    }
-    Ok(())
-}
-
 /// A response, with details for the counters.
 struct Answer {
     response: v1::ForwardResponse,
@@ -348,16 +383,14 @@ impl Address {
     }
 
     /// Converts the reply of the state to a committed batch into an ack or a request to retry.
-    /// `AT_ONCE` and `AFTER_CONFLICT` are the pauses that the agent makes before its retry.
+    /// `AT_ONCE` and `AFTER_FULL` are the pauses that the agent makes before its retry.
     fn admitted(&self, node: &str, admitted: &Admitted) -> v1::forward_response::Kind {
         match admitted.replies.first() {
-            Some(BatchReply::Accepted { through }) => v1::forward_response::Kind::Ack(v1::Ack {
-                spool_id: self.spool_id.clone(),
-                generation: self.generation,
-                lane: self.lane,
-                sequence: through.0,
-                log_index: admitted.log_index,
-            }),
+            Some(BatchReply::Accepted { through }) => self.ack(*through, None, admitted),
+            Some(BatchReply::Unverified {
+                through,
+                time_nanos,
+            }) => self.ack(*through, Some(*time_nanos), admitted),
             Some(BatchReply::Gap { expected }) => {
                 let retry = self.retry(
                     AT_ONCE,
@@ -369,23 +402,38 @@ impl Address {
                 })
             }
             Some(BatchReply::Conflict) => {
-                warn!(
-                    agent = node,
-                    "rejected batch: another agent owns this spool ID"
-                );
-                let reason =
-                    "another agent owns this spool ID; was the spool copied with the disk?";
-                v1::forward_response::Kind::Retry(self.retry(AFTER_CONFLICT, reason.to_owned()))
+                let reason = "the IDs of the batch belong to other alerts";
+                warn!(agent = node, "rejected batch: {reason}");
+                v1::forward_response::Kind::Retry(v1::Retry {
+                    is_conflict: true,
+                    ..self.retry(AT_ONCE, reason.to_owned())
+                })
             }
             Some(BatchReply::Full) => {
                 warn!(agent = node, "rejected batch: limit for spools reached");
                 v1::forward_response::Kind::Retry(
-                    self.retry(AFTER_CONFLICT, "limit for spools reached".to_owned()),
+                    self.retry(AFTER_FULL, "limit for spools reached".to_owned()),
                 )
             }
             // The state returns a reply for each batch. Without one the result is unknown.
             None => self.deferred(&ProposeError::Unknown),
         }
+    }
+
+    fn ack(
+        &self,
+        through: Sequence,
+        unverified_time_unix_nanos: Option<u64>,
+        admitted: &Admitted,
+    ) -> v1::forward_response::Kind {
+        v1::forward_response::Kind::Ack(v1::Ack {
+            spool_id: self.spool_id.clone(),
+            generation: self.generation,
+            lane: self.lane,
+            sequence: through.0,
+            log_index: admitted.log_index,
+            unverified_time_unix_nanos,
+        })
     }
 
     /// Asks the agent to retry a batch whose proposal has failed, at the leader if that is known.
@@ -422,6 +470,7 @@ impl Address {
             expected_sequence: 0,
             reason,
             leader_address: String::new(),
+            is_conflict: false,
         }
     }
 }

@@ -78,6 +78,8 @@ impl SenderKind {
 /// same state, even with different configurations or matcher versions.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredAlert {
+    /// When the event happened by the clock of its node, in nanoseconds since 1970.
+    pub time_nanos: u64,
     pub rule: Text,
     pub priority: Priority,
     /// Name of the node where the event happened.
@@ -185,6 +187,7 @@ impl StoredAlert {
             sender.kind == SenderKind::Cluster && alert.text(COMPONENT_STATE_FIELD) == Some("ok");
 
         Self {
+            time_nanos: alert.time.0,
             rule: alert.rule.clone(),
             priority: alert.priority,
             hostname: alert.hostname.clone(),

@@ -8,6 +8,7 @@ use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use uuid::Uuid;
 
 use crate::delivery::attempt::{Completion, Owner};
+use crate::fleet::producers::ItemSpan;
 use crate::{
     AgentUpdates, ArchivedBatch, Author, Effect, LinkKey, MembershipChange, MembershipError,
     NotificationId, Policy, StoredAlert, UnixMillis, UserAction, UserActionError,
@@ -153,11 +154,13 @@ pub enum Numbering {
     Spool {
         node: Text,
         spool: SpoolId,
-        /// Generation of the spool: one for each start of the agent.
+        /// The number of the sender's start.
         generation: Generation,
         lane: Lane,
         /// Sequence of the first item.
         first: Sequence,
+        /// The time of the sender's alert before the first item, if the sender has named it.
+        previous_time_nanos: Option<u64>,
     },
     /// A source without sequence numbers, such as Falco's HTTP output. The state assigns the
     /// numbers.
@@ -189,6 +192,17 @@ impl Item {
         match self {
             Self::Alert(_) | Self::Invalid { .. } => 1,
             Self::Skip { count, .. } => *count,
+        }
+    }
+
+    pub(crate) fn span(&self) -> ItemSpan {
+        let time_nanos = match self {
+            Self::Alert(alert) => Some(alert.time_nanos),
+            Self::Skip { .. } | Self::Invalid { .. } => None,
+        };
+        ItemSpan {
+            sequences: self.sequences(),
+            time_nanos,
         }
     }
 }
@@ -229,12 +243,15 @@ pub enum BatchReply {
         /// Last stored sequence; for direct batches the last assigned number.
         through: Sequence,
     },
+    /// The batch ends before `through`, the last stored sequence. It is a retransmission if the
+    /// sender's alert with that sequence has this time, and otherwise a conflict.
+    Unverified { through: Sequence, time_nanos: u64 },
     /// Items before the batch are missing. Nothing was stored.
     Gap {
         /// The next sequence that the cluster expects.
         expected: Sequence,
     },
-    /// Another agent owns this spool ID. Nothing was stored.
+    /// The IDs belong to other alerts, or to another agent. Nothing was stored.
     Conflict,
     /// The limit for spools is reached. Nothing was stored.
     Full,

@@ -16,6 +16,9 @@ const OTHER_REASONS: &str = "other";
 /// The reason that agents give for skipped alerts that are not lost: a previous cluster had them.
 const ACKED_BY_PREVIOUS_CLUSTER: &str = "acked_by_previous_cluster";
 
+/// The skip reason for alerts that this cluster has already counted under other IDs.
+const ACKED_UNDER_PREVIOUS_ID: &str = "acked_under_previous_id";
+
 /// Totals since the cluster was created; equal on all replicas at the same log index.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counters {
@@ -128,6 +131,9 @@ impl Counters {
 
     /// Counts alerts that an agent skipped: as dropped, or as acked by a previous cluster.
     pub(super) fn count_skipped(&mut self, reason: &Text, count: u64) {
+        if &**reason == ACKED_UNDER_PREVIOUS_ID {
+            return;
+        }
         if &**reason == ACKED_BY_PREVIOUS_CLUSTER {
             self.acked_by_previous_cluster = self.acked_by_previous_cluster.saturating_add(count);
             return;

@@ -64,6 +64,7 @@ pub use apply::{
 };
 pub use audit::{AuditEntry, Author, AuthorKind, Change};
 pub use cluster::config::{ConfigVersion, ConfigVersions, NewConfig};
+pub use cluster::expiry_clock::TimeJump;
 pub use cluster::membership::{JoiningMember, Membership, MembershipChange, MembershipError};
 pub use command::{Admission, Applied, Batch, BatchReply, Command, Item, Numbering, Reply};
 pub use counters::Counters;
@@ -72,6 +73,7 @@ pub use delivery::attempt::{AttemptResult, Completion, FailureReason, Owner};
 pub use effect::{AlertOutcome, AlertSink, ArchiveCursor, Effect, Record};
 pub use error::UserActionError;
 pub use fleet::agent_tokens::{AgentToken, AgentTokenChange};
+pub use fleet::agents::Presence;
 pub use fleet::agents::{
     Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents, EventRates,
     HeartbeatReport,

@@ -7,12 +7,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Alert, Fingerprint, Priority, RowKey, Text};
 use tiercel_proto::AlertId;
+use tiercel_proto::{Generation, Lane, Sequence};
 use uuid::Uuid;
 
 use super::{
-    DecodeAlertError, Incident, IncidentEvent, IncidentStatus, MessageKey, Sender, StoredAlert,
-    UnixMillis,
+    DIRECT_SPOOL, DecodeAlertError, Incident, IncidentEvent, IncidentStatus, MessageKey, Sender,
+    StoredAlert, UnixMillis, internal_alert,
 };
+
+/// The rule that a [minimal notification](Notification::minimal) shows.
+const REFUSED_RULE: &str = "Tiercel internal: notification refused";
 
 /// Number of a notification, assigned in the order of creation and never reused.
 #[derive(
@@ -174,6 +178,59 @@ impl Notification {
             advice: None,
             content: Content::Finding(finding),
         })
+    }
+
+    /// Returns what is sent if a server refuses this notification, as a web firewall does with the
+    /// text of an attack. It has the priority, the agent and the link, but no text that a sender of
+    /// alerts can choose.
+    #[must_use]
+    pub fn minimal(&self) -> Self {
+        let example = match &self.content {
+            Content::Finding(finding) => Some(finding),
+            Content::Group(group) => group.spreads.iter().find_map(|it| it.example.as_ref()),
+            Content::RateLimitSummary(_) => None,
+        };
+        let agent = example
+            .filter(|finding| finding.sender.is_agent())
+            .map(|finding| finding.sender.name.clone());
+
+        let message = "This receiver has refused the text of an alert. Read it in the web UI.";
+        let priority = self.content.priority();
+        let alert = Alert {
+            hostname: agent.unwrap_or_default(),
+            ..internal_alert(REFUSED_RULE, priority, message, self.created_at)
+        };
+
+        // Sequence 0 stands for an alert that is not in the history.
+        let unknown_id = AlertId {
+            spool: DIRECT_SPOOL,
+            generation: Generation(0),
+            lane: Lane::of(priority),
+            sequence: Sequence(0),
+        };
+        let finding = Finding {
+            alert_id: example.map_or(unknown_id, |finding| finding.alert_id),
+            incident: example.and_then(|finding| finding.incident),
+            fingerprint: example.map_or(Fingerprint(self.message.0), |it| it.fingerprint),
+            resource: alert.hostname.clone(),
+            received_at: self.created_at,
+            last_at: self.created_at,
+            duplicates: 0,
+            suppressed_before: 0,
+            sender: Sender::cluster(),
+            alert: Arc::new(alert),
+        };
+
+        Self {
+            // A receiver that detects duplicates must still accept the whole notification later.
+            key: Uuid::from_u128(!self.key.as_u128()),
+            // The links to act would contain the rule.
+            link_key: None,
+            incident: None,
+            advice: None,
+            content: Content::Finding(finding),
+            ..self.clone()
+        }
     }
 
     /// Returns the time of the latest alert in the notification. That can be after its creation,

@@ -2,11 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
+use tiercel_proto::AlertId;
 use uuid::Uuid;
 
 use super::{
     AccountChange, AgentTokenChange, BundleChange, Change, Decision, ExceptionChange, NewConfig,
-    NewRevocation, Note, NotificationId, RuleSet, SeenIncident, Silence, View,
+    NewRevocation, Note, NotificationId, RuleSet, SeenIncident, Silence, UnixMillis, View,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +44,8 @@ pub enum UserAction {
     RetryNow {
         receiver: Text,
     },
-    /// Removes an agent from the list. A running agent registers again with its next heartbeat.
+    /// Removes an agent from the list. A running agent registers again with its next heartbeat, but
+    /// an expired certificate of the agent is not renewed.
     RemoveAgent {
         agent: Text,
     },
@@ -63,5 +65,14 @@ pub enum UserAction {
     ChangeException {
         id: Text,
         change: ExceptionChange,
+    },
+    /// Advances the cluster's time to this one, and lets deletion follow it at once.
+    ConfirmTime {
+        time: UnixMillis,
+    },
+    /// Records that an archive has accepted these alerts when they were sent again.
+    ResentToArchive {
+        receiver: Text,
+        alerts: Vec<AlertId>,
     },
 }

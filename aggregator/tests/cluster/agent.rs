@@ -95,6 +95,7 @@ impl Agent {
             generation: 1,
             lane: 1,
             first_sequence,
+            previous_time_unix_nanos: None,
             items,
         };
         let request = v1::ForwardRequest {
@@ -121,6 +122,12 @@ impl Agent {
             })
             .await
             .unwrap();
+    }
+
+    /// Sends any message. The node may have ended the stream already.
+    pub(crate) async fn request(&self, kind: v1::forward_request::Kind) {
+        let request = v1::ForwardRequest { kind: Some(kind) };
+        drop(self.requests.send(request).await);
     }
 
     /// Sends a heartbeat.
@@ -151,7 +158,13 @@ impl Agent {
 
     /// Reports the digest of rules, and sends them when they are requested.
     pub(crate) async fn send_rules(&mut self, sha256: &str, description: &[u8]) {
-        self.report_rules(sha256).await;
+        let heartbeat = v1::Heartbeat {
+            rules_sha256: sha256.to_owned(),
+            rules_description_sha256: tiercel_proto::description_sha256(description),
+            ..v1::Heartbeat::default()
+        };
+        self.request(v1::forward_request::Kind::Heartbeat(heartbeat))
+            .await;
         while !matches!(
             self.response().await.unwrap(),
             v1::forward_response::Kind::SendRules(_)
@@ -168,10 +181,7 @@ impl Agent {
     /// Announces a clean shutdown, and waits until the node ends the stream.
     pub(crate) async fn leave(mut self) {
         let kind = v1::forward_request::Kind::Goodbye(v1::Goodbye {});
-        self.requests
-            .send(v1::ForwardRequest { kind: Some(kind) })
-            .await
-            .unwrap();
+        self.request(kind).await;
         drop(std::mem::replace(&mut self.requests, mpsc::channel(1).0));
         while let Ok(Some(_)) = self.responses.message().await {}
     }

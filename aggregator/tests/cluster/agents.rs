@@ -180,10 +180,12 @@ fn rules_of_an_agent_reach_every_member() {
         agent.send_rules("abc", b"rules").await;
         for id in bench.ids() {
             let stored = || {
-                bench
-                    .node(id)
-                    .cluster
-                    .read(|state| state.rule_sets().get("abc").cloned())
+                bench.node(id).cluster.read(|state| {
+                    state
+                        .rule_sets()
+                        .get(&tiercel_proto::description_sha256(b"rules"))
+                        .cloned()
+                })
             };
             assert_eq!(wait_until("the rules", stored).await.description, "rules");
         }

@@ -251,18 +251,25 @@ impl Bench {
                 certificate: certificate.clone(),
                 key,
             };
-            let ca = Some(Arc::new(
-                AgentCa::load(&files, certificate, DEFAULT_TRUST_DOMAIN).unwrap(),
-            ));
+            let settings = tiercel_aggregator_config::AgentCaSettings {
+                files,
+                renewal_grace: Duration::from_secs(90 * 24 * 3600),
+                kubernetes: None,
+            };
+            let ca = Some(Arc::new(AgentCa::new(
+                &settings,
+                certificate,
+                DEFAULT_TRUST_DOMAIN,
+            )));
             ingest::serve(
                 submitter.clone(),
                 listener(&member.ingest).into_std().unwrap(),
                 &credentials,
-                ca,
+                ca.clone(),
                 stop.clone(),
             )
             .unwrap();
-            agents::start(cluster.clone(), submitter.clone(), stop.clone());
+            agents::start(cluster.clone(), submitter.clone(), ca, stop.clone());
         }
 
         // Copy missing alerts from the other members, and feed the archives.
@@ -403,6 +410,7 @@ impl Bench {
             node,
             member,
             author: ada(),
+            sets_clock_back: false,
         };
         tiercel_raft::restore(&options, &file, pending).unwrap();
     }
@@ -446,6 +454,7 @@ impl Bench {
             node,
             member,
             author: ada(),
+            sets_clock_back: false,
         };
         let credentials = self.credentials(Role::Aggregator, name);
         let losses = Losses {

@@ -79,9 +79,9 @@ fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
     run(async {
         let mut bench = Bench::new(1);
 
-        // The receiver rejects the first attempt, fails the second, and accepts the third. Even the
-        // rejection is retried, because this receiver has not accepted any other notification.
-        let receiver = Receiver::new([Behaviour::Reject, Behaviour::Fail]);
+        // The receiver rejects the first attempt and its minimal form, fails the second attempt, and
+        // accepts the third. Even the rejection is retried, because this receiver has accepted nothing.
+        let receiver = Receiver::new([Behaviour::Reject, Behaviour::Reject, Behaviour::Fail]);
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
@@ -89,7 +89,7 @@ fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
         let counters = counters_when(&bench, 1, "the delivery", |sums| sums.delivered == 1).await;
         assert_eq!((counters.retries, counters.failed_total()), (2, 0));
 
-        // The receiver saw three attempts of the same notification. None is marked as a possible
+        // The receiver saw three attempts of the same notification. No request is marked as a possible
         // duplicate, because the earlier attempts are known to have failed.
         let seen: Vec<_> = receiver
             .seen()
@@ -98,7 +98,7 @@ fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
             .collect();
         assert_eq!(
             seen,
-            [(1, false), (2, false), (3, false)],
+            [(1, false), (1, false), (2, false), (3, false)],
             "a known failure is no possible repeat"
         );
         assert!(
@@ -114,7 +114,8 @@ fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
 fn notification_that_is_rejected_after_another_was_accepted_is_given_up() {
     run(async {
         let mut bench = Bench::new(1);
-        let receiver = Receiver::rejecting("poison");
+        // The receiver also rejects the minimal form, so only another notification shows that it works.
+        let receiver = Receiver::rejecting(&["poison", "Tiercel internal: notification refused"]);
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();

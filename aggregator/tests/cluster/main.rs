@@ -11,6 +11,7 @@ mod bench;
 mod config;
 mod delivery;
 mod elections;
+mod hostile_agent;
 mod membership;
 mod quarantine;
 mod receiver;

@@ -62,11 +62,11 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
             );
         }
         let found = bench.node(leader).cluster.check_health().await;
-        let warning = format!(
-            "node {wrong} is quarantined: the state of node {wrong} differs from that of nodes"
-        );
+        let component = format!("state of node {wrong}: failed");
+        let reason = format!("quarantined: the state of node {wrong} differs from that of nodes");
+        let is_warning = |it: &String| it.starts_with(&component) && it.contains(&reason);
         assert!(
-            found.warnings.iter().any(|it| it.starts_with(&warning)),
+            found.warnings.iter().any(is_warning),
             "{:?}",
             found.warnings
         );

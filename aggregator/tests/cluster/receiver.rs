@@ -30,7 +30,7 @@ pub(crate) enum Behaviour {
 pub(crate) struct Receiver {
     script: Arc<Mutex<VecDeque<Behaviour>>>,
     seen: Arc<Mutex<Vec<Notification>>>,
-    rejected_rule: Option<&'static str>,
+    rejected_rules: &'static [&'static str],
 }
 
 impl Receiver {
@@ -42,10 +42,10 @@ impl Receiver {
         }
     }
 
-    /// Creates a receiver that rejects all findings of one rule.
-    pub(crate) fn rejecting(rule: &'static str) -> Self {
+    /// Creates a receiver that rejects all findings of these rules.
+    pub(crate) fn rejecting(rules: &'static [&'static str]) -> Self {
         Self {
-            rejected_rule: Some(rule),
+            rejected_rules: rules,
             ..Self::default()
         }
     }
@@ -75,7 +75,7 @@ impl tiercel_notify::Receiver for Receiver {
 
 impl Notifier for Receiver {
     /// Records the attempt, and responds with the next behaviour of the script. After the end of
-    /// the script it accepts everything, but a finding of `rejected_rule` is always rejected.
+    /// the script it accepts everything, but a finding of `rejected_rules` is always rejected.
     fn deliver<'a>(
         &'a self,
         notification: &'a Notification,
@@ -91,7 +91,7 @@ impl Notifier for Receiver {
             .pop_front()
             .unwrap_or(Behaviour::Take);
         let behaviour = match &notification.content {
-            Content::Finding(finding) if Some(&*finding.alert.rule) == self.rejected_rule => {
+            Content::Finding(finding) if self.rejected_rules.contains(&&*finding.alert.rule) => {
                 Behaviour::Reject
             }
             Content::Finding(_) | Content::Group(_) | Content::RateLimitSummary(_) => behaviour,

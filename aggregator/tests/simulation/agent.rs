@@ -9,9 +9,8 @@
 #[path = "../../../node-agent/src/uplink/state_machine.rs"]
 mod state_machine;
 
-use std::collections::VecDeque;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::stream::{FuturesOrdered, StreamExt as _};
@@ -19,18 +18,19 @@ use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 use tiercel_aggregator::ingest::Parser;
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
-use tiercel_proto::{Generation, Lane, Sequence, SpoolId, v1};
+use tiercel_proto::{Lane, Sequence};
 use tiercel_raft::{Admitted, NodeId, PROPOSE_TIMEOUT, ProposalForwarding as _, ProposeError};
-use tiercel_state::{Batch, BatchReply};
+use tiercel_state::{AgentChange, AgentReport, AgentUpdate, AgentUpdates, Batch, BatchReply};
 use tokio::sync::mpsc;
 
 use self::state_machine::{Command, Input, Jitter, StateMachine};
 use super::invariant_checker::InvariantChecker;
 use super::lan::{Host, Lan};
+use super::node::POLICY;
+use super::snapshots::{Machine, SnapshotKind, Snapshots};
+// The uplink's state machine imports `StreamId` from a module with the name `spool`.
+use super::spool::{self, Comparison, StreamId};
 use super::up_to;
-
-/// Limit for the alerts of a batch; small, so that there are many batches.
-const BATCH_ALERTS_MAX: usize = 12;
 
 /// Longest duration of a connection, after which the network breaks it.
 const CONNECTION_MS_MAX: u64 = 40_000;
@@ -46,54 +46,35 @@ const COMMANDS: [&str; 2] = ["cat /etc/shadow", "id"];
 /// Number of alerts in a burst from one rule, enough to exceed its rate limit.
 const STORM_ALERTS: u64 = 15;
 
-/// Identity of a stream, as in the spool of the real agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct StreamId {
-    pub(super) spool: SpoolId,
-    pub(super) generation: Generation,
-    pub(super) lane: Lane,
-}
-
-/// The uplink's state machine imports [`StreamId`] from a module of this name.
-mod spool {
-    pub(super) use super::StreamId;
-}
-
-/// Counters of one agent across restarts.
+/// How the simulation watches and kills the agent of one machine.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
-    pub(super) produced: AtomicU64,
+pub(super) struct Controls {
+    /// Number of unacked alerts.
     pub(super) waiting: AtomicU64,
-    /// Number of requested restarts; the simulation increments it to kill the agent.
-    pub(super) restarts_asked: AtomicU64,
+    pub(super) is_killed: AtomicBool,
 }
 
+/// An agent. Its clones have the same certificate.
+#[derive(Clone)]
 pub(super) struct Agent {
     pub(super) name: Text,
-    pub(super) spool: SpoolId,
     pub(super) nodes: Vec<NodeId>,
     pub(super) lan: Lan,
     pub(super) checker: InvariantChecker,
     pub(super) parser: Arc<Parser>,
-    pub(super) counts: Arc<Counts>,
+    /// The controls of the machines of all agents.
+    pub(super) machines: Arc<Mutex<Vec<Arc<Controls>>>>,
     /// The agent produces alerts until this time.
     pub(super) busy_until: Instant,
+    /// What the snapshots of the agent contain, if there are any.
+    pub(super) snapshot_kind: Option<SnapshotKind>,
 }
 
-/// The alerts of one lane and one generation.
-struct Stream {
-    id: StreamId,
-    alerts: Vec<Alert>,
-    /// Number of acked alerts; `sent` includes them.
-    acknowledged: usize,
-    sent: usize,
-}
-
-/// One run of the agent process.
+/// The agent process, until it is killed or its machine is reverted.
 struct Process<'a> {
     agent: &'a Agent,
     uplink: StateMachine,
-    lanes: &'a mut [VecDeque<Stream>; 3],
+    machine: &'a mut Machine,
     attempt: u64,
     requests: Option<mpsc::Sender<(StreamId, Batch)>>,
     events: mpsc::Sender<(u64, ConnectionEvent)>,
@@ -106,50 +87,64 @@ enum ConnectionEvent {
 }
 
 impl Agent {
-    /// Runs the agent and restarts it after each kill.
-    pub(super) async fn live(self) {
-        let mut lanes = <[VecDeque<Stream>; 3]>::default();
-        for generation in 1.. {
-            for lane in Lane::ALL {
-                let id = StreamId {
-                    spool: self.spool,
-                    generation: Generation(generation),
-                    lane,
-                };
-                lanes[lane.index()].push_back(Stream {
-                    id,
-                    alerts: Vec::new(),
-                    acknowledged: 0,
-                    sent: 0,
-                });
+    /// Runs the agent on a further machine.
+    pub(super) fn start(&self, machine: Machine, snapshots: Option<Snapshots>) {
+        let controls = Arc::new(Controls::default());
+        self.machines.lock().unwrap().push(controls.clone());
+        actix::spawn(self.clone().live(machine, snapshots, controls));
+    }
+
+    /// Runs the agent, and runs it again after each kill and each revert.
+    async fn live(
+        self,
+        mut machine: Machine,
+        mut snapshots: Option<Snapshots>,
+        controls: Arc<Controls>,
+    ) {
+        loop {
+            match self.run(&mut machine, &mut snapshots, &controls).await {
+                Some(earlier) => machine = earlier,
+                None => {
+                    self.checker.log(format!("{} was killed", self.name));
+                    machine.spool.open();
+                }
             }
-            self.run(&mut lanes, u64::from(generation)).await;
-            self.checker.log(format!("{} was killed", self.name));
-            lanes
-                .iter_mut()
-                .flatten()
-                .for_each(|stream| stream.sent = stream.acknowledged);
+
+            // No connection survives, not even in a snapshot with memory.
+            for lane in Lane::ALL {
+                machine.spool.rewind(lane);
+            }
         }
     }
 
-    /// Runs one process of the agent, which produces and sends alerts until it is asked to restart.
-    /// `generation` numbers the processes from 1, so process N ends with the Nth such request.
-    /// `lanes` is the simulated spool, which outlives the process.
-    async fn run(&self, lanes: &mut [VecDeque<Stream>; 3], generation: u64) {
+    /// Produces and sends alerts until the agent is killed or its machine is reverted. In the second
+    /// case it returns the earlier machine.
+    async fn run(
+        &self,
+        machine: &mut Machine,
+        snapshots: &mut Option<Snapshots>,
+        controls: &Controls,
+    ) -> Option<Machine> {
         let (sender, mut events) = mpsc::channel(64);
         let addresses = self.nodes.iter().map(ToString::to_string).collect();
         let uplink = StateMachine::new(addresses, Instant::now());
         let mut process = Process {
             agent: self,
             uplink,
-            lanes,
+            machine,
             attempt: 0,
             requests: None,
             events: sender,
         };
 
         let mut next_alert_at = Instant::now();
-        while self.counts.restarts_asked.load(Ordering::Relaxed) < generation {
+        while !controls.is_killed.swap(false, Ordering::Relaxed) {
+            if let Some(snapshots) = snapshots
+                && let Some(earlier) = snapshots.step(self, process.machine)
+            {
+                return Some(earlier);
+            }
+
             // Produce the alerts that are due, at random intervals, until `busy_until`.
             let now = Instant::now();
             while next_alert_at <= now && now < self.busy_until {
@@ -160,9 +155,8 @@ impl Agent {
             // Let the uplink send, and publish the number of unacked alerts. After a batch, the
             // next one may be ready at once.
             let has_sent = process.tick_uplink(now);
-            self.counts
-                .waiting
-                .store(process.waiting(), Ordering::Relaxed);
+            let waiting = process.machine.spool.unacked().count();
+            controls.waiting.store(waiting as u64, Ordering::Relaxed);
             if has_sent {
                 continue;
             }
@@ -182,6 +176,7 @@ impl Agent {
                 process.receive(event);
             }
         }
+        None
     }
 }
 
@@ -197,25 +192,18 @@ impl Process<'_> {
     }
 
     fn produce_alert(&mut self, rule: u64) {
-        let number = self.agent.counts.produced.fetch_add(1, Ordering::Relaxed);
-        let alert = random_alert(&self.agent.name, rule, number);
-        let lane = self.lanes[Lane::of(alert.priority).index()]
-            .back_mut()
-            .unwrap();
-        lane.alerts.push(alert);
-    }
+        let checker = &self.agent.checker;
+        let number = checker.with_ledger(|ledger| ledger.len());
+        let time = self.machine.alert_time(number);
+        checker.with_ledger(|ledger| ledger.produce(time));
 
-    fn waiting(&self) -> u64 {
-        self.lanes
-            .iter()
-            .flatten()
-            .map(|stream| (stream.alerts.len() - stream.acknowledged) as u64)
-            .sum()
+        let alert = random_alert(&self.agent.name, rule, time.0);
+        self.machine.spool.append(alert);
     }
 
     /// Ticks the uplink and executes its commands. Returns whether it asked to send a batch.
     fn tick_uplink(&mut self, now: Instant) -> bool {
-        let unsent = Lane::ALL.map(|lane| self.lanes[lane.index()].iter().any(Stream::has_unsent));
+        let unsent = Lane::ALL.map(|lane| self.machine.spool.has_unsent(lane));
         let commands = self.uplink.handle(Input::Tick { unsent }, now);
         let has_sent = commands
             .iter()
@@ -227,7 +215,7 @@ impl Process<'_> {
     }
 
     /// Passes an event of the connection to the state machine of the uplink, and executes the
-    /// resulting commands. The checker learns of each ack and of each invalid response.
+    /// resulting commands. The checker learns of each invalid response.
     fn receive(&mut self, event: ConnectionEvent) {
         let now = Instant::now();
         let input = match event {
@@ -240,7 +228,7 @@ impl Process<'_> {
                     "{} got for {:?}: {answer:?}",
                     self.agent.name, stream.lane
                 ));
-                match response_to_input(stream, answer) {
+                match self.handle_response(stream, answer) {
                     Ok(input) => input,
                     Err(violation) => {
                         return self
@@ -251,13 +239,67 @@ impl Process<'_> {
                 }
             }
         };
-        if let Input::Acked { stream, through } = &input {
-            self.agent.checker.acknowledged(*stream, *through);
-        }
         let commands = self.uplink.handle(input, now);
         commands
             .into_iter()
             .for_each(|command| self.carry_out(command, now));
+    }
+
+    /// Converts a response to an input of the uplink, as the real worker does. Returns an error for a
+    /// response that a correct agent must never receive.
+    fn handle_response(
+        &mut self,
+        stream: StreamId,
+        answer: Result<Admitted, ProposeError>,
+    ) -> Result<Input, String> {
+        match answer.map(|admitted| admitted.replies.first().copied()) {
+            Ok(Some(BatchReply::Accepted { through })) => Ok(Input::Acked { stream, through }),
+            Ok(Some(BatchReply::Unverified {
+                through,
+                time_nanos,
+            })) => self.verify(stream, through, Timestamp(time_nanos)),
+            Ok(Some(BatchReply::Conflict)) => self.resolve_conflict(stream),
+            Ok(Some(BatchReply::Gap { expected })) => Ok(rejected(stream, 0, Some(expected))),
+            Ok(reply @ (Some(BatchReply::Full) | None)) => Err(format!("was answered {reply:?}")),
+            Err(ProposeError::Unknown) => Ok(rejected(stream, 100, None)),
+            Err(_) => Ok(rejected(stream, 500, None)),
+        }
+    }
+
+    /// Accepts an ack unless the spool has another alert than the cluster with its last sequence.
+    fn verify(
+        &mut self,
+        stream: StreamId,
+        through: Sequence,
+        time: Timestamp,
+    ) -> Result<Input, String> {
+        let checker = &self.agent.checker;
+        checker.count("unverified ack");
+
+        match self.machine.spool.compare(stream, through, time) {
+            Comparison::Contradicts => return self.resolve_conflict(stream),
+            Comparison::BeyondEarlierRun if self.can_repeat_ids() => {
+                let unacked = self.machine.spool.unacked_in(stream);
+                checker.with_ledger(|ledger| ledger.trust(unacked));
+            }
+            Comparison::BeyondEarlierRun | Comparison::Agrees => {}
+        }
+        Ok(Input::Acked { stream, through })
+    }
+
+    /// Gives a stream whose IDs belong to other alerts new IDs.
+    fn resolve_conflict(&mut self, stream: StreamId) -> Result<Input, String> {
+        if !self.can_repeat_ids() {
+            return Err(format!("has a conflict in {stream:?}, but repeats no IDs"));
+        }
+        if self.machine.spool.rename(stream) {
+            self.agent.checker.count("renamed stream");
+        }
+        Ok(rejected(stream, 0, None))
+    }
+
+    fn can_repeat_ids(&self) -> bool {
+        self.agent.snapshot_kind == Some(SnapshotKind::Memory)
     }
 
     /// Executes a command of the uplink's state machine, with the simulated network and spool.
@@ -282,91 +324,87 @@ impl Process<'_> {
             // Dropping the sender closes the connection, which then reports its end itself.
             Command::Disconnect { .. } => self.requests = None,
             Command::Send(lane) => self.send(lane, now),
-            Command::SendHeartbeat => {}
-            Command::Ack { stream, through } => self.acknowledge(stream, through),
+            Command::SendHeartbeat => self.send_heartbeat(now),
+            Command::Ack { stream, through } => self.machine.spool.ack(stream, through),
             // The cluster has named the sequence that it expects next.
             Command::Expect { stream, sequence } => self.expect(stream, sequence),
             // All unacked alerts of the lane count as unsent again.
-            Command::Rewind(lane) => {
-                self.lanes[lane.index()]
-                    .iter_mut()
-                    .for_each(|stream| stream.sent = stream.acknowledged);
-            }
+            Command::Rewind(lane) => self.machine.spool.rewind(lane),
         }
     }
 
-    /// Sends the next batch of unsent alerts of the lane. A lane has one stream of alerts for each
-    /// generation of the agent, and the oldest stream goes first.
+    /// Sends the next batch of unsent alerts of the lane.
     fn send(&mut self, lane: Lane, now: Instant) {
-        let Some(stream) = self.lanes[lane.index()]
-            .iter_mut()
-            .find(|stream| stream.has_unsent())
-        else {
+        let Some(next) = self.machine.spool.next_batch(lane) else {
             return;
         };
-        let first = stream.sent;
-        let end = stream.alerts.len().min(first + BATCH_ALERTS_MAX);
-        stream.sent = end;
-
-        let item = |alert: &Alert| v1::Item {
-            kind: Some(v1::item::Kind::Alert(alert.into())),
-        };
-        let id = stream.id;
-        let items = stream.alerts[first..end].iter().map(item).collect();
-        let message = v1::Batch {
-            spool_id: id.spool.0.to_vec().into(),
-            generation: id.generation.0,
-            lane: id.lane.number(),
-            // Sequences start at 1, indexes at 0.
-            first_sequence: first as u64 + 1,
-            items,
-        };
-
-        // Tell the state machine what was sent. `end` is the first sequence after the batch.
-        self.uplink.handle(
-            Input::Sent {
-                stream: id,
-                end: Sequence(end as u64 + 1),
-            },
-            now,
-        );
+        let stream = next.stream;
+        let end = next.end;
+        self.uplink.handle(Input::Sent { stream, end }, now);
 
         // The simulated network carries parsed batches, so the aggregator's parser runs here.
-        let batch = self.agent.parser.batch(&self.agent.name, message).unwrap();
+        let parser = &self.agent.parser;
+        let batch = parser.batch(&self.agent.name, next.message).unwrap();
+
         // If the connection is closed, its end is reported separately.
         drop(
             self.requests
                 .as_ref()
-                .map(|requests| requests.try_send((id, batch))),
+                .map(|requests| requests.try_send((stream, batch))),
         );
     }
 
-    fn acknowledge(&mut self, id: StreamId, through: Sequence) {
-        let streams = &mut self.lanes[id.lane.index()];
-        if let Some(stream) = streams.iter_mut().find(|stream| stream.id == id) {
-            stream.acknowledged = stream.acknowledged.max(usize::try_from(through.0).unwrap());
-            stream.sent = stream.sent.max(stream.acknowledged);
+    /// Heartbeats end with the alerts, because the simulation waits for the log to stand still.
+    fn send_heartbeat(&self, now: Instant) {
+        let Agent { name, lan, .. } = self.agent;
+        if now < self.agent.busy_until {
+            update_agent(lan, name.clone(), AgentChange::Heartbeat(report_of(name)));
         }
     }
 
-    fn expect(&mut self, id: StreamId, expected: Sequence) {
-        let known = self.lanes[id.lane.index()]
-            .iter()
-            .find(|stream| stream.id == id);
-        let next = known.map_or(1, |stream| stream.acknowledged as u64 + 1);
-        if expected.0 < next {
+    /// Checks that the cluster does not ask again for alerts that it has acked.
+    fn expect(&self, id: StreamId, expected: Sequence) {
+        let next = self.machine.spool.first_unacked(id);
+        if expected < next {
             let violation = format!(
                 "the cluster acknowledged {id:?} before {next}, and expects {expected} now"
             );
             self.agent.checker.report_violation(violation);
-        } else if expected > Sequence::FIRST {
-            self.acknowledge(id, Sequence(expected.0 - 1));
         }
     }
 }
 
+/// Returns the status in the heartbeats of an honest agent.
+pub(super) fn report_of(name: &Text) -> AgentReport {
+    AgentReport {
+        boot_id: format!("boot of {name}").into(),
+        addresses: vec![name.replace("web-", "192.0.2.").into()],
+        ..AgentReport::default()
+    }
+}
+
+/// Proposes a change of an agent, as the leader's monitor does after a heartbeat or a goodbye. The
+/// real monitor cannot run here, because it forwards heartbeats over the real network.
+pub(super) fn update_agent(lan: &Lan, agent: Text, change: AgentChange) {
+    let Some(leader) = lan.leader() else { return };
+    let at = leader.cluster.now();
+    let update = AgentUpdate {
+        agent,
+        last_heartbeat_at: at,
+        change,
+        alert: None,
+    };
+
+    let command = tiercel_state::Command::UpdateAgents(AgentUpdates {
+        at,
+        policy: POLICY,
+        updates: vec![update],
+    });
+    actix::spawn(async move { drop(leader.cluster.propose(command).await) });
+}
+
 /// Returns a random alert. Its fields have few possible values, so many alerts share a finding.
-pub(super) fn random_alert(hostname: &Text, rule: u64, number: u64) -> Alert {
+pub(super) fn random_alert(hostname: &Text, rule: u64, time_nanos: u64) -> Alert {
     let random = &mut rand::rng();
 
     // On the host, in a container, or in the workload `cart`, which has a pod on each host: host
@@ -388,47 +426,25 @@ pub(super) fn random_alert(hostname: &Text, rule: u64, number: u64) -> Alert {
         .choose(random)
         .unwrap();
     Alert {
-        time: Timestamp(number),
+        time: Timestamp(time_nanos),
         rule: format!("rule {rule}").into(),
         priority,
         source: "syscall".into(),
         hostname: hostname.clone(),
-        output: format!("alert {number}").into(),
+        output: format!("alert {time_nanos}").into(),
         fields: place.into_iter().chain([command]).map(field).collect(),
         tags: [].into(),
         processes: Vec::new(),
     }
 }
 
-impl Stream {
-    fn has_unsent(&self) -> bool {
-        self.sent < self.alerts.len()
-    }
-}
-
-/// Converts a response to an input of the uplink. Returns an error for a response that a correct
-/// agent must never receive.
-fn response_to_input(
-    stream: StreamId,
-    answer: Result<Admitted, ProposeError>,
-) -> Result<Input, String> {
-    let rejected = |after_ms, expected| {
-        let after = Duration::from_millis(after_ms);
-        Ok(Input::Rejected {
-            lane: stream.lane,
-            stream: Some(stream),
-            pause: after,
-            expected,
-        })
-    };
-    match answer.map(|admitted| admitted.replies.first().copied()) {
-        Ok(Some(BatchReply::Accepted { through })) => Ok(Input::Acked { stream, through }),
-        Ok(Some(BatchReply::Gap { expected })) => rejected(0, Some(expected)),
-        Ok(reply @ (Some(BatchReply::Conflict | BatchReply::Full) | None)) => {
-            Err(format!("was answered {reply:?}"))
-        }
-        Err(ProposeError::Unknown) => rejected(100, None),
-        Err(_) => rejected(500, None),
+/// Returns the input for a rejected batch, after which the lane pauses.
+fn rejected(stream: StreamId, pause_ms: u64, expected: Option<Sequence>) -> Input {
+    Input::Rejected {
+        lane: stream.lane,
+        stream: Some(stream),
+        pause: Duration::from_millis(pause_ms),
+        expected,
     }
 }
 

@@ -16,15 +16,15 @@ use tiercel_raft::{Member, NodeId};
 /// Longest time between two changes.
 const PAUSE_MS_MAX: u64 = 2_000;
 
-/// Largest error of the wall clocks, in seconds.
-pub(super) const CLOCK_SECONDS_MAX: u64 = 1_200;
+/// Largest error that all wall clocks have together, in seconds.
+const CLOCK_SECONDS_MAX: u64 = 1_200;
 
 /// Number of faults of each kind.
 pub(super) type Faults = BTreeMap<&'static str, u32>;
 
 impl Simulation {
-    /// Causes a random fault or repairs one, and returns its name.
-    pub(super) async fn inject_fault(&mut self) -> &'static str {
+    /// Causes a random fault or repairs one.
+    pub(super) async fn inject_fault(&mut self) {
         let random = &mut rand::rng();
         tokio::time::sleep(up_to(PAUSE_MS_MAX)).await;
 
@@ -59,23 +59,19 @@ impl Simulation {
                 }
             }
             16..=18 => {
-                self.counts
-                    .choose(random)
-                    .unwrap()
-                    .restarts_asked
-                    .fetch_add(1, Ordering::Relaxed);
+                let machines = self.machines.lock().unwrap();
+                let controls = machines.choose(random).unwrap();
+                controls.is_killed.store(true, Ordering::Relaxed);
                 "killed agent"
             }
             // Only 19 is left.
             _ => {
-                tiercel_interpose::set_wall_clock_ahead(Duration::from_secs(
-                    random.random_range(0..CLOCK_SECONDS_MAX),
-                ));
-                "clock"
+                let ahead = Duration::from_secs(random.random_range(0..CLOCK_SECONDS_MAX));
+                self.setup.clocks.set_all_ahead(ahead);
+                "all clocks"
             }
         };
-        self.setup.checker.log(fault);
-        fault
+        self.setup.checker.count(fault);
     }
 
     async fn inject_power_fault(&mut self) -> &'static str {
@@ -117,7 +113,7 @@ impl Simulation {
         let is_fully_copied = history
             .alerts()
             .is_some_and(|alerts| alerts.iter().all(|alert| elsewhere.contains(alert)));
-        if !is_fully_copied {
+        if !is_fully_copied || histories.is_empty() {
             return "power cut";
         }
 

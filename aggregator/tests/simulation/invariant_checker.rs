@@ -5,15 +5,20 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
+use tiercel_alert::Text;
 use tiercel_proto::{AlertId, Lane, Sequence};
 use tiercel_raft::testing::LogId;
 use tiercel_state::{
     AlertSink, Command, Content, Finding, Notification, NotificationId, Record, State, UnixMillis,
 };
 
-use super::agent::StreamId;
+use super::clocks::Clocks;
+use super::faults::Faults;
+use super::hostile::{self, stream_of};
 use super::lan::Run;
+use super::ledger::Ledger;
 use super::notification_checker::NotificationChecker;
+use super::spool::StreamId;
 
 /// Limit for the recorded violations; the first ones show the cause.
 const VIOLATIONS_MAX: usize = 20;
@@ -31,8 +36,12 @@ struct Memory {
     terms: BTreeSet<u64>,
     /// Each accepted alert, and the log entry that counted it.
     alerts: BTreeMap<AlertId, (u64, Record)>,
-    /// Last acked sequence of each stream, from the view of the agents.
-    acknowledged: BTreeMap<StreamId, Sequence>,
+    ledger: Ledger,
+    clocks: Clocks,
+    /// What the state had after the latest entry.
+    inventory: Inventory,
+    /// How often each fault, and each rare reaction to one, has happened.
+    faults: Faults,
     /// How often each notification reached its receiver.
     arrivals: BTreeMap<(String, NotificationId), u32>,
     notifications: NotificationChecker,
@@ -44,14 +53,25 @@ struct Memory {
     is_verbose: bool,
 }
 
+/// What the state keeps for much longer than a simulation lasts, whatever the clocks show.
+#[derive(Default)]
+struct Inventory {
+    incidents: BTreeSet<AlertId>,
+    agents: usize,
+    spools: usize,
+}
+
 impl InvariantChecker {
-    pub(super) fn new(is_verbose: bool) -> Self {
+    pub(super) fn new(clocks: Clocks, is_verbose: bool) -> Self {
         Self(Arc::new(Mutex::new(Memory {
             began_at: Instant::now(),
             entries: BTreeMap::new(),
             terms: BTreeSet::new(),
             alerts: BTreeMap::new(),
-            acknowledged: BTreeMap::new(),
+            ledger: Ledger::default(),
+            clocks,
+            inventory: Inventory::default(),
+            faults: Faults::new(),
             arrivals: BTreeMap::new(),
             notifications: NotificationChecker::default(),
             state_time: UnixMillis(0),
@@ -71,6 +91,20 @@ impl InvariantChecker {
         self.memory().log(what.as_ref());
     }
 
+    /// Records and counts a fault, or a rare reaction to one.
+    pub(super) fn count(&self, what: &'static str) {
+        self.memory().count(what);
+    }
+
+    pub(super) fn with_ledger<T>(&self, work: impl FnOnce(&mut Ledger) -> T) -> T {
+        work(&mut self.memory().ledger)
+    }
+
+    /// Returns whether a command with a time has been applied.
+    pub(super) fn has_state_time(&self) -> bool {
+        self.memory().state_time > UnixMillis(0)
+    }
+
     pub(super) fn report_violation(&self, what: String) {
         self.memory().report_violation(what);
     }
@@ -85,6 +119,11 @@ impl InvariantChecker {
     pub(super) fn applied(&self, run: Run, log_id: LogId, command: Option<Command>, state: &State) {
         let sum = checksum(state);
         let mut memory = self.memory();
+        if !memory.entries.contains_key(&log_id.index) {
+            memory.check_time(log_id, state.now());
+            memory.check_inventory(log_id, state);
+        }
+
         memory.state_time = memory.state_time.max(state.now());
         if let Some(Command::UserAction { action, .. }) = command {
             memory
@@ -100,6 +139,32 @@ impl InvariantChecker {
             ));
         }
         memory.compare(run, log_id, sum);
+    }
+
+    /// Checks that an entry of the hostile agent has changed nothing about the honest agents.
+    pub(super) fn applied_hostile(&self, log_id: LogId, before: State, after: &State) {
+        let mut memory = self.memory();
+        let owners: BTreeMap<StreamId, Text> = memory
+            .honest_records()
+            .map(|record| (stream_of(record.id), record.alert.sender.name.clone()))
+            .collect();
+
+        memory.count("hostile entry checked");
+        if let Some(part) = hostile::find_change(before, after, &owners) {
+            memory.report_violation(format!(
+                "the hostile entry {log_id} has changed {part} of an honest agent"
+            ));
+        }
+    }
+
+    /// Returns the last stored alert of each stream of the honest agents.
+    pub(super) fn latest_honest_records(&self) -> Vec<Record> {
+        let memory = self.memory();
+        let by_stream: BTreeMap<_, _> = memory
+            .honest_records()
+            .map(|record| (stream_of(record.id), record))
+            .collect();
+        by_stream.into_values().cloned().collect()
     }
 
     /// Records that a node has installed the snapshot of another one.
@@ -124,12 +189,6 @@ impl InvariantChecker {
         let mut memory = self.memory();
         memory.terms.insert(term);
         memory.log(&format!("node {} leads in term {term}", run.node));
-    }
-
-    pub(super) fn acknowledged(&self, stream: StreamId, through: Sequence) {
-        let mut memory = self.memory();
-        let known = memory.acknowledged.entry(stream).or_insert(through);
-        *known = through.max(*known);
     }
 
     /// Records a notification that reached its receiver. Another arrival is valid only if it is
@@ -168,7 +227,7 @@ impl InvariantChecker {
         }
     }
 
-    /// Compares the alerts that agents saw acked with those that the replicated state has counted
+    /// Compares the alerts that agents have produced with those that the replicated state has counted
     /// as accepted, after all work is done.
     pub(super) fn compare_alerts(&self) {
         let mut memory = self.memory();
@@ -180,30 +239,26 @@ impl InvariantChecker {
             .collect();
         in_order.sort_unstable();
 
-        // In the order of the log, the sequences of each stream must have no gaps.
+        // In the order of the log, the sequences of each stream must have no gaps. The first alert
+        // of a renamed stream keeps its sequence.
         let mut violations = Vec::new();
         for (index, id) in in_order {
-            let stream = StreamId {
-                spool: id.spool,
-                generation: id.generation,
-                lane: id.lane,
-            };
-            let last = last_counted
-                .insert(stream, id.sequence)
-                .unwrap_or(Sequence(0));
-            if last.plus(1) != id.sequence {
+            if let Some(last) = last_counted.insert(stream_of(id), id.sequence)
+                && last.plus(1) != id.sequence
+            {
                 violations.push(format!("entry {index} counts {id} after {last}"));
             }
         }
 
-        // Every acknowledged alert must have been counted.
-        for (stream, acknowledged) in &memory.acknowledged {
-            let counted = last_counted.get(stream).copied().unwrap_or(Sequence(0));
-            if counted < *acknowledged {
-                violations
-                    .push(format!("{stream:?} was acknowledged through {acknowledged}, and counted through {counted}"));
-            }
+        let mut stored: BTreeMap<u64, usize> = BTreeMap::new();
+        for record in memory.honest_records() {
+            *stored.entry(record.alert.time_nanos).or_default() += 1;
         }
+        violations.extend(memory.ledger.find_violations(&stored));
+        if memory.ledger.has_lost_trusted(&stored) {
+            memory.count("known loss after a revert with memory and a restart");
+        }
+
         violations
             .into_iter()
             .for_each(|violation| memory.report_violation(violation));
@@ -241,6 +296,7 @@ impl InvariantChecker {
             messages: memory.arrivals.len() as u64,
             duplicates: memory.duplicates,
             story: crc32fast::hash(memory.story.as_bytes()),
+            faults: memory.faults.clone(),
             violations: memory.violations.clone(),
         }
     }
@@ -258,6 +314,7 @@ pub(super) struct Summary {
     pub(super) duplicates: u64,
     /// Checksum of all events and their times.
     pub(super) story: u32,
+    pub(super) faults: Faults,
     pub(super) violations: Vec<String>,
 }
 
@@ -275,6 +332,46 @@ impl Memory {
         if self.violations.len() < VIOLATIONS_MAX {
             self.violations.push(what);
         }
+    }
+
+    fn count(&mut self, what: &'static str) {
+        self.log(what);
+        *self.faults.entry(what).or_default() += 1;
+    }
+
+    fn honest_records(&self) -> impl Iterator<Item = &Record> {
+        let records = self.alerts.values().map(|(_, record)| record);
+        records.filter(|record| *record.alert.sender.name != *hostile::NAME)
+    }
+
+    /// Checks that a new entry has not taken the state to the time of a wrong clock.
+    fn check_time(&mut self, log_id: LogId, time: UnixMillis) {
+        if time > self.state_time
+            && let Some(plausible) = self.clocks.plausible_times()
+            && !plausible.contains(&time)
+        {
+            self.report_violation(format!(
+                "the time after {log_id} is {time:?}, and not in {plausible:?}"
+            ));
+        }
+    }
+
+    /// Checks that a new entry has deleted nothing.
+    fn check_inventory(&mut self, log_id: LogId, state: &State) {
+        let listed = state.incidents().filter(|incident| incident.is_listed());
+        let after = Inventory {
+            incidents: listed.map(|incident| incident.id).collect(),
+            agents: state.agents().iter().count(),
+            spools: state.spools_len(),
+        };
+
+        if let Some(id) = self.inventory.incidents.difference(&after.incidents).next() {
+            self.report_violation(format!("{log_id} has deleted the incident {id}"));
+        }
+        if after.agents < self.inventory.agents || after.spools < self.inventory.spools {
+            self.report_violation(format!("{log_id} has deleted an agent or a spool"));
+        }
+        self.inventory = after;
     }
 
     fn compare(&mut self, run: Run, log_id: LogId, sum: u32) {
@@ -304,6 +401,10 @@ impl AlertSink for InvariantChecker {
         let mut memory = self.memory();
         for record in records {
             let id = record.id;
+            if record.alert.hostname != record.alert.sender.name {
+                memory.report_violation(format!("alert {id} has the name of another host"));
+            }
+
             let counted_by = memory.alerts.entry(id).or_insert((log_index, record)).0;
             if counted_by != log_index {
                 memory.report_violation(format!(

@@ -78,6 +78,11 @@ impl Lan {
         self.wires().hosts.get(&node).cloned()
     }
 
+    /// Returns the nodes that have power.
+    pub(super) fn hosts(&self) -> Vec<Host> {
+        self.wires().hosts.values().cloned().collect()
+    }
+
     /// Returns a node that regards itself as the leader.
     pub(super) fn leader(&self) -> Option<Host> {
         self.wires()

@@ -1,5 +1,5 @@
-//! Simulation of a whole cluster with its agents and receivers in one thread, with power cuts and
-//! network faults.
+//! Simulation of a whole cluster with its agents and receivers in one thread, with power cuts,
+//! network faults, wrong clocks, reverted machines and a hostile agent.
 //!
 //! The log store, the state machine, openraft, alert submission, dispatch and the decisions of the
 //! agents are production code. Disks, network, spools and receivers are simulated.
@@ -13,16 +13,21 @@
 )]
 
 mod agent;
+mod clocks;
 #[path = "../../raft/src/tests/disk.rs"]
 mod disk;
 mod faults;
 mod history;
+mod hostile;
 mod invariant_checker;
 mod lan;
+mod ledger;
 mod node;
 mod notification_checker;
 mod people;
 mod receiver;
+mod snapshots;
+mod spool;
 mod stores;
 mod triage_only;
 
@@ -38,17 +43,18 @@ use tiercel_aggregator::ingest::Parser;
 use tiercel_certs::{Ca, Request, Validity};
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_notify::DeliveryGuarantee;
-use tiercel_proto::SpoolId;
 use tiercel_raft::{Member, NodeId};
 use tiercel_state::{FailureReason, GroupBy, Route};
 use tiercel_tls::{Credentials, Role, TlsFiles};
 
-use self::agent::{Agent, Counts};
-use self::faults::{CLOCK_SECONDS_MAX, Faults};
+use self::agent::{Agent, Controls};
+use self::clocks::Clocks;
+use self::hostile::HostileAgent;
 use self::invariant_checker::{InvariantChecker, Summary};
 use self::lan::Lan;
 use self::node::{Node, SharedSetup};
 use self::receiver::ResponseMode;
+use self::snapshots::{Machine, SnapshotKind, Snapshots};
 
 /// The environment variable that passes a seed to a child process. Without it, `one_seed` does
 /// nothing.
@@ -79,9 +85,37 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(400);
 /// Time until groups repeat a finding.
 const REPEAT_INTERVAL_MS: u64 = 6_000;
 
-/// How far the clock is advanced at the end, so that all waiting groups are sent. It exceeds both
-/// the longest group wait and the largest clock error.
-const LAST_GROUPS: Duration = Duration::from_secs(2 * CLOCK_SECONDS_MAX);
+/// How far the time is advanced at the end, so that all waiting groups are sent. It exceeds the
+/// longest group wait, and is too short to count as a jump.
+const LAST_GROUPS: Duration = Duration::from_mins(20);
+
+/// What the snapshots of each honest agent contain. The first agent has none.
+const SNAPSHOT_KINDS: [Option<SnapshotKind>; 3] =
+    [None, Some(SnapshotKind::Disk), Some(SnapshotKind::Memory)];
+
+/// What must happen in any `COVERING_SEEDS` consecutive seeds. Otherwise they show too little.
+const COVERED: [&str; 16] = [
+    "wrong clock",
+    "wrong clock of the leader",
+    "wrong clock probed by a single member",
+    "reverted disk",
+    "reverted memory",
+    "cloned disk",
+    "cloned memory",
+    "unverified ack",
+    "renamed stream",
+    "hostile IDs",
+    "hostile host name",
+    "hostile recovery",
+    "hostile flood of spools",
+    "hostile heartbeat or goodbye",
+    "hostile entry checked",
+    "power cut",
+];
+const COVERING_SEEDS: u64 = 100;
+
+/// Begins a line in which a child process says how often something has happened.
+const HAPPENED: &str = "happened ";
 
 /// Start time of every simulation: 2026-11-23.
 const BEGINNING: Duration = Duration::from_secs(1_795_430_000);
@@ -98,7 +132,8 @@ const RECEIVER_WITH_THREADS: &str = "phone";
 struct Simulation {
     setup: SharedSetup,
     nodes: Vec<Node>,
-    counts: Vec<Arc<Counts>>,
+    /// The controls of the machines of all honest agents.
+    machines: Arc<Mutex<Vec<Arc<Controls>>>>,
 }
 
 /// Creates a CA, and the credentials of an aggregator that all simulated nodes share.
@@ -162,9 +197,14 @@ fn route() -> Route {
 }
 
 impl Simulation {
-    /// Starts and bootstraps a cluster of three nodes for an even seed, and of five for an odd one.
+    /// Starts and bootstraps a cluster: of one node for every fifth seed, and otherwise of three
+    /// nodes for an even seed and of five for an odd one.
     async fn new(seed: u64) -> Self {
-        let size = if seed.is_multiple_of(2) { 3 } else { 5 };
+        let size = match seed % 10 {
+            0 | 5 => 1,
+            2 | 4 | 6 | 8 => 3,
+            _ => 5,
+        };
         let ids = 1..=size;
         let member = |id: NodeId| {
             (
@@ -193,9 +233,11 @@ impl Simulation {
                 (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce),
             ),
         ];
+        let clocks = Clocks::new();
         let setup = SharedSetup {
             lan: Lan::default(),
-            checker: InvariantChecker::new(env::var_os(VERBOSE).is_some()),
+            checker: InvariantChecker::new(clocks.clone(), env::var_os(VERBOSE).is_some()),
+            clocks,
             members: ids.clone().map(member).collect(),
             parser: Arc::new(Parser::new(route())),
             credentials: credentials(),
@@ -205,7 +247,7 @@ impl Simulation {
         let mut simulation = Self {
             setup,
             nodes: ids.map(Node::new).collect(),
-            counts: Vec::new(),
+            machines: Arc::default(),
         };
         simulation.power_on().await;
         let first = simulation.setup.lan.host(1).unwrap();
@@ -217,38 +259,61 @@ impl Simulation {
         simulation
     }
 
-    fn start_agents(&mut self) {
-        for number in 1..=3_u8 {
-            let counts = Arc::new(Counts::default());
+    /// Starts the honest agents and the hostile one.
+    fn start_agents(&self, busy_until: Instant) {
+        for (number, snapshot_kind) in (1..).zip(SNAPSHOT_KINDS) {
             // Each agent starts with another node.
             let mut nodes: Vec<_> = self.nodes.iter().map(|node| node.id).collect();
-            nodes.rotate_left(usize::from(number) % self.nodes.len());
+            nodes.rotate_left(number % self.nodes.len());
             let agent = Agent {
                 name: format!("web-{number}").into(),
-                spool: SpoolId([number; 16]),
                 nodes,
                 lan: self.setup.lan.clone(),
                 checker: self.setup.checker.clone(),
                 parser: self.setup.parser.clone(),
-                counts: counts.clone(),
-                busy_until: Instant::now() + FAULTS_DURATION,
+                machines: self.machines.clone(),
+                busy_until,
+                snapshot_kind,
             };
-            actix::spawn(agent.live());
-            self.counts.push(counts);
+            agent.start(Machine::boot(), snapshot_kind.map(Snapshots::new));
         }
+
+        let hostile = HostileAgent {
+            lan: self.setup.lan.clone(),
+            checker: self.setup.checker.clone(),
+            parser: self.setup.parser.clone(),
+        };
+        actix::spawn(hostile.live(busy_until));
     }
 
-    fn sum(&self, of: impl Fn(&Counts) -> &AtomicU64) -> u64 {
-        self.counts
-            .iter()
-            .map(|counts| of(counts).load(Ordering::Relaxed))
-            .sum()
+    /// Returns the number of unacked alerts of all honest agents.
+    fn waiting(&self) -> u64 {
+        let machines = self.machines.lock().unwrap();
+        let waiting = |controls: &Arc<Controls>| controls.waiting.load(Ordering::Relaxed);
+        machines.iter().map(waiting).sum()
+    }
+
+    /// Advances the time, so that waiting findings are sent. The members would follow their clocks
+    /// only after minutes, so a command takes the log there at once.
+    async fn skip_to_last_groups(&self) {
+        self.setup.clocks.advance_all(LAST_GROUPS);
+
+        while self.setup.checker.is_satisfied() {
+            if let Some(leader) = self.setup.lan.leader() {
+                let at = leader.cluster.now().plus(LAST_GROUPS);
+                let tick = tiercel_state::Command::Tick { at };
+                if leader.cluster.propose(tick).await.is_ok() {
+                    return;
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(250)).await;
+        }
     }
 
     /// Describes the remaining work: alerts in spools, entries to apply, alerts to copy or archive,
     /// or pending notifications. Returns `None` if nothing remains.
     fn unfinished(&self) -> Option<String> {
-        let waiting = self.sum(|counts| &counts.waiting);
+        let waiting = self.waiting();
         if waiting > 0 {
             return Some(format!("{waiting} alerts wait in spools"));
         }
@@ -362,12 +427,11 @@ impl Simulation {
         checker.compare_notifications(&receivers.map(|(name, _)| *name).collect::<Vec<_>>());
 
         // The counters of the state must agree with what the checker has seen.
-        let produced = self.sum(|counts| &counts.produced);
         let counters = self.nodes[0].cluster().unwrap().counters();
         let seen = checker.summary();
-        if counters.accepted != produced || seen.alerts != produced {
+        if counters.accepted != seen.alerts {
             let violation = format!(
-                "{produced} alerts were produced, {} are counted, {} were seen",
+                "{} alerts are counted, {} were seen",
                 counters.accepted, seen.alerts
             );
             checker.report_violation(violation);
@@ -399,11 +463,15 @@ impl Simulation {
 
 /// Runs one simulation: causes faults for a while, repairs everything, waits until all work is
 /// done, and checks the result.
-async fn run_simulation(seed: u64) -> (Summary, Faults) {
+async fn run_simulation(seed: u64) -> Summary {
     let mut simulation = Simulation::new(seed).await;
-    simulation.start_agents();
-    let mut faults = Faults::new();
     let ends_at = Instant::now() + FAULTS_DURATION;
+    simulation.start_agents(ends_at);
+    actix::spawn(simulation.setup.clocks.clone().disturb(
+        simulation.setup.lan.clone(),
+        simulation.setup.checker.clone(),
+        ends_at,
+    ));
 
     // Simulated users silence, acknowledge and resolve findings for as long as the faults last.
     actix::spawn(people::live(
@@ -412,10 +480,10 @@ async fn run_simulation(seed: u64) -> (Summary, Faults) {
         ends_at,
     ));
     while Instant::now() < ends_at && simulation.setup.checker.is_satisfied() {
-        *faults.entry(simulation.inject_fault().await).or_default() += 1;
+        simulation.inject_fault().await;
     }
 
-    // Repair the network, the receivers, the archive and the nodes.
+    // Repair the network, the receivers, the archive and the nodes. A clock may stay wrong.
     simulation.setup.checker.log("the trouble is over");
     let cut_connections = [];
     let lost_percent = 0;
@@ -431,10 +499,9 @@ async fn run_simulation(seed: u64) -> (Summary, Faults) {
     simulation.power_on().await;
     simulation.wait_until_idle().await;
 
-    // Advance the clock so that waiting findings are sent.
-    tiercel_interpose::set_wall_clock_ahead(LAST_GROUPS);
+    simulation.skip_to_last_groups().await;
     simulation.wait_until_idle().await;
-    (simulation.check(), faults)
+    simulation.check()
 }
 
 /// Simulates one seed. It needs a fresh process and a fresh thread, so that every run starts in the
@@ -449,7 +516,7 @@ fn one_seed() {
     }
     let thread = std::thread::spawn(move || {
         // From here on, this thread has simulated time, and randomness that follows from the seed.
-        tiercel_interpose::simulate(seed, BEGINNING);
+        clocks::simulate(seed);
         let runtime = || {
             tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -458,7 +525,7 @@ fn one_seed() {
         };
         actix::System::with_tokio_rt(runtime).block_on(run_simulation(seed))
     });
-    let (summary, faults) = thread.join().unwrap();
+    let summary = thread.join().unwrap();
     let Summary {
         alerts,
         entries,
@@ -466,6 +533,7 @@ fn one_seed() {
         messages,
         duplicates,
         story,
+        faults,
         violations,
     } = summary;
 
@@ -473,8 +541,11 @@ fn one_seed() {
     // The test runner has already written the beginning of the current line.
     println!(
         "\nseed {seed}: {alerts} alerts, {entries} entries, {terms} terms, {messages} messages, {duplicates} repeats, story \
-         {story:08x}, {faults:?}"
+         {story:08x}"
     );
+    for (name, count) in &faults {
+        println!("{HAPPENED}{count} {name}");
+    }
 
     // Repairs are counted among the faults, but a run with only repairs has tested nothing.
     let injected_faults: u32 = faults
@@ -516,6 +587,15 @@ fn result_line(output: &Output) -> String {
         .to_owned()
 }
 
+/// Adds how often each fault has happened in a seed to `totals`.
+fn add_faults(output: &Output, totals: &mut BTreeMap<String, u64>) {
+    let text = String::from_utf8_lossy(&output.stdout);
+    for line in text.lines().filter_map(|line| line.strip_prefix(HAPPENED)) {
+        let (count, name) = line.split_once(' ').unwrap();
+        *totals.entry(name.to_owned()).or_default() += count.parse::<u64>().unwrap();
+    }
+}
+
 fn number_from_env(name: &str, default: u64) -> u64 {
     env::var(name).map_or(default, |text| text.parse().unwrap())
 }
@@ -528,6 +608,7 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
     let count = number_from_env(SEEDS, SEEDS_DEFAULT);
     let next = AtomicU64::new(first);
     let failed = Mutex::new(BTreeMap::new());
+    let totals = Mutex::new(BTreeMap::new());
 
     // One worker for each core takes the next seed, and simulates it in a child process.
     let work = || {
@@ -538,6 +619,7 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
             }
             let output = run(seed);
             println!("{}", result_line(&output));
+            add_faults(&output, &mut totals.lock().unwrap());
             if !output.status.success() {
                 // The exit status is included, because it is the only sign of a child that the
                 // command `timeout` has killed: it is then 124.
@@ -552,6 +634,12 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
     };
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| (0..workers).for_each(|_| drop(scope.spawn(work))));
+
+    let totals = totals.into_inner().unwrap();
+    for (name, total) in &totals {
+        println!("{total:>7} {name}");
+    }
+
     let failed = failed.into_inner().unwrap();
     for (seed, text) in &failed {
         println!("{text}\nto see it again: make sim SEED={seed} SEEDS=1");
@@ -562,6 +650,12 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
         failed.len(),
         failed.keys()
     );
+
+    if count >= COVERING_SEEDS {
+        for name in COVERED {
+            assert!(totals.contains_key(name), "no seed has had: {name}");
+        }
+    }
 }
 
 /// Seed 61 found a reply that named only the last of two places. Seed 302 set the clock back

@@ -20,6 +20,7 @@ use tiercel_tls::{ClientTls, Credentials};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::clocks::Clocks;
 use super::disk::Disk;
 use super::history::{DrivenHistory, Others, SimulatedArchive};
 use super::invariant_checker::InvariantChecker;
@@ -52,6 +53,7 @@ const QUESTION_PAUSE_MS_MAX: u64 = 200;
 /// Shared by all nodes of a cluster.
 pub(super) struct SharedSetup {
     pub(super) lan: Lan,
+    pub(super) clocks: Clocks,
     pub(super) checker: InvariantChecker,
     pub(super) members: BTreeMap<NodeId, Member>,
     pub(super) parser: Arc<Parser>,
@@ -172,7 +174,7 @@ impl Node {
             is_membership_verified,
         );
 
-        // Start the services: ingest, replication of the history, archives and delivery.
+        // Start the services: ingest, clocks, replication of the history, archives and delivery.
         let receivers = self.receivers(setup, &power);
         let config = CurrentConfig::from(SharedConfig {
             policy: POLICY,
@@ -186,7 +188,7 @@ impl Node {
             None,
         );
         self.submitters.push(submitter.clone());
-        setup.lan.attach(Host {
+        let host = Host {
             run,
             raft: raft.clone(),
             cluster: cluster.clone(),
@@ -194,7 +196,12 @@ impl Node {
             history: history.clone(),
             handing_over: Arc::default(),
             power: power.clone(),
-        });
+        };
+        setup.lan.attach(host.clone());
+        let clocks = setup.clocks.clone();
+        let probes = clocks.probe(setup.lan.clone(), host, setup.checker.clone());
+        actix::spawn(power.clone().run_until_cancelled_owned(probes));
+
         let replica = history.replica(Others {
             lan: setup.lan.clone(),
             run,

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::disk::Disk;
 use super::invariant_checker::InvariantChecker;
 use super::lan::Run;
-use super::up_to;
+use super::{hostile, up_to};
 use tiercel_raft::testing::{
     Entry, LogId, LogReader, LogStore, Membership, Snapshot, SnapshotBuilder, SnapshotMeta,
     StateMachine, StorageError, Vote, Writer,
@@ -157,13 +157,20 @@ impl RaftStateMachine<TypeConfig> for WatchedMachine {
                 EntryPayload::Normal(command) => Some(command.decode().unwrap()),
                 EntryPayload::Blank | EntryPayload::Membership(_) => None,
             };
+
+            // The effect of a hostile command is checked once, when the first node applies it.
+            let is_new = log_id.index > self.checker.applied_index();
+            let is_hostile = command.as_ref().is_some_and(hostile::is_hostile);
+            let shared = self.machine.shared();
+            let before = (is_new && is_hostile).then(|| shared.read().state.clone());
+
             replies.extend(self.machine.apply([entry]).await?);
-            self.checker.applied(
-                self.run,
-                log_id,
-                command,
-                &self.machine.shared().read().state,
-            );
+            if let Some(before) = before {
+                self.checker
+                    .applied_hostile(log_id, before, &shared.read().state);
+            }
+            self.checker
+                .applied(self.run, log_id, command, &shared.read().state);
         }
         Ok(replies)
     }

@@ -337,11 +337,28 @@ fn load_tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Creden
                 key: key.clone(),
             };
             let credentials = Credentials::load(files, Role::Client)?;
+            warn_of_expiry(&credentials);
             Ok((ClientTls::new(&credentials), Some(credentials)))
         }
         (None, None) => Ok((ClientTls::anonymous(&ca)?, None)),
         (Some(_), None) => bail!("--cert requires --key"),
         (None, Some(_)) => bail!("--key requires --cert"),
+    }
+}
+
+/// Only its owner can notice that a client certificate is about to expire.
+fn warn_of_expiry(credentials: &Credentials) {
+    const WARN_BEFORE_DAYS: u64 = 30;
+
+    let left = credentials
+        .not_after()
+        .duration_since(std::time::SystemTime::now());
+    if let Ok(left) = left
+        && let days @ ..WARN_BEFORE_DAYS = left.as_secs() / (24 * 3_600)
+    {
+        crate::output::message(&format!(
+            "warning: the client certificate expires in {days} days; renew it with `tiercel-certs renew`"
+        ));
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum AgentsCommand {
     /// List agents: offline ones first, then those that differ from the others.
     List {
         /// Only agents in this state.
-        #[arg(long, value_parser = ["offline", "stopped", "connected"])]
+        #[arg(long, value_parser = ["offline", "refused", "stopped", "connected"])]
         state: Option<String>,
     },
     /// Show one agent.

@@ -1,4 +1,4 @@
-//! `receiver list`, `test`, `retry` and `resend`.
+//! `receiver list`, `test`, `retry`, `set-aside` and `resend`.
 
 use anyhow::bail;
 use clap::Subcommand;
@@ -24,12 +24,17 @@ pub(crate) enum ReceiverCommand {
         /// Name of the receiver.
         name: String,
     },
-    /// Send alerts of the history to an archive again, after it has given them up.
+    /// List the alerts that an archive has rejected, and that were not sent again.
+    SetAside {
+        /// Name of the archive.
+        name: String,
+    },
+    /// Send alerts of the history to an archive again, after it has rejected them.
     Resend {
         /// Name of the archive.
         name: String,
-        /// IDs of the alerts, as in the log and in `alerts list --ids`.
-        #[arg(required = true)]
+        /// IDs of the alerts, as in the log and in `alerts list --ids`. Default: all that are set
+        /// aside.
         alerts: Vec<String>,
     },
 }
@@ -43,6 +48,7 @@ pub(crate) async fn run(
         ReceiverCommand::List => list(client, output).await,
         ReceiverCommand::Test { name } => test(client, name, output).await,
         ReceiverCommand::Retry { name } => retry(client, name, output).await,
+        ReceiverCommand::SetAside { name } => list_set_aside(client, name, output).await,
         ReceiverCommand::Resend { name, alerts } => resend(client, name, alerts, output).await,
     }
 }
@@ -93,6 +99,23 @@ async fn retry(client: &Client, name: &str, output: &mut Output) -> anyhow::Resu
     output.document(&response, |response| {
         vec![format!("retrying {} notifications", response.resent)]
     })
+}
+
+/// Lists the IDs of the alerts that are set aside for an archive.
+async fn list_set_aside(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
+    let found: Receivers = client.get(RECEIVERS, &[]).await?;
+    let Some(archive) = found.receivers.iter().find(|known| known.name == name) else {
+        bail!("no archive `{name}`; `tiercelctl receiver list` shows the names");
+    };
+
+    let table = |ids: &[String]| {
+        let mut table = Table::new(&["ALERT"]);
+        for id in ids {
+            table.row(&[id]);
+        }
+        table
+    };
+    output.list(&archive.set_aside, table, "no alerts are set aside")
 }
 
 /// Sends alerts of the history to an archive again.

@@ -4,5 +4,5 @@ description: Runtime security for Linux nodes and containers, compatible with Fa
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-# Numbers of pods in a StatefulSet start at 1, and are available as label, since 1.28.
-kubeVersion: ">=1.28.0-0"
+# Since 1.30, the token of a pod names its node, which agents need in order to join.
+kubeVersion: ">=1.30.0-0"

@@ -110,8 +110,14 @@ certificates: {create: true, trustDomain: tiercel}
 # They are in /etc/falco/certs, and those for `falco.http_output.mtls` in its directory `client`.
 certs: {existingSecret: "", ca: {crt: ""}, server: {crt: "", key: ""}, existingClientSecret: "", client: {crt: "", key: ""}}
 
-# `proxies` are the peers that can reach the web UI without TLS, as in `from` of a NetworkPolicy. Default: all.
-networkPolicy: {enabled: true, proxies: []}
+# Both lists contain peers, as in `from` of a NetworkPolicy. An empty list admits all.
+networkPolicy:
+  enabled: true
+  # The peers that can reach the web UI without TLS.
+  proxies: []
+  # The peers that can read /metrics of agents and aggregators, which shows an intruder whether a rule has matched.
+  # The input for Falco's `http_output` has the same port, so add its senders too.
+  scrapers: []
 
 # For the Prometheus Operator and the sidecar of Grafana. `labels` are those that they select.
 monitoring:

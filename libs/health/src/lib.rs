@@ -60,14 +60,23 @@ impl Component {
         format!("{RECEIVER_PREFIX}{receiver}")
     }
 
-    /// Whether this component takes an aggregator out of service. Only a failed batcher or
-    /// dispatcher does; a failed receiver never does.
+    /// Whether an aggregator with this component can notify nobody, so that another one should lead.
     pub fn is_fatal(&self) -> bool {
         self.state == State::Failed && ["batcher", "dispatcher"].contains(&&*self.name)
     }
 
-    /// Returns the name of the receiver, if this is the component of a receiver. Those components
-    /// belong to the cluster, and all others to one node.
+    /// Whether this component takes an aggregator out of service. A failed receiver never does.
+    pub fn makes_unready(&self) -> bool {
+        let essential = ["state", "member", "commits", "disk", "certificate"];
+        self.is_fatal() || (self.state == State::Failed && essential.contains(&&*self.name))
+    }
+
+    /// Whether the component belongs to the whole cluster, and not to the node that reports it.
+    pub fn is_of_cluster(&self) -> bool {
+        self.receiver().is_some() || ["agents", "members", "time"].contains(&&*self.name)
+    }
+
+    /// Returns the name of the receiver, if this is the component of a receiver.
     pub fn receiver(&self) -> Option<&str> {
         self.name.strip_prefix(RECEIVER_PREFIX)
     }

@@ -1,6 +1,8 @@
 //! One connection: its handshake, and its requests until it ends or is evicted.
 
 use std::convert::Infallible;
+use std::error::Error;
+use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,9 +17,11 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use rustix::net::sockopt::set_tcp_user_timeout;
 use tiercel_tls::{Handshakes, Peer, PendingPeer, PendingPeers, Rejections};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
@@ -46,6 +50,11 @@ const HTTP2_WINDOW_BYTES: u32 = 65_535;
 /// The interval of pings to browsers with HTTP/2, which detect those that have disappeared.
 const HTTP2_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
+/// How long TCP waits for the kernel of a gRPC client to acknowledge data. It is shorter than the
+/// 20 s for which hyper waits for the response to a ping, so that [`ConnectionEnd`] can tell a machine
+/// that has vanished from a program that hangs.
+const GRPC_USER_TIMEOUT_MS: u32 = 15_000;
+
 /// Estimates of what a request occupies besides its text: its task with the state of its handler,
 /// and the entry of each header in a table.
 const REQUEST_OVERHEAD_BYTES: usize = 16 << 10;
@@ -62,6 +71,30 @@ struct RemoteAddress(SocketAddr);
 pub fn remote_address(request: &Parts) -> SocketAddr {
     let address = request.extensions.get::<RemoteAddress>();
     address.expect("the server adds it to each request").0
+}
+
+/// Tells how the connection of a request has ended. The server adds it to each request.
+#[derive(Debug, Clone)]
+pub struct ConnectionEnd(watch::Receiver<bool>);
+
+impl ConnectionEnd {
+    /// Waits for the end of the connection. Returns whether the machine of the client has vanished:
+    /// not even its kernel responded any more. A kernel responds for a program that was killed or
+    /// stopped, and so does a proxy.
+    pub async fn has_client_vanished(mut self) -> bool {
+        self.0.wait_for(|has_vanished| *has_vanished).await.is_ok()
+    }
+}
+
+/// Whether the cause of an error is that TCP has given up on the other side.
+fn is_unreachable(error: &(dyn Error + 'static)) -> bool {
+    let mut causes = std::iter::successors(Some(error), |error| (*error).source());
+    causes.any(|cause| {
+        matches!(
+            cause.downcast_ref::<io::Error>().map(io::Error::kind),
+            Some(ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable)
+        )
+    })
 }
 
 /// The charge for all bytes that an anonymous client has sent on a connection with HTTP/2.
@@ -140,6 +173,7 @@ struct Connection {
     account: Arc<Account>,
     received: Option<ReceivedBytes>,
     has_had_request: AtomicBool,
+    end: ConnectionEnd,
 }
 
 impl Shared {
@@ -161,6 +195,9 @@ impl Shared {
     async fn establish(&self, socket: Socket) -> Option<Established> {
         match (socket, &self.handshakes) {
             (Socket::Tcp(stream, address), Some(handshakes)) => {
+                if matches!(self.limits.protocol, Protocol::Grpc { .. }) {
+                    set_tcp_user_timeout(&stream, GRPC_USER_TIMEOUT_MS).ok()?;
+                }
                 establish_tls(handshakes, stream, address).await
             }
             (Socket::Tcp(stream, address), None) => self.establish_plain(stream, address).await,
@@ -230,7 +267,9 @@ impl Shared {
             (stream, None)
         };
 
+        let (has_vanished, end) = watch::channel(false);
         let connection = Arc::new(Connection {
+            end: ConnectionEnd(end),
             shared: self.clone(),
             address,
             peer: credential.peer().cloned(),
@@ -243,7 +282,10 @@ impl Shared {
         // for others, and an anonymous connection also gives way to newer anonymous ones.
         let served = connection.clone().run(stream, has_chosen_http2);
         let excess = tokio::select! {
-            result = served => result.err().and_then(|error| connection.classify(&*error)),
+            result = served => result.err().and_then(|error| {
+                has_vanished.send_replace(is_unreachable(&*error));
+                connection.classify(&*error)
+            }),
             Ok(excess) = evicted => Some(excess),
             () = credential.evicted() => Some(Excess::AnonymousConnections),
         };
@@ -307,8 +349,12 @@ impl Credential {
             Self::None(_) => ledger.open(Client::Anonymous(address.ip())),
             // Account by identity and not by certificate, because an agent can get any number of
             // certificates by renewing.
+            // Expired certificates have an account of their own, so that a thief who has kept one
+            // cannot displace the connections of the agent.
             Self::Tiercel(peer) => {
-                ledger.open(Client::Certified(peer.identity.to_string().as_bytes()))
+                let has_expired = peer.not_after < std::time::SystemTime::now();
+                let account = format!("{} {has_expired}", peer.identity);
+                ledger.open(Client::Certified(account.as_bytes()))
             }
             Self::Foreign(certificate) => ledger.open(Client::Certified(certificate)),
         }
@@ -398,6 +444,7 @@ impl Connection {
 
         async move {
             head.extensions.insert(RemoteAddress(self.address));
+            head.extensions.insert(self.end.clone());
             if let Some(peer) = &self.peer {
                 head.extensions.insert(peer.clone());
             }

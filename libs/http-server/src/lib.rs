@@ -18,7 +18,7 @@ mod listener;
 mod server;
 
 pub use body::{BodyError, read_body};
-pub use connection::{mark_authenticated, remote_address};
+pub use connection::{ConnectionEnd, mark_authenticated, remote_address};
 pub use limits::{Limits, Protocol};
 pub use listener::{Listener, bind};
 pub use server::{RunningServer, Server};

@@ -15,7 +15,7 @@ use axum::routing::{get, post};
 use rustls::ServerConfig;
 use tiercel_certs::{Ca, DEFAULT_TRUST_DOMAIN, Request, Validity};
 use tiercel_http_server::{Limits, Protocol, RunningServer, Server, read_body};
-use tiercel_tls::{Rejections, Role, https_config};
+use tiercel_tls::{HttpsFiles, Rejections, Role};
 use tokio::task::spawn_blocking;
 
 const LIMITS: Limits = Limits {
@@ -170,7 +170,7 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
         .issue(&request)
         .unwrap();
     let files = issued.save(folder.path(), Role::Aggregator, "a").unwrap();
-    let tls = https_config(&files.certificate, &files.key, None).unwrap();
+    let tls = HttpsFiles::new(&files.certificate, &files.key, None).into_config();
 
     // The first three cases send the start of a TLS handshake, whose first byte is 22, to a
     // listener without TLS. The last case sends plain HTTP to a listener with TLS.

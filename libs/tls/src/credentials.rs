@@ -1,6 +1,5 @@
 //! Certificate, key and CA of a process, replaced together when the files are reloaded.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -10,10 +9,11 @@ use rustls::Error as TlsError;
 use rustls_pki_types::{ServerName, UnixTime};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use super::files::{CaVerifiers, KeyPair, TlsFileError, TlsFiles};
+use super::files::{CaVerifiers, KeyPair, TlsFileError, TlsFiles, unix_time};
 use super::handshake_error::HandshakeError;
 use super::identity::{Identity, Role, role_of_ca};
 use super::rejections::Rejections;
+use super::reloading::FileStamp;
 
 /// Certificates of a process. Clones share them: [`Credentials::reload`] applies to every listener
 /// and connector created from them. Existing connections keep their certificates.
@@ -53,7 +53,7 @@ impl Credentials {
         loaded: &LoadedCertificates,
         address: Option<&str>,
     ) -> Result<(), TlsFileError> {
-        let Err(error) = loaded.verify(self.role, address) else {
+        let Err(error) = loaded.verify(self.role, address, UnixTime::now()) else {
             return Ok(());
         };
 
@@ -100,6 +100,14 @@ impl Credentials {
         self.key_pair(|key_pair| key_pair.not_after)
     }
 
+    /// Returns whether our certificate has expired, and was valid until then.
+    pub fn has_merely_expired(&self) -> bool {
+        let not_after = self.not_after();
+        let loaded = self.current.0.load();
+        not_after < SystemTime::now()
+            && loaded.verify(self.role, None, unix_time(not_after)).is_ok()
+    }
+
     /// Returns whether an aggregator has issued our certificate, and so can renew it.
     pub fn are_renewable(&self) -> bool {
         self.key_pair(|key_pair| {
@@ -133,25 +141,8 @@ impl Credentials {
 /// The stamps of the CA, the certificate and the key; `None` for a file that cannot be found.
 type Stamp = [Option<FileStamp>; 3];
 
-/// The metadata that changes when a file is modified or replaced.
-#[derive(Debug, PartialEq, Eq)]
-struct FileStamp {
-    modified_seconds: i64,
-    modified_nanoseconds: i64,
-    bytes: u64,
-    inode: u64,
-}
-
 fn stamp(files: &TlsFiles) -> Stamp {
-    [&files.ca, &files.certificate, &files.key].map(|path| {
-        let metadata = std::fs::metadata(path).ok()?;
-        Some(FileStamp {
-            modified_seconds: metadata.mtime(),
-            modified_nanoseconds: metadata.mtime_nsec(),
-            bytes: metadata.len(),
-            inode: metadata.ino(),
-        })
-    })
+    [&files.ca, &files.certificate, &files.key].map(|path| FileStamp::of(path))
 }
 
 fn read(files: &TlsFiles, role: Role) -> Result<LoadedCertificates, TlsFileError> {
@@ -193,7 +184,7 @@ pub(super) struct LoadedCertificates {
 impl LoadedCertificates {
     /// Verifies our certificate as peers do. `address` is the `host:port` at which peers connect to
     /// us, if known. A client without a certificate has nothing to verify.
-    fn verify(&self, role: Role, address: Option<&str>) -> Result<(), TlsError> {
+    fn verify(&self, role: Role, address: Option<&str>, now: UnixTime) -> Result<(), TlsError> {
         let Some((leaf, intermediates)) = self
             .key_pair
             .as_ref()
@@ -202,7 +193,6 @@ impl LoadedCertificates {
             return Ok(());
         };
 
-        let now = UnixTime::now();
         self.ca.verify_client(leaf, intermediates, now)?;
 
         // Only aggregators also act as servers.

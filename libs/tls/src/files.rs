@@ -98,18 +98,20 @@ pub(super) struct CaVerifiers {
 impl CaVerifiers {
     /// Reads the CA certificates in a PEM file, and builds verifiers that trust all of them.
     pub(super) fn load(path: &Path) -> Result<Self, TlsFileError> {
-        let wrong = |reason: String| TlsFileError::Content {
+        Self::of(certificates(CA, path)?).map_err(|reason| TlsFileError::Content {
             what: CA,
             path: path.to_owned(),
             reason,
-        };
+        })
+    }
 
+    fn of(certificates: Vec<CertificateDer<'static>>) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
-        for certificate in certificates(CA, path)? {
-            check_ca(&certificate).map_err(wrong)?;
+        for certificate in certificates {
+            check_ca(&certificate)?;
             roots
                 .add(certificate)
-                .map_err(|error| wrong(format!("not a usable CA certificate: {error}")))?;
+                .map_err(|error| format!("not a usable CA certificate: {error}"))?;
         }
 
         let roots = Arc::new(roots);
@@ -117,7 +119,7 @@ impl CaVerifiers {
         let algorithms = provider.signature_verification_algorithms;
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider)
             .build()
-            .map_err(|error| wrong(error.to_string()))?;
+            .map_err(|error| error.to_string())?;
         Ok(Self {
             clients,
             roots,
@@ -163,6 +165,26 @@ impl CaVerifiers {
         verify().map_err(|error| explain(error, certificate))?;
         check_key_of_peer(certificate)
     }
+}
+
+/// Checks that peers with the CA certificates in `ca_pem` accept a certificate now. `chain_pem` has
+/// the certificate, followed by intermediate ones.
+pub fn verify_issued(chain_pem: &str, ca_pem: &str) -> Result<(), HandshakeError> {
+    let parse = |text: &str| -> Vec<_> {
+        let certificates = CertificateDer::pem_slice_iter(text.as_bytes());
+        certificates.flatten().collect()
+    };
+
+    let ca = CaVerifiers::of(parse(ca_pem)).map_err(HandshakeError::Other)?;
+    let chain = parse(chain_pem);
+    let (leaf, intermediates) = chain.split_first().ok_or(HandshakeError::NoCertificate)?;
+    ca.verify_client(leaf, intermediates, UnixTime::now())
+        .map_err(|error| HandshakeError::of_tls(&error))
+}
+
+pub(super) fn unix_time(time: SystemTime) -> UnixTime {
+    let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);
+    UnixTime::since_unix_epoch(since_1970.unwrap_or_default())
 }
 
 /// Checks that a certificate is a CA certificate with a supported key.
@@ -422,7 +444,7 @@ fn pem_reason(error: &pem::Error, text: &[u8], expected: &str) -> String {
     }
 }
 
-fn not_after(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
+pub(super) fn not_after(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     let seconds = u64::try_from(certificate.validity().not_after.timestamp()).ok()?;
     Some(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))

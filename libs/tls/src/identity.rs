@@ -234,6 +234,19 @@ pub(super) fn role_of_ca(der: &[u8]) -> Option<String> {
     limit.map(|(_, role)| role.to_owned())
 }
 
+/// Returns whether people take two names for the same host: they differ only in case or by a domain,
+/// like `web-1` and `web-1.example.org`.
+pub fn is_same_host(left: &str, right: &str) -> bool {
+    let (short, long) = if left.len() <= right.len() {
+        (left, right)
+    } else {
+        (right, left)
+    };
+    let start = long.get(..short.len());
+    start.is_some_and(|start| start.eq_ignore_ascii_case(short))
+        && matches!(long.as_bytes().get(short.len()), None | Some(b'.'))
+}
+
 /// Checks that a string is a valid trust domain.
 pub fn check_trust_domain(text: &str) -> Result<(), IdentityError> {
     check_part(text).map_err(|reason| IdentityError::TrustDomain {

@@ -3,7 +3,7 @@
 //! Agents, aggregators and API clients all authenticate with certificates. Start reading at
 //! [`Credentials`], which holds the certificate, key and CA of a process and reloads them. From it,
 //! [`ServerTls`] accepts connections and [`ClientTls`] opens them. An accepted peer has an
-//! [`Identity`], and [`HandshakeError`] explains why a peer was rejected. [`https_config`] and
+//! [`Identity`], and [`HandshakeError`] explains why a peer was rejected. [`HttpsFiles`] and
 //! [`falco_config`] serve third-party clients, whose certificates have no identity.
 //!
 //! A peer is identified by the SAN URI of its certificate, `spiffe://<trust domain>/<role>/<name>`,
@@ -21,6 +21,7 @@ mod identity;
 mod peer;
 mod pending;
 mod rejections;
+mod reloading;
 mod server;
 
 pub use client::{ClientTls, ConnectError};
@@ -28,14 +29,16 @@ pub use credentials::Credentials;
 pub use falco::falco_config;
 pub use files::{
     TlsFileError, TlsFiles, check_validity, read_certificates, read_key_pair, read_private_key,
+    verify_issued,
 };
 pub use handshake_error::HandshakeError;
 pub use handshakes::Handshakes;
-pub use https::https_config;
-pub use identity::{ClientRole, Identity, IdentityError, Role, check_trust_domain};
+pub use https::HttpsFiles;
+pub use identity::{ClientRole, Identity, IdentityError, Role, check_trust_domain, is_same_host};
 pub use peer::{Peer, peer};
 pub use pending::{PENDING_MAX, PendingPeer, PendingPeers, network_of};
 pub use rejections::Rejections;
+pub use reloading::Reloading;
 pub use server::ServerTls;
 
 use std::sync::Arc;

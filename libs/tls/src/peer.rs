@@ -16,6 +16,8 @@ pub struct Peer {
     pub identity: Arc<Identity>,
     /// The start of the validity of the certificate, which revocations refer to.
     pub not_before: SystemTime,
+    /// The end of the validity of the certificate.
+    pub not_after: SystemTime,
     /// The remote address of the connection.
     pub address: SocketAddr,
 }
@@ -33,6 +35,7 @@ impl Peer {
         Some(Self {
             identity: Arc::new(identity),
             not_before: SystemTime::UNIX_EPOCH + since_1970,
+            not_after: super::files::not_after(certificate)?,
             address,
         })
     }

@@ -14,6 +14,7 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, UnixTime};
 
 use super::credentials::{Credentials, CurrentCredentials};
+use super::files::{not_after, unix_time};
 use super::handshake_error::HandshakeError;
 use super::identity::{Identity, IdentityError, Role, role_of_ca};
 
@@ -22,6 +23,7 @@ use super::identity::{Identity, IdentityError, Role, role_of_ca};
 pub struct ServerTls {
     current: CurrentCredentials,
     accepted: Arc<[Role]>,
+    accepts_expired: bool,
 }
 
 impl ServerTls {
@@ -30,6 +32,17 @@ impl ServerTls {
         Self {
             current: credentials.current(),
             accepted: accepted.into(),
+            accepts_expired: false,
+        }
+    }
+
+    /// Also accepts certificates that were valid until they expired, so that they can be renewed.
+    /// Each handler must then check [`Peer::not_after`](crate::Peer::not_after).
+    #[must_use]
+    pub fn accepting_expired(self) -> Self {
+        Self {
+            accepts_expired: true,
+            ..self
         }
     }
 
@@ -57,6 +70,7 @@ impl ServerTls {
         let verifier = ClientVerifier {
             current: self.current.clone(),
             accepted: Arc::clone(&self.accepted),
+            accepts_expired: self.accepts_expired,
             client_auth,
         };
         let mut config = ServerConfig::builder_with_provider(super::provider())
@@ -135,6 +149,7 @@ impl ResolvesServerCert for CurrentCertificate {
 struct ClientVerifier {
     current: CurrentCredentials,
     accepted: Arc<[Role]>,
+    accepts_expired: bool,
     client_auth: ClientAuth,
 }
 
@@ -155,8 +170,13 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, TlsError> {
+        let time = match not_after(end_entity) {
+            Some(end) if self.accepts_expired => now.min(unix_time(end)),
+            Some(_) | None => now,
+        };
+
         let loaded = self.current.0.load();
-        loaded.ca.verify_client(end_entity, intermediates, now)?;
+        loaded.ca.verify_client(end_entity, intermediates, time)?;
         let ours = loaded.key_pair.as_ref().map(|key_pair| &key_pair.identity);
         check_peer(end_entity, intermediates, ours, &self.accepted)
             .map_err(HandshakeError::into_tls_error)?;

@@ -102,6 +102,7 @@ async fn open_stream(tls: ClientTls, address: &str) -> anyhow::Result<Agent> {
         spool_id: SpoolId::random().0.to_vec().into(),
         generation: 1,
         kernel_release: "6.1.0".to_owned(),
+        is_kubernetes_node: false,
     };
 
     for kind in [

@@ -228,6 +228,7 @@ impl Agent {
             generation: 1,
             lane: Lane::Important.number(),
             first_sequence: self.acked + 1,
+            previous_time_unix_nanos: None,
             items,
         };
 

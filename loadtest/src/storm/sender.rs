@@ -399,6 +399,7 @@ impl Storm {
             spool_id: self.spool.0.to_vec().into(),
             generation: 1,
             kernel_release: String::new(),
+            is_kubernetes_node: false,
         };
         EncodedRequest {
             hello: Some(hello),

@@ -216,12 +216,11 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
 
     let handle = uplink::start(uplink_config, fallback).context("failed to start the uplink")?;
 
-    // An invalid certificate needs an operator only without `uplink.join`. With it, the agent gets
-    // a new certificate by itself.
-    if let Some(Err(error)) = handle.verify_certificate()
-        && config.join.is_none()
-    {
-        error!(%error, "alerts are kept in the spool until the certificate is replaced");
+    if let (tiercel_health::State::Failed, reason) = handle.certificate_health() {
+        error!(
+            error = reason,
+            "alerts are kept in the spool until the certificate is replaced"
+        );
     }
     info!(aggregators = config.aggregators.join(","), spool = %config.spool.directory.display(), "started uplink");
     Ok(handle)

@@ -243,14 +243,6 @@ fn check_uplink(uplink: &UplinkHandle) {
     };
     components().set("uplink", state, &reason);
 
-    // Unlike a connection, a certificate does not recover without an operator.
-    match uplink.verify_certificate() {
-        None => components().set(
-            "certificate",
-            State::Degraded,
-            "the agent has not joined yet; alerts wait in the spool",
-        ),
-        Some(Ok(())) => components().set("certificate", State::Ok, "valid"),
-        Some(Err(error)) => components().set("certificate", State::Failed, &error.to_string()),
-    }
+    let (state, reason) = uplink.certificate_health();
+    components().set("certificate", state, &reason);
 }

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use tiercel_agent::config::{CaptureSource, Config, Scope};
-use tiercel_tls::{Credentials, Role, check_validity, https_config};
+use tiercel_tls::{Credentials, HttpsFiles, Role, check_validity};
 
 use super::shared::{ConfigArguments, load_rules, stdout};
 
@@ -55,7 +55,10 @@ fn check_certificates(config: &Config) -> anyhow::Result<()> {
     if let Some(webhook) = &config.kubernetes_audit.webhook
         && let Some(tls) = &webhook.tls
     {
-        https_config(&tls.certificate, &tls.key, tls.client_ca.as_deref())?;
+        let files = HttpsFiles::new(&tls.certificate, &tls.key, tls.client_ca.as_deref());
+        if let Some(error) = files.error() {
+            anyhow::bail!(error);
+        }
         check_validity(&tls.certificate, &tls.key)?;
     }
     Ok(())

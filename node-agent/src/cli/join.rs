@@ -10,9 +10,10 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use tiercel_agent::config::{DEFAULT_PATH, TlsFiles, UplinkConfig};
-use tiercel_agent::uplink::{self, has_certificate, is_revoked};
+use tiercel_agent::uplink::{self, has_certificate, is_refused};
 use tiercel_certs::split_token;
 use tiercel_http_client::{RequestError, StatusCode, read_secret};
+use tiercel_tls::verify_issued;
 
 use super::shared::{ConfigArguments, stdout};
 
@@ -74,10 +75,14 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let is_waiting = uplink.is_some_and(|uplink| is_waiting_to_join(uplink, file, name));
     let uplink = uplink.filter(|_| !is_waiting);
 
-    // A certificate is needed if there is none, or if it is revoked. `None` means that there is a
-    // certificate, but no aggregator has said whether it is revoked; it is then kept.
+    // A certificate is needed if there is none, or if it is refused. `None` means that there is a
+    // certificate, but no aggregator has said whether it is refused; it is then kept, unless the
+    // token shows that the cluster has another CA by now.
     let needs_certificate = match uplink {
-        Some(uplink) if has_certificate(&tls, name) => is_revoked(uplink).await,
+        Some(uplink) if has_certificate(&tls, name) => {
+            let is_refused = is_refused(uplink).await;
+            is_refused.or_else(|| has_other_ca(arguments, &tls).then_some(true))
+        }
         Some(_) | None => Some(true),
     };
     let message = if needs_certificate == Some(true) {
@@ -93,6 +98,13 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         systemctl(if is_waiting { "restart" } else { "start" })?;
     }
     Ok(true)
+}
+
+/// Returns whether the token has a CA that does not accept the certificate of this host.
+fn has_other_ca(arguments: &Arguments, tls: &TlsFiles) -> bool {
+    let ca = arguments.token().ok().and_then(|it| split_token(&it).1);
+    let certificate = fs::read_to_string(&tls.certificate).unwrap_or_default();
+    ca.is_some_and(|ca| verify_issued(&certificate, &ca).is_err())
 }
 
 /// Returns whether `file` is the unchanged [`waiting_config`] of an earlier attempt, and the agent

@@ -404,12 +404,8 @@ fn uplink(raw: RawUplink, node_name: &str, document: &mut Document) -> Option<Up
             .collect(),
         server_name: raw.server_name,
         tls: TlsFiles {
-            // With `join`, the files need not exist: the agent writes them when it has joined.
-            ca: if raw.join.is_some() {
-                ca_file.value
-            } else {
-                existing_file(ca_file, document)
-            },
+            // The files need not exist. The agent starts without them, and joining writes them.
+            ca: ca_file.value,
             certificate: cert_file.value,
             key: key_file.value,
         },

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use actix::prelude::*;
-use anyhow::Context as _;
 use tiercel_detection::event::AuditEvent;
-use tiercel_tls::{check_validity, https_config};
+use tiercel_tls::{HttpsFiles, check_validity};
 use tracing::{error, info};
 
 use super::{AuditSink, Overloaded, Webhook, serve, tail};
@@ -39,10 +38,14 @@ pub fn start(
     }
     let tls = tls
         .as_ref()
-        .map(|tls| https_config(&tls.certificate, &tls.key, tls.client_ca.as_deref()));
-    let tls = tls
-        .transpose()
-        .context("failed to load the certificate of the audit webhook")?;
+        .map(|tls| HttpsFiles::new(&tls.certificate, &tls.key, tls.client_ca.as_deref()));
+    if let Some(error) = tls.as_ref().and_then(HttpsFiles::error) {
+        error!(
+            error,
+            "the audit webhook accepts no connection until its files are valid"
+        );
+    }
+    let tls = tls.map(HttpsFiles::into_config);
     serve(*listen, path, tls, sink(detect.clone())).map(Some)
 }
 

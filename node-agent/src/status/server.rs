@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::Context as _;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
@@ -100,9 +99,14 @@ pub fn serve(
     let tls = options
         .certificate
         .as_ref()
-        .map(|file| tiercel_tls::https_config(file, file, None))
-        .transpose()
-        .context("failed to load the certificate of the web server")?;
+        .map(|file| tiercel_tls::HttpsFiles::new(file, file, None));
+    if let Some(error) = tls.as_ref().and_then(tiercel_tls::HttpsFiles::error) {
+        tracing::error!(
+            error,
+            "the web server accepts no connection until its certificate is valid"
+        );
+    }
+    let tls = tls.map(tiercel_tls::HttpsFiles::into_config);
 
     // The metrics recorder needs periodic upkeep, independently of scrapes.
     let metrics = status.metrics.clone();

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use tiercel_certs::is_service_account_token;
 use tiercel_health::State;
 use tiercel_http_client::read_secret;
 use tiercel_proto::error::{Chain, WireError};
@@ -15,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::join::{REVOKED, has_certificate, join};
+use super::join::{REFUSED, awaits_renewal, has_certificate, join};
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::state_machine::WINDOW_BATCHES_MAX;
 use crate::config::JoinConfig;
@@ -45,8 +46,8 @@ pub(super) struct Connection {
     pub(super) credentials: Arc<OnceLock<Credentials>>,
     pub(super) files: TlsFiles,
     pub(super) join: Option<JoinConfig>,
-    /// Whether the last attempt was rejected because the certificate is revoked.
-    pub(super) is_revoked: bool,
+    /// Whether the last attempt was refused, so that the agent has to join again.
+    pub(super) is_refused: bool,
     pub(super) server_name: Option<String>,
     pub(super) inbox: mpsc::Receiver<ConnectionCommand>,
     /// A weak sender, so that the worker stops when the last [`UplinkHandle`](super::UplinkHandle)
@@ -79,6 +80,10 @@ impl Connection {
         address: &str,
         hello: v1::Hello,
     ) -> String {
+        let hello = v1::Hello {
+            is_kubernetes_node: self.is_kubernetes_node(),
+            ..hello
+        };
         let (requests, receiver) = mpsc::channel(COMMANDS_MAX);
         let greeting = v1::ForwardRequest {
             kind: Some(v1::forward_request::Kind::Hello(hello)),
@@ -94,11 +99,11 @@ impl Connection {
         }
     }
 
-    /// Returns the credentials, freshly read from their files. First joins the cluster if joining
-    /// is configured and the certificate is missing, invalid or revoked.
-    async fn credentials(&self, is_revoked: bool) -> anyhow::Result<&Credentials> {
+    /// Returns the credentials, read again if their files have changed. First joins the cluster if joining
+    /// is configured and the certificate is missing, invalid or refused.
+    async fn credentials(&self, is_refused: bool) -> anyhow::Result<&Credentials> {
         if let Some(config) = &self.join
-            && (is_revoked || !has_certificate(&self.files, &config.name))
+            && (is_refused || self.lacks_certificate(&config.name))
         {
             let token = read_secret(&config.token_file)
                 .map_err(anyhow::Error::msg)
@@ -113,10 +118,21 @@ impl Connection {
             let loaded = Credentials::load(self.files.clone(), Role::Agent)?;
             return Ok(self.credentials.get_or_init(|| loaded));
         };
-        if let Err(error) = credentials.reload() {
+        if let Err(error) = credentials.refresh() {
             tracing::warn!(%error, "failed to reload certificates, keeping the previous ones");
         }
         Ok(credentials)
+    }
+
+    /// An expired certificate needs no token, as long as the aggregators renew it.
+    fn lacks_certificate(&self, name: &str) -> bool {
+        !has_certificate(&self.files, name) && !awaits_renewal(&self.files, name)
+    }
+
+    /// Whether the agent proves its node with a service account token.
+    fn is_kubernetes_node(&self) -> bool {
+        let token = self.join.as_ref().map(|join| read_secret(&join.token_file));
+        token.is_some_and(|token| token.is_ok_and(|token| is_service_account_token(&token)))
     }
 
     /// Connects to an aggregator and opens the stream, whose requests come from `requests`.
@@ -125,11 +141,11 @@ impl Connection {
         address: &str,
         requests: mpsc::Receiver<v1::ForwardRequest>,
     ) -> Result<Streaming<v1::ForwardResponse>, String> {
-        // A revoked certificate makes `credentials` join the cluster again. The flag is cleared, so
+        // A refused certificate makes `credentials` join the cluster again. The flag is cleared, so
         // that after a failed join the next attempt uses the certificate on disk: `tiercel-agent
         // join` may have replaced it meanwhile.
-        let is_revoked = std::mem::take(&mut self.is_revoked);
-        let credentials = self.credentials(is_revoked).await;
+        let is_refused = std::mem::take(&mut self.is_refused);
+        let credentials = self.credentials(is_refused).await;
         let tls = ClientTls::new(credentials.map_err(|error| Chain(&*error).to_string())?);
 
         let connection = tls.connect(address, self.server_name.as_deref()).await;
@@ -143,7 +159,7 @@ impl Connection {
         match response {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => {
-                self.is_revoked = status.code() == REVOKED;
+                self.is_refused = status.code() == REFUSED;
                 Err(WireError::from(&status).to_string())
             }
         }

@@ -9,16 +9,18 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tiercel_alert::Alert;
+use tiercel_health::State;
 use tiercel_proto::Lane;
-use tiercel_tls::{Credentials, Role, TlsFileError};
+use tiercel_tls::{Credentials, Role};
 use tokio::sync::{mpsc, oneshot};
 
 use super::config::UplinkConfig;
 use super::connection::{self, Connection};
 use super::fallback::Fallback;
+use super::members::KnownMembers;
 use super::messages::WorkerCommand;
 use super::metrics::{NodeReport, UplinkStatus};
-use super::renewal::Renewal;
+use super::renewal::{Certificate, Renewal};
 use super::spool::{Spool, SpoolError};
 use super::worker::{BundleExchange, COMMANDS_MAX, SharedStatus, Worker};
 
@@ -29,7 +31,7 @@ pub struct UplinkHandle {
     bulk: mpsc::Sender<Vec<Alert>>,
     status: SharedStatus,
     bundles: BundleExchange,
-    credentials: Arc<OnceLock<Credentials>>,
+    certificate: Certificate,
 }
 
 impl UplinkHandle {
@@ -76,12 +78,9 @@ impl UplinkHandle {
             .clone()
     }
 
-    /// Checks whether aggregators will accept the certificate of the agent. Returns `None` if the
-    /// agent has not joined the cluster yet.
-    pub fn verify_certificate(&self) -> Option<Result<(), TlsFileError>> {
-        self.credentials
-            .get()
-            .map(|credentials| credentials.verify(None))
+    /// Returns the state of the component `certificate`, and its reason.
+    pub fn certificate_health(&self) -> (State, String) {
+        self.certificate.health()
     }
 
     /// Returns whether the uplink accepts alerts.
@@ -146,9 +145,6 @@ pub enum StartError {
     /// The spool cannot be opened.
     #[error(transparent)]
     Spool(#[from] SpoolError),
-    /// The certificates cannot be loaded.
-    #[error(transparent)]
-    Tls(#[from] TlsFileError),
     /// A thread cannot be started.
     #[error("failed to start uplink thread: {0}")]
     Thread(#[from] io::Error),
@@ -157,14 +153,12 @@ pub enum StartError {
 /// Opens the spool and starts the uplink.
 ///
 /// # Errors
-/// If the spool or the certificates cannot be read, or a thread cannot be started.
+/// If the spool cannot be read, or a thread cannot be started.
 pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkHandle, StartError> {
-    // An agent that can join may start without a certificate. The cell then stays empty until the
-    // agent has joined.
-    let credentials = Arc::new(match Credentials::load(config.tls.clone(), Role::Agent) {
-        Err(_) if config.join.is_some() => OnceLock::new(),
-        loaded => loaded?.into(),
-    });
+    // Without a certificate, the agent still detects attacks and keeps its alerts. The cell stays
+    // empty until the agent has joined, or somebody has repaired the files.
+    let loaded = Credentials::load(config.tls.clone(), Role::Agent);
+    let credentials = Arc::new(loaded.map_or_else(|_| OnceLock::new(), OnceLock::from));
     let spool = Spool::open(config.spool.clone())?;
 
     // The worker owns the spool. Non-critical alerts reach it through their own queue, `bulk`, so
@@ -185,11 +179,12 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
         bulk,
         status: worker.status(),
         bundles: worker.bundles(),
-        credentials: credentials.clone(),
+        certificate: Certificate::new(credentials.clone(), &config),
     };
 
     let renewal = Renewal {
-        credentials: credentials.clone(),
+        certificate: handle.certificate.clone(),
+        members: KnownMembers::of(&config.spool.directory),
         files: config.tls.clone(),
         aggregators: config.aggregators,
         server_name: config.server_name.clone(),
@@ -198,7 +193,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
         credentials,
         files: config.tls,
         join: config.join,
-        is_revoked: false,
+        is_refused: false,
         server_name: config.server_name,
         inbox: connection_inbox,
         worker: handle.commands.downgrade(),

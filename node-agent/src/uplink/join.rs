@@ -5,17 +5,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tiercel_certs::{SigningRequest, split_token};
+use tiercel_certs::{SigningRequest, replace_ca_file, split_token};
 use tiercel_http_client::{HttpOptions, read_text};
 use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_rest::{AgentAdded, NewAgent, Secret};
 use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tonic::Code;
 
+use super::members::KnownMembers;
 use crate::config::UplinkConfig;
 
-/// With this code, aggregators refuse the stream of an agent whose certificate is revoked.
-pub(super) const REVOKED: Code = Code::PermissionDenied;
+/// With this code, aggregators refuse an agent that has to join again, for example because its
+/// certificate is revoked.
+pub(super) const REFUSED: Code = Code::PermissionDenied;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -26,21 +28,30 @@ pub fn has_certificate(tls: &TlsFiles, name: &str) -> bool {
     })
 }
 
-/// Asks the aggregators whether the certificate is revoked, by opening an empty stream to each.
+/// Returns whether the files contain an expired certificate that aggregators may still renew.
+pub(super) fn awaits_renewal(tls: &TlsFiles, name: &str) -> bool {
+    Credentials::load(tls.clone(), Role::Agent).is_ok_and(|credentials| {
+        credentials.identity().name() == name
+            && credentials.are_renewable()
+            && credentials.has_merely_expired()
+    })
+}
+
+/// Asks the aggregators whether they refuse the certificate, by opening an empty stream to each.
 /// Returns `None` if no aggregator responds.
-pub async fn is_revoked(config: &UplinkConfig) -> Option<bool> {
+pub async fn is_refused(config: &UplinkConfig) -> Option<bool> {
     let credentials = Credentials::load(config.tls.clone(), Role::Agent).ok()?;
     let mut answer = None;
-    for address in &config.aggregators {
+    for address in KnownMembers::of(&config.spool.directory).with(&config.aggregators) {
         let Ok(channel) = ClientTls::new(&credentials)
-            .connect(address, config.server_name.as_deref())
+            .connect(&address, config.server_name.as_deref())
             .await
         else {
             continue;
         };
         let mut client = IngestClient::new(channel);
         match tokio::time::timeout(RESPONSE_TIMEOUT, client.forward(tokio_stream::empty())).await {
-            Ok(Err(status)) if status.code() == REVOKED => return Some(true),
+            Ok(Err(status)) if status.code() == REFUSED => return Some(true),
             Ok(Ok(_)) => answer = Some(false),
             Ok(Err(_)) | Err(_) => {}
         }
@@ -63,9 +74,9 @@ pub async fn join(
     // A token can contain the CA certificate of the cluster.
     let (secret, ca) = split_token(token);
     if let Some(ca) = ca {
-        let written = fs::create_dir_all(tls.ca.parent().unwrap_or(Path::new("")))
-            .and_then(|()| fs::write(&tls.ca, ca));
-        written.with_context(|| format!("failed to write {}", tls.ca.display()))?;
+        fs::create_dir_all(tls.ca.parent().unwrap_or(Path::new("")))
+            .with_context(|| format!("failed to write {}", tls.ca.display()))?;
+        replace_ca_file(&tls.ca, &ca)?;
     }
 
     // The private key is created here and stays on this node. Only the signing request is sent.

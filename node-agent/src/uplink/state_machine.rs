@@ -248,6 +248,11 @@ impl StateMachine {
     /// Replaces the addresses that the cluster has sent, which follow the configured addresses. The
     /// agent needs them because all configured aggregators may be decommissioned some day.
     fn update_members(&mut self, members: Vec<String>) {
+        // An aggregator that is not part of a cluster yet knows no members.
+        if members.is_empty() {
+            return;
+        }
+
         let current = self.addresses[self.current].clone();
         self.addresses.truncate(self.configured);
         for member in members.into_iter().take(MEMBERS_MAX) {

@@ -4,13 +4,14 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use tiercel_alert::Alert;
+use tiercel_alert::{Alert, Timestamp};
 use tiercel_proto::v1::{self, forward_request, forward_response};
-use tiercel_proto::{Generation, Lane, RULES_BYTES_MAX, Sequence, SpoolId};
+use tiercel_proto::{Generation, Lane, RULES_BYTES_MAX, Sequence, SpoolId, description_sha256};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::config::UplinkConfig;
 use super::fallback::Fallback;
+use super::members::KnownMembers;
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::metrics::{ConnectionState, NodeReport, UplinkStatus};
 use super::node_addresses::NodeAddresses;
@@ -63,6 +64,7 @@ pub(super) struct Worker {
     spool: Spool,
     fallback: Option<Fallback>,
     state: StateMachine,
+    members: KnownMembers,
     inbox: mpsc::Receiver<WorkerCommand>,
     /// The queue of non-critical alerts. It is separate so that a flood of these alerts delays
     /// neither critical alerts nor acks.
@@ -117,11 +119,18 @@ impl Worker {
             connection: ConnectionState::Disconnected { reason: None },
         };
         let bundles = BundleExchange::default();
+
+        let members = KnownMembers::of(&config.spool.directory);
+        let mut state = StateMachine::new(config.aggregators.clone(), now);
+        let addresses = members.read();
+        state.handle(Input::Members { addresses }, now);
+
         Self {
             status: Arc::new(Mutex::new(counters.status(&spool, now))),
             spool,
             fallback,
-            state: StateMachine::new(config.aggregators.clone(), now),
+            state,
+            members,
             inbox,
             bulk,
             connection,
@@ -297,11 +306,18 @@ impl Worker {
                     tracing::warn!(?ack, "ignored ack of an invalid stream");
                     return None;
                 };
+                let through = Sequence(ack.sequence);
+                let unverified = ack.unverified_time_unix_nanos.map(Timestamp);
+                if unverified.is_some_and(|time| self.spool.contradicts(stream, through, time)) {
+                    return Some(self.resolve_conflict(stream));
+                }
+
                 self.logged_rejection = None;
-                Some(Input::Acked {
-                    stream,
-                    through: Sequence(ack.sequence),
-                })
+                Some(Input::Acked { stream, through })
+            }
+            forward_response::Kind::Retry(retry) if retry.is_conflict => {
+                let stream = stream_id(&retry.spool_id, retry.generation, retry.lane)?;
+                Some(self.resolve_conflict(stream))
             }
             forward_response::Kind::Retry(retry) => {
                 self.counters.rejected += 1;
@@ -324,6 +340,7 @@ impl Worker {
                 if self.is_superseded {
                     Some(Input::Superseded)
                 } else {
+                    self.members.write(&members.addresses);
                     Some(Input::Members {
                         addresses: members.addresses,
                     })
@@ -337,6 +354,19 @@ impl Worker {
                 self.send_rules();
                 None
             }
+        }
+    }
+
+    /// Gives a stream whose IDs belong to other alerts new IDs. Returns the input that makes the
+    /// state machine send its alerts again.
+    fn resolve_conflict(&mut self, stream: StreamId) -> Input {
+        self.counters.rejected += 1;
+        self.spool.rename(stream);
+        Input::Rejected {
+            lane: stream.lane,
+            stream: Some(stream),
+            pause: Duration::ZERO,
+            expected: None,
         }
     }
 
@@ -471,6 +501,7 @@ impl Worker {
             generation: batch.stream.generation.0,
             lane: batch.stream.lane.number(),
             first_sequence: batch.first.0,
+            previous_time_unix_nanos: batch.previous_time.map(|time| time.0),
             items: batch.items,
         }));
     }
@@ -498,6 +529,8 @@ impl Worker {
             spool_id: self.spool.id().0.to_vec().into(),
             generation: self.spool.generation().0,
             kernel_release: self.kernel_release.clone(),
+            // The connection finds this out.
+            is_kubernetes_node: false,
         }
     }
 
@@ -507,6 +540,14 @@ impl Worker {
             .unwrap_or_default();
         let report = self.report.clone();
 
+        // The first heartbeat can precede the first report. It must not make the cluster ask for
+        // rules, because an agent is asked only twice in a minute.
+        let rules_description_sha256 = if report.rules.is_empty() {
+            String::new()
+        } else {
+            description_sha256(&report.rules)
+        };
+
         v1::Heartbeat {
             time_unix_nanos: u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX),
             events_total: report.events_total,
@@ -514,6 +555,7 @@ impl Worker {
             alerts_total: self.spool.counts().spooled,
             capabilities: report.capabilities,
             rules_sha256: report.rules_sha256,
+            rules_description_sha256,
             programs_sha256: report.programs_sha256,
             not_monitored: report
                 .not_monitored

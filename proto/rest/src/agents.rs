@@ -76,10 +76,12 @@ pub struct Agent {
 }
 
 string_enum! {
-    /// State of an agent. A `stopped` agent has shut down cleanly; an `offline` agent has not.
+    /// State of an agent. A `stopped` agent has shut down cleanly; an `offline` agent has not. The
+    /// certificate of a `refused` agent is revoked or has expired.
     pub enum AgentState {
         Connected = "connected",
         Offline = "offline",
+        Refused = "refused",
         Stopped = "stopped",
     }
 }

@@ -71,6 +71,22 @@ pub struct Response {
     pub token: Option<String>,
 }
 
+/// The statement of an operator that the clocks of the members are right.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TimeConfirmation {
+    /// The time by the clock of the operator, in RFC 3339. It must be within a minute of those clocks.
+    pub time: String,
+}
+
+/// Response to a [`TimeConfirmation`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ConfirmedTime {
+    /// The time of the cluster afterwards, in RFC 3339.
+    pub time: String,
+}
+
 /// Response to a snapshot request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

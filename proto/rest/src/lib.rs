@@ -48,8 +48,8 @@ pub use bundles::{
     NewRuleBundle, Rollback, RolloutState, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
 };
 pub use cluster::{
-    Addresses, AuditEntry, AuditLog, Author, AuthorKind, Force, HealthReport, NewMember,
-    NodeHealth, Replacement, Response, Snapshot, TransferTarget,
+    Addresses, AuditEntry, AuditLog, Author, AuthorKind, ConfirmedTime, Force, HealthReport,
+    NewMember, NodeHealth, Replacement, Response, Snapshot, TimeConfirmation, TransferTarget,
 };
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse};
 pub use config::{Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig};

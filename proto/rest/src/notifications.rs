@@ -214,6 +214,8 @@ pub struct Receiver {
     pub archived: u64,
     /// Number of alerts that the archive has rejected.
     pub rejected: u64,
+    /// IDs of the latest 1,000 alerts that the archive has rejected, unless they were sent again.
+    pub set_aside: Vec<String>,
     /// Number of alerts that left the history before they were archived.
     pub missed: u64,
 }
@@ -230,8 +232,9 @@ string_enum! {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResendAlerts {
-    /// IDs of alerts in the history.
-    #[schemars(length(min = 1, max = 1000))]
+    /// IDs of alerts in the history. Default: all that are set aside for the archive.
+    #[serde(default)]
+    #[schemars(length(max = 1000))]
     pub alerts: Vec<String>,
 }
 

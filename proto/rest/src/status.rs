@@ -64,10 +64,10 @@ string_enum! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Component {
-    /// Name of the component. Aggregators have `batcher`, `dispatcher`, `config`, `history`,
+    /// Name of the component. Aggregators have for example `commits`, `disk`, `clock`, `history`,
     /// `backups` and `receiver/NAME`. Agents have others, such as `detect` and `rules`.
     pub name: String,
-    /// ID of the node with the component. Absent for receivers, which belong to the whole cluster.
+    /// ID of the node with the component. Absent for those of the whole cluster, such as receivers.
     pub node: Option<u64>,
     /// Health of the component.
     pub state: ComponentState,

@@ -109,6 +109,9 @@ mod tests {
     #[test]
     fn schema_lists_only_the_known_values() {
         let schema = schemars::schema_for!(AgentState).to_value();
-        assert_eq!(schema["enum"], json!(["connected", "offline", "stopped"]));
+        assert_eq!(
+            schema["enum"],
+            json!(["connected", "offline", "refused", "stopped"])
+        );
     }
 }

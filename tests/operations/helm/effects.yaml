@@ -51,7 +51,9 @@
       config: {existingSecret: chat, slack: {minimumpriority: critical}, loki: {hostport: "http://loki:3100"}, extraEnv: [{name: LOKI_TENANT, value: shop}]}
   variables: {SLACK_WEBHOOKURL: "https://a", FALCOSIDEKICK_UI_USER: "ann:b"}
   aggregator: ["url_file: FILE_WITH_68747470733a2f2f61", "matchers: [priority <= critical], receiver: slack", "http://loki:3100", shop, "admin_name: ann", "notes: []"]
-  StatefulSet/falco-aggregator: ["sources: [{secret: {name: chat}}, {secret: {name: ui}}]"]
+  StatefulSet/falco-aggregator:
+    - "sources: [{secret: {name: chat, optional: true}}, {secret: {name: ui, optional: true}}]"
+    - the Secret chat is missing or empty
 - {values: {falcosidekick: {webui: {redis: {storageClass: fast}}}}, StatefulSet/falco-aggregator: ["storageClassName: fast"]}
 - {values: {falcosidekick: {webui: {user: admin}}}, aggregator: ["expected NAME:PASSWORD"]}
 - {values: {resources: {requests: {memory: 1Gi}}}, DaemonSet/falco-agent: ["limits: {memory: 1Gi}, requests: {cpu: 100m, memory: 1Gi}"]}
@@ -119,9 +121,31 @@
   arguments: [--api-versions=security.openshift.io/v1]
   DaemonSet/falco-agent: ["privileged: true", "allowPrivilegeEscalation: true"]
   SecurityContextConstraints/falco-falco-agent: ["allowPrivilegedContainer: true", "allowPrivilegeEscalation: true"]
-- {values: {}, arguments: [--kube-version=1.29], DaemonSet/falco-agent: ["kubernetes.io/agent: unconfined", not appArmorProfile]}
+- {values: {}, arguments: [--kube-version=1.29], error: [">=1.30.0-0"]}
 - values: {agent: {securityContext: {appArmorProfile: {type: Localhost, localhostProfile: own}}}}
-  arguments: [--kube-version=1.29]
-  DaemonSet/falco-agent: ["kubernetes.io/agent: localhost/own"]
+  DaemonSet/falco-agent: ["appArmorProfile: {localhostProfile: own, type: Localhost}"]
 - {values: {agent: {securityContext: {capabilities: {ad: [BPF]}}}}, error: [capabilities]}
 - {values: {containerSecurityContext: {privileged: true}}, DaemonSet/falco-agent: ["not privileged: true"], aggregator: [containerSecurityContext]}
+# Agents prove their node with the token of their pod, and share no secret.
+- values: {}
+  agent: ["token_file: /etc/tiercel/identity/token"]
+  aggregator: ["key_file: /etc/tiercel/certs/agent-ca.key, kubernetes: {service_account: falco/falco-agent}}"]
+  DaemonSet/falco-agent: ["audience: tiercel", "mountPath: /etc/tiercel/identity", "serviceAccountName: falco-agent", "automountServiceAccountToken: false"]
+  StatefulSet/falco-aggregator: ["automountServiceAccountToken: true"]
+  ClusterRole/falco-falco-aggregator:
+    - "rules: [{apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}, {apiGroups: [''], resources: [nodes], verbs: [get]}]}"
+- {values: {fullnameOverride: own, namespaceOverride: security}, aggregator: ["service_account: security/own-agent"]}
+# A missing Secret does not keep a member from starting.
+- {values: {aggregator: {secretName: receivers}}, StatefulSet/falco-aggregator: ["optional: true, secretName: receivers"]}
+# All pods can read the metrics, unless scrapers are named.
+- values: {}
+  NetworkPolicy/falco-agent: ["{ports: [{port: 8765, protocol: TCP}]}", not from]
+  NetworkPolicy/falco-aggregator: ["{ports: [{port: http-input, protocol: TCP}]}"]
+- values:
+    networkPolicy: {scrapers: [{podSelector: {matchLabels: {app: prometheus}}}]}
+    agent: {services: [{name: own, ports: [{name: a, port: 8765}, {name: b, port: 80, targetPort: metrics}]}]}
+  NetworkPolicy/falco-agent:
+    - "ingress: [{from: [{podSelector: {matchLabels: {app: prometheus}}}], ports: [{port: 8765, protocol: TCP}]}, {ports: [{port: 5060, protocol: TCP}, {port: 9765, protocol: TCP}]}]"
+  NetworkPolicy/falco-aggregator:
+    - "ingress: [{ports: [{port: ingest, protocol: TCP}, {port: api, protocol: TCP}]}, {from: [{podSelector: {matchLabels: {app: prometheus}}}], ports: [{port: http-input, protocol: TCP}]}"
+- {values: {networkPolicy: {enabled: false, scrapers: [{podSelector: {}}]}}, error: [has no effect without networkPolicy.enabled]}

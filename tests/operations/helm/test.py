@@ -17,9 +17,8 @@ import kubernetes_validate
 import yaml
 from chart import CHART, convert, helm, install, root
 
-# The oldest supported version has other fields for AppArmor, and these APIs add objects that it has no schema for.
 VERSIONS = ["1.30", "1.31", "1.32", "1.33", "1.34"]
-OLD_VERSIONS = ["1.28", "1.29"]
+# These APIs add objects for which Kubernetes has no schema.
 APIS = ["monitoring.coreos.com/v1", "gateway.networking.k8s.io/v1", "security.openshift.io/v1"]
 OF_CLUSTER = ["ClusterRole", "ClusterRoleBinding", "PriorityClass", "SecurityContextConstraints"]
 
@@ -80,7 +79,6 @@ def pods(objects):
 def check_installations(cases):
     for name, values in cases.items():
         validate(name, values, VERSIONS)
-        validate(name, values, OLD_VERSIONS)
         is_of_falco = values and "agent" not in values
         if is_of_falco and pods(direct := install(values)) != pods(converted := install(convert("-", text=json.dumps(values)))):
             failures.append(f"{name}: the chart and tiercelctl differ:\n{pods(direct)}\n{pods(converted)}")

@@ -29,7 +29,7 @@ pub mod workloads;
 pub use agent::{Agent, AgentSetup};
 pub use api::Api;
 pub use binaries::{binary, tool};
-pub use clock::SkewedClock;
+pub use clock::{AdjustableClock, SkewedClock};
 pub use cluster::{Cluster, ClusterSetup, Host, Node};
 pub use container::{Container, Rootfs};
 pub use daemon::{Daemon, PausedThread};

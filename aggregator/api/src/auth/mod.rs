@@ -9,6 +9,7 @@ mod password;
 mod permission;
 mod proxy;
 mod secret;
+mod sso_refusal;
 mod token;
 mod users;
 
@@ -38,8 +39,9 @@ pub(crate) use password::hash_password;
 pub(crate) use permission::Permission;
 use proxy::Proxies;
 pub(crate) use secret::{
-    cookie, is_name, new_oidc_name, new_secret, parse_secret, set_session_cookie, sha256,
+    cookie, is_name, new_oidc_name, new_secret, parse_secret, set_session_cookie,
 };
+pub(crate) use sso_refusal::SsoRefusal;
 pub use token::{Token, TokenError};
 use users::enabled_access;
 pub(crate) use users::read_user;
@@ -71,27 +73,29 @@ pub struct Authenticator {
 }
 
 impl Authenticator {
-    /// Reads the files with tokens and certificates.
-    pub fn load(settings: &ApiSettings) -> anyhow::Result<Self> {
-        let tokens = settings
-            .tokens
-            .iter()
-            .map(Token::read)
-            .collect::<Result<_, _>>();
-        let tokens = tokens.context("failed to load `api.tokens`")?;
-        let agent_token = settings.agent_token.as_ref().map(Token::read).transpose();
-        let agent_token = agent_token.context("failed to load `agent_ca.token_file`")?;
-        let oidc = settings
-            .oidc
-            .clone()
-            .map(Oidc::new)
-            .transpose()
-            .context("failed to load `api.oidc`")?;
-        Ok(Self {
+    /// Reads the files with tokens and certificates. What cannot be read admits nobody, and is added
+    /// to `errors`.
+    pub fn load(settings: &ApiSettings, errors: &mut Vec<anyhow::Error>) -> Self {
+        let mut read = |token, key: &str| {
+            let read = Token::read(token).with_context(|| format!("failed to load `{key}`"));
+            read.map_err(|error| errors.push(error)).ok()
+        };
+        let tokens = settings.tokens.iter();
+        let tokens = tokens
+            .filter_map(|token| read(token, "api.tokens"))
+            .collect();
+        let agent_token = settings.agent_token.as_ref();
+        let agent_token = agent_token.and_then(|token| read(token, "agent_ca.token_file"));
+
+        let oidc = settings.oidc.clone().and_then(|oidc| {
+            let loaded = Oidc::new(oidc).context("failed to load `api.oidc`");
+            loaded.map_err(|error| errors.push(error)).ok()
+        });
+        Self {
             agent_token,
             oidc,
             ..Self::new(tokens, settings.proxy.clone())
-        })
+        }
     }
 
     /// Creates an authenticator with these bearer tokens.

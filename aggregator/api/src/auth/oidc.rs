@@ -156,10 +156,10 @@ impl Oidc {
         state: &str,
         code: &str,
     ) -> anyhow::Result<(OidcIdentity, Access)> {
-        ensure!(
-            state == login.state.secret(),
-            "the browser has started another login"
-        );
+        if state != login.state.secret() {
+            let error = anyhow::anyhow!("the browser has started another login");
+            return Err(error.context(super::SsoRefusal::Expired));
+        }
 
         let client = self.discover(base).await?;
         let request = client
@@ -174,7 +174,8 @@ impl Oidc {
         let identity = self.identity(&claims)?;
         let access = self
             .access(&claims)
-            .with_context(|| format!("rejected {identity}"))?;
+            .with_context(|| format!("rejected {identity}"))
+            .context(super::SsoRefusal::NoRole)?;
         Ok((identity, access))
     }
 

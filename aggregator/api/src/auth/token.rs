@@ -68,6 +68,12 @@ impl Token {
         Ok(Self::new(name, *role, text))
     }
 
+    /// Returns a token that nobody knows, in place of one that could not be read.
+    pub fn unknown() -> Self {
+        let secret = format!("{:032x}", ::rand::random::<u128>());
+        Self::new("", ClientRole::Viewer, &secret)
+    }
+
     pub(crate) fn new(name: &str, role: ClientRole, token: &str) -> Self {
         let random = rand::SystemRandom::new();
         let key =

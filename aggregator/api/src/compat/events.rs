@@ -52,7 +52,7 @@ pub(crate) struct Filters {
 
 impl Filters {
     /// Translates the filters for our search.
-    fn query(&self, principal: &Principal) -> Result<Query, ApiError> {
+    fn query(&self, api: &Api, principal: &Principal) -> Result<Query, ApiError> {
         let fields = [
             ("priority", &self.priority),
             ("rule", &self.rule),
@@ -75,7 +75,7 @@ impl Filters {
             ("since", self.since.replace('W', "w")),
         ];
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value));
-        query::parse(parameters.into(), &[], wall_clock(), principal.scope()?)
+        query::parse(parameters.into(), &[], api.view.now(), principal.scope()?)
     }
 }
 
@@ -112,7 +112,7 @@ pub(crate) async fn count(
     principal: Principal,
     UrlQuery(filters): UrlQuery<Filters>,
 ) -> Result<Json<Value>, ApiError> {
-    let facets = facets(&api, filters.query(&principal)?, None).await?;
+    let facets = facets(&api, filters.query(&api, &principal)?, None).await?;
     Ok(Json(json!({"statistics": {"all": facets.alerts}})))
 }
 
@@ -131,7 +131,7 @@ pub(crate) async fn count_by(
         ));
     }
 
-    let counted = facets(&api, filters.query(&principal)?, Some(field)).await?;
+    let counted = facets(&api, filters.query(&api, &principal)?, Some(field)).await?;
     let values = counted.facets.into_iter().flat_map(|facet| facet.values);
     let results: serde_json::Map<String, Value> = values
         .map(|counted| (counted.value, counted.alerts.into()))
@@ -146,7 +146,7 @@ pub(crate) async fn search(
     principal: Principal,
     UrlQuery(filters): UrlQuery<Filters>,
 ) -> Result<Text<Value>, ApiError> {
-    let query = filters.query(&principal)?;
+    let query = filters.query(&api, &principal)?;
     let page = filters.page.unwrap_or(1).max(1);
     let limit = filters.limit.unwrap_or(LIMIT_DEFAULT).max(1);
 

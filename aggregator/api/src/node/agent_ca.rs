@@ -3,65 +3,189 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use anyhow::ensure;
-use tiercel_certs::{Ca, CertsError, KeyPairFiles, Request, Validity, token_with_ca};
+use tiercel_aggregator_config::AgentCaSettings;
+use tiercel_certs::{
+    Ca, CertsError, EXPIRY_WARNING_DAYS, KeyPairFiles, Request, SigningRequest, Validity,
+    ca_certificates, inspect, token_with_ca,
+};
+use tiercel_health::State;
 use tiercel_state::UnixMillis;
-use tiercel_tls::Role;
+use tiercel_tls::{Reloading, Role, verify_issued};
 
-/// Agents renew their certificate when 6 days are left. A host that was switched off for longer has
-/// to join again.
+use super::kubernetes::Kubernetes;
+
+/// Agents renew their certificate when 6 days are left, and also within the grace period after it has
+/// expired.
 const CERTIFICATE_DAYS: u32 = 7;
 
+/// The CA in `agent_ca`. It follows changes of its files.
 #[derive(Debug)]
 pub struct AgentCa {
-    ca: Ca,
+    ca: Reloading<Ca>,
+    files: KeyPairFiles,
     /// CA certificates that agents verify aggregators with. They can change while the node runs.
     ca_file: PathBuf,
+    renewal_grace: Duration,
+    kubernetes: Option<Kubernetes>,
+}
+
+/// Why no certificate is issued.
+#[derive(Debug, thiserror::Error)]
+pub enum IssueError {
+    /// The name or the signing request is invalid.
+    #[error(transparent)]
+    Request(#[from] CertsError),
+    #[error("this member cannot use `agent_ca`: {0}")]
+    Unusable(String),
+}
+
+/// The times that decide the validity of a certificate.
+#[derive(Debug, Clone, Copy)]
+pub struct IssueTimes {
+    /// The cluster's time, by which revocations are dated.
+    pub cluster: UnixMillis,
+    /// The time by the wall clocks of the members, by which certificates are checked.
+    pub wall: UnixMillis,
+    /// When the name was last revoked or removed. The validity begins after that.
+    pub barred_at: Option<UnixMillis>,
+}
+
+impl IssueTimes {
+    /// Returns when an agent was last revoked or removed.
+    pub fn barred_at(state: &tiercel_state::State, agent: &str) -> Option<UnixMillis> {
+        let revocation = state.revocations().get(Role::Agent, agent);
+        let revoked_at = revocation.map(|revocation| revocation.at);
+        revoked_at.max(state.agents().removed_at(agent))
+    }
+
+    fn validity(self) -> Validity {
+        let mut validity =
+            Validity::days_by_both(self.cluster.into(), self.wall.into(), CERTIFICATE_DAYS);
+
+        // An agent discards a certificate that is not valid yet by its own clock, which may be slow.
+        validity.not_before -= Duration::from_hours(24);
+
+        // Certificates have whole seconds.
+        let next_second = self.barred_at.map_or(0, |at| (at.0 / 1_000 + 1) * 1_000);
+        validity.not_before = validity.not_before.max(UnixMillis(next_second).into());
+        validity
+    }
 }
 
 impl AgentCa {
-    /// Reads certificate and key.
-    pub fn load(
-        files: &KeyPairFiles,
-        ca_file: PathBuf,
-        trust_domain: &str,
-    ) -> anyhow::Result<Self> {
-        let ca = Ca::read(files)?;
-        let path = files.certificate.display();
-        let found = ca.trust_domain();
-        ensure!(
-            found == trust_domain,
-            "trust domain of {path} is {found}, but that of this node is {trust_domain}"
-        );
-        Ok(Self { ca, ca_file })
+    /// What helps an agent whose certificate is not renewed.
+    pub const JOIN_HINT: &str =
+        "run `tiercelctl agents token create`, and then `tiercel-agent join` on the node";
+
+    /// The files are read when they are needed; [`Self::health`] says whether they can be used.
+    pub fn new(settings: &AgentCaSettings, ca_file: PathBuf, trust_domain: &str) -> Self {
+        let files = settings.files.clone();
+        let trust_domain = trust_domain.to_owned();
+        let paths = vec![files.certificate.clone(), files.key.clone()];
+
+        Self {
+            ca: Reloading::new(paths, move || read(&files, &trust_domain)),
+            files: settings.files.clone(),
+            ca_file,
+            renewal_grace: settings.renewal_grace,
+            kubernetes: settings.kubernetes.clone().map(Kubernetes::new),
+        }
     }
 
-    /// Issues a certificate, and returns it followed by the certificate of the CA. Its validity
-    /// begins after the last revocation of the agent's name.
+    /// How long after its expiration a certificate is still renewed.
+    pub fn renewal_grace(&self) -> Duration {
+        self.renewal_grace
+    }
+
+    /// The Kubernetes cluster whose nodes may join, if there is one.
+    pub fn kubernetes(&self) -> Option<&Kubernetes> {
+        self.kubernetes.as_ref()
+    }
+
+    /// Issues a certificate, and returns it followed by the certificate of the CA. Fails rather than
+    /// issuing one that the members would reject.
     pub fn issue(
         &self,
         agent: &str,
         signing_request: &str,
-        revoked_at: Option<UnixMillis>,
-    ) -> Result<String, CertsError> {
-        let mut validity = Validity::days(SystemTime::now(), CERTIFICATE_DAYS);
-        let next_second = Duration::from_secs(revoked_at.map_or(0, |at| at.0 / 1_000 + 1));
-        validity.not_before = validity
-            .not_before
-            .max(SystemTime::UNIX_EPOCH + next_second);
+        times: IssueTimes,
+    ) -> Result<String, IssueError> {
+        let ca = self.ca.get().map_err(IssueError::Unusable)?;
+        self.verify(&ca).map_err(IssueError::Unusable)?;
+        Ok(ca.sign(&request(agent, times.validity()), signing_request)?)
+    }
 
-        let request = Request {
-            role: Role::Agent,
-            name: agent.to_owned(),
-            dns_names: Vec::new(),
-            addresses: Vec::new(),
-            validity,
-        };
-        self.ca.sign(&request, signing_request)
+    /// Returns the state of the component `agent_ca`, and its reason.
+    pub fn health(&self) -> (State, String) {
+        if let Err(error) = self.ca.get().and_then(|ca| self.verify(&ca)) {
+            let reason = format!("no agent can join or renew its certificate here: {error}");
+            return (State::Failed, reason);
+        }
+        if let Some(error) = self.ca.error() {
+            return (
+                State::Degraded,
+                format!("the previous files stay in use: {error}"),
+            );
+        }
+
+        let path = &self.files.certificate;
+        let soon =
+            SystemTime::now() + Duration::from_hours(24 * EXPIRY_WARNING_DAYS.unsigned_abs());
+        if inspect(path).is_ok_and(|certificate| certificate.not_after < soon) {
+            let reason = format!(
+                "{} expires within {EXPIRY_WARNING_DAYS} days: replace the CA",
+                path.display()
+            );
+            return (State::Degraded, reason);
+        }
+        (State::Ok, String::new())
+    }
+
+    /// Issues a sample certificate, and checks it as the members would.
+    fn verify(&self, ca: &Ca) -> Result<(), String> {
+        let validity = Validity::days(SystemTime::now(), 1);
+        let sample = SigningRequest::create()
+            .and_then(|signing| ca.sign(&request("sample", validity), &signing.request_pem))
+            .map_err(|error| error.to_string())?;
+
+        verify_issued(&sample, &self.trusted_ca()?).map_err(|error| {
+            format!(
+                "the CA in {} rejects what {} issues: {error}",
+                self.ca_file.display(),
+                self.files.certificate.display()
+            )
+        })
+    }
+
+    /// Returns the CA certificates that the members trust, in PEM.
+    pub fn trusted_ca(&self) -> Result<String, String> {
+        ca_certificates(&self.ca_file).map_err(|error| error.to_string())
     }
 
     /// Returns the join token for a secret. The token also lets a new host verify the aggregators.
     pub fn token(&self, secret: &str) -> Result<String, CertsError> {
         token_with_ca(secret, &self.ca_file)
+    }
+}
+
+fn read(files: &KeyPairFiles, trust_domain: &str) -> Result<Ca, String> {
+    let ca = Ca::read(files).map_err(|error| error.to_string())?;
+    let found = ca.trust_domain();
+    if found != trust_domain {
+        let path = files.certificate.display();
+        return Err(format!(
+            "trust domain of {path} is {found}, but that of this node is {trust_domain}"
+        ));
+    }
+    Ok(ca)
+}
+
+fn request(agent: &str, validity: Validity) -> Request {
+    Request {
+        role: Role::Agent,
+        name: agent.to_owned(),
+        dns_names: Vec::new(),
+        addresses: Vec::new(),
+        validity,
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use tiercel_alert::Text;
+use tiercel_proto::AlertId;
 use tiercel_raft::{Cluster, ClusterStatus, Health, ProposeError};
 use tiercel_state::{
     AgentState, ArchiveProgress, Author, Backlog, Counters, IncidentStatus, LastError,
@@ -24,9 +25,12 @@ pub trait ClusterView: Send + Sync + 'static {
     /// Returns the reason if this node is quarantined. Called for each request.
     fn quarantine_reason(&self) -> Option<String>;
 
-    /// Returns the time for commands and comparisons: the wall clock, or the time of the log if
-    /// that is later. Must not be called within [`Self::read`].
+    /// Returns the cluster's time, for commands and comparisons. Must not be called within
+    /// [`Self::read`].
     fn now(&self) -> UnixMillis;
+
+    /// Returns what the wall clocks of a majority show, even if the cluster has not followed them.
+    fn wall_time(&self) -> UnixMillis;
 
     /// Reads the replicated state. No entry is applied meanwhile, so `read_state` must be fast.
     fn read(&self, read_state: &mut dyn FnMut(&State));
@@ -64,6 +68,8 @@ pub struct ReplicatedCounters {
     /// Last error of each receiver that has had one.
     pub last_errors: BTreeMap<Text, LastError>,
     pub archives: BTreeMap<Text, ArchiveProgress>,
+    /// The alerts that are set aside for each archive.
+    pub set_aside: BTreeMap<Text, Vec<AlertId>>,
 }
 
 impl ReplicatedCounters {
@@ -99,6 +105,11 @@ impl ReplicatedCounters {
                 .iter()
                 .map(|(name, progress)| (name.clone(), *progress))
                 .collect(),
+            set_aside: state
+                .archives()
+                .iter()
+                .map(|(name, _)| (name.clone(), state.archives().set_aside(name).to_vec()))
+                .collect(),
         }
     }
 }
@@ -115,6 +126,10 @@ impl ClusterView for Cluster {
 
     fn now(&self) -> UnixMillis {
         self.now()
+    }
+
+    fn wall_time(&self) -> UnixMillis {
+        self.wall_time()
     }
 
     fn read(&self, read_state: &mut dyn FnMut(&State)) {

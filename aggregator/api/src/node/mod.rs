@@ -3,4 +3,5 @@
 pub(crate) mod agent_ca;
 pub(crate) mod cluster;
 pub(crate) mod inputs;
+pub(crate) mod kubernetes;
 pub(crate) mod operations;

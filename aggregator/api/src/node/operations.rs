@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use tiercel_raft::{Cluster, HealthReport, Operation, OperationError, Outcome};
-use tiercel_state::Author;
+use tiercel_state::{Author, UnixMillis};
 
 /// Operations on the cluster.
 pub trait Operations: Send + Sync + 'static {
@@ -21,6 +21,9 @@ pub trait Operations: Send + Sync + 'static {
 
     /// Queries the health of all members.
     fn check_health(&self) -> BoxFuture<'_, HealthReport>;
+
+    /// Probes the members, and returns what the wall clocks of a majority show.
+    fn measure_wall_time(&self) -> BoxFuture<'_, UnixMillis>;
 
     /// Waits until this node has applied everything that is committed now.
     fn catch_up(&self) -> BoxFuture<'_, Result<(), OperationError>>;
@@ -45,6 +48,10 @@ impl Operations for Cluster {
 
     fn check_health(&self) -> BoxFuture<'_, HealthReport> {
         Box::pin(Self::check_health(self))
+    }
+
+    fn measure_wall_time(&self) -> BoxFuture<'_, UnixMillis> {
+        Box::pin(Self::measure_wall_time(self))
     }
 
     fn catch_up(&self) -> BoxFuture<'_, Result<(), OperationError>> {

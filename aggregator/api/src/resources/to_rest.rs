@@ -123,6 +123,7 @@ pub(crate) fn agent_state(state: AgentState) -> rest::AgentState {
     match state {
         AgentState::Connected => rest::AgentState::Connected,
         AgentState::Offline => rest::AgentState::Offline,
+        AgentState::Refused => rest::AgentState::Refused,
         AgentState::Stopped => rest::AgentState::Stopped,
     }
 }

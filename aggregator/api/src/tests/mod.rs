@@ -108,7 +108,12 @@ impl TestServer {
         let agent_ca = authority
             .create_agent_ca(folder.path(), Validity::days(SystemTime::now(), 1))
             .unwrap();
-        let agent_ca = AgentCa::load(&agent_ca, folder.path().join("ca.pem"), "tiercel").unwrap();
+        let agent_ca = tiercel_aggregator_config::AgentCaSettings {
+            files: agent_ca,
+            renewal_grace: Duration::from_secs(90 * 24 * 3600),
+            kubernetes: None,
+        };
+        let agent_ca = AgentCa::new(&agent_ca, folder.path().join("ca.pem"), "tiercel");
 
         // The receiver `audit` gets all alerts, and writes them to a file. The receiver `pagerduty`
         // uses one secret for both of its keys.
@@ -1406,6 +1411,7 @@ fn heartbeats(agents: &[(&str, &str)]) -> Command {
     let update = |(agent, rules): &(&str, &str)| {
         let report = AgentReport {
             rules_sha256: (*rules).into(),
+            rules_description_sha256: (*rules).into(),
             dropped: 7,
             ..AgentReport::default()
         };
@@ -1466,7 +1472,7 @@ async fn agents_that_want_attention_come_first() {
     assert_eq!((names, &list["total"]), (vec!["d", "c", "a"], &json!(4)));
     assert_eq!(
         list["counts"],
-        json!({"offline": 1, "stopped": 0, "connected": 3})
+        json!({"offline": 1, "refused": 0, "stopped": 0, "connected": 3})
     );
     assert_eq!(
         (
@@ -1713,7 +1719,7 @@ async fn unknown_labels_in_matchers_are_warnings() {
 #[tokio::test]
 async fn a_node_without_a_leader_is_alive_and_not_ready() {
     let server = TestServer::with_alerts(0);
-    server.cluster.status.lock().unwrap().leader = None;
+    server.cluster.fail("commits", "no leader");
     assert_eq!(
         server.get("/healthz").await,
         (StatusCode::OK, json!({"status": "ok"}))
@@ -1850,6 +1856,9 @@ async fn what_decides_is_not_shown_stale_unless_asked_for() {
 async fn quarantined_node_serves_only_its_status() {
     let server = TestServer::with_alerts(1);
     server.cluster.health.lock().unwrap().quarantine = Some("it differs".to_owned());
+    server
+        .cluster
+        .fail("state", "this node is quarantined: it differs");
     for path in [
         "/api/v1/counters?consistency=stale",
         "/api/v1/alerts",
@@ -1867,7 +1876,9 @@ async fn quarantined_node_serves_only_its_status() {
         (status, &shown["not_ready"]),
         (
             StatusCode::OK,
-            &json!("this node is quarantined: it differs")
+            &json!(
+                "state: failed since 2026-11-23T10:33:54.000Z: this node is quarantined: it differs"
+            )
         )
     );
 }

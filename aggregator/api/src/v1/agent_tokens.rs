@@ -5,19 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
+use tiercel_certs::is_service_account_token;
 use tiercel_rest as rest;
 use tiercel_state::{
-    AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Change, UnixMillis, UserAction,
-    rfc3339,
+    AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Change, Revocation, SecretHash,
+    UnixMillis, UserAction, rfc3339,
 };
-use tiercel_tls::Role;
+use tiercel_tls::{Role, is_same_host};
 
-use crate::auth::{Principal, new_secret, parse_secret, sha256};
+use crate::auth::{Principal, new_secret, parse_secret};
 use crate::resources::audit::apply_user_action;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
-use crate::{Api, ApiError};
+use crate::{AgentCa, Api, ApiError, IssueError, IssueTimes, Kubernetes};
 
 /// Default and limit for the lifetime of a token.
 const VALID_DEFAULT: Duration = Duration::from_hours(24);
@@ -113,16 +114,33 @@ pub(crate) async fn join(
     } = body;
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
 
-    // `action` uses the token, and is committed only after the certificate was issued. `revoked_at`
-    // is set if an earlier agent with this name was revoked.
-    let (author, action) = check_token(&api, &token, &name).await?;
-    let revoked_at = check_name(&api, &name, &token, &author)?;
+    // `action` uses the token, and is committed only after the certificate was issued.
+    let Admission {
+        proof,
+        author,
+        action,
+    } = check_token(&api, ca, &token, &name).await?;
+    let times = IssueTimes {
+        barred_at: check_name(&api, &name, &proof)?,
+        cluster: api.view.now(),
+        wall: api.view.wall_time(),
+    };
 
     let certificate = ca
-        .issue(&name, &signing_request, revoked_at)
-        .map_err(|error| ApiError::InvalidParameter {
-            message: error.to_string(),
-            hint: "the `join` command of the agent sends a valid request".to_owned(),
+        .issue(&name, &signing_request, times)
+        .map_err(|error| match error {
+            IssueError::Request(error) => ApiError::InvalidParameter {
+                message: error.to_string(),
+                hint: "the `join` command of the agent sends a valid request".to_owned(),
+            },
+            IssueError::Unusable(error) => {
+                tracing::error!(error, "failed to issue a certificate to an agent");
+                ApiError::Unavailable {
+                    message:
+                        "this member cannot use `agent_ca`; `tiercelctl cluster doctor` shows why"
+                            .to_owned(),
+                }
+            }
         })?;
     api.view.apply_user_action(author.clone(), action).await??;
     tracing::info!(agent = name, %author, "agent joined");
@@ -140,72 +158,125 @@ pub(crate) async fn join(
     }))
 }
 
-/// The author in the audit log when an agent joins with the shared token from the configuration.
+/// The authors in the audit log when an agent joins with the shared token from the configuration, or
+/// with the token of its pod.
 const SHARED_TOKEN: &str = "agent_ca.token_file";
+const KUBERNETES: &str = "agent_ca.kubernetes";
 
-/// Fails if a host must not join under this name with this token. If an earlier agent with this
-/// name was revoked, returns the time of that revocation.
-fn check_name(
-    api: &Api,
-    name: &str,
-    token: &str,
-    author: &Author,
-) -> Result<Option<UnixMillis>, ApiError> {
-    let mut revocation = None;
-    let mut is_connected = false;
+/// What a host has shown in order to join.
+enum Proof {
+    /// The token in `agent_ca.token_file`, with this hash.
+    SharedToken(SecretHash),
+    /// A token that a user has created, with this hash.
+    Token(SecretHash),
+    /// The token of a pod on a Kubernetes node that was added to its cluster at this time.
+    Node { created_at: UnixMillis },
+}
+
+impl Proof {
+    /// Whether the proof is known to be newer than a revocation, and so cannot have been stolen
+    /// together with the key. A compromised node gets fresh tokens for its pods at any time, so the
+    /// node itself has to be newer.
+    fn is_newer_than(&self, revocation: &Revocation) -> bool {
+        match self {
+            Self::SharedToken(hash) => revocation.admits(hash, true),
+            Self::Token(hash) => revocation.admits(hash, false),
+            Self::Node { created_at } => *created_at > revocation.at,
+        }
+    }
+}
+
+/// A valid token, and the action that admits the agent with it.
+struct Admission {
+    proof: Proof,
+    author: Author,
+    action: UserAction,
+}
+
+impl Admission {
+    /// A token that is never used up only adds an entry to the audit log.
+    fn recorded(proof: Proof, author: &str, agent: &str) -> Self {
+        Self {
+            proof,
+            author: Author::new(AuthorKind::Token, author),
+            action: UserAction::Record(Change::new("join agent", agent, "", "")),
+        }
+    }
+}
+
+/// Fails if a host must not join under this name. Names that people take for the same host count as
+/// the same: `thief.example.org` must not return for `thief`. Returns when this very name was last
+/// revoked or removed.
+fn check_name(api: &Api, name: &str, proof: &Proof) -> Result<Option<UnixMillis>, ApiError> {
+    let mut barred_at = None;
+    let mut revoked = None;
+    let mut connected = None;
     api.view.read(&mut |state| {
-        revocation = state.revocations().get(Role::Agent, name).cloned();
-        is_connected = state
+        barred_at = IssueTimes::barred_at(state, name);
+        revoked = state
+            .revocations()
+            .iter()
+            .filter(|((role, other), _)| *role == Role::Agent && is_same_host(name, other))
+            .find(|(_, revocation)| !proof.is_newer_than(revocation))
+            .map(|((_, other), _)| other.clone());
+        connected = state
             .agents()
-            .get(name)
-            .is_some_and(|agent| agent.state == AgentState::Connected);
+            .iter()
+            .find(|(other, agent)| {
+                agent.state == AgentState::Connected && is_same_host(name, other)
+            })
+            .map(|(other, _)| other.clone());
     });
 
-    // A token that is older than the revocation may have been stolen together with the key.
-    // `admits` says whether the token is known to be newer. That test differs for the shared token
-    // in `agent_ca.token_file`, which `check_token` has marked with a special name of the author.
-    let is_shared = author.name.as_ref() == SHARED_TOKEN;
-    if let Some(revocation) = &revocation
-        && !revocation.admits(&sha256(token), is_shared)
-    {
-        let message =
-            format!("agent {name} is revoked, and this token is not known to be newer than that");
+    if let Some(revoked) = revoked {
+        let (what, hint) = match proof {
+            Proof::SharedToken(_) | Proof::Token(_) => (
+                "token",
+                "`tiercelctl agents token create` creates a new one",
+            ),
+            Proof::Node { .. } => ("node", "delete the node in Kubernetes, and install it anew"),
+        };
         return Err(ApiError::Forbidden {
-            message,
-            hint: "`tiercelctl agents token create` creates a new one".to_owned(),
+            message: format!(
+                "agent {revoked} is revoked, and this {what} is not known to be newer than that"
+            ),
+            hint: hint.to_owned(),
         });
     }
 
     // Whoever has a token must not be able to replace a running agent unnoticed.
-    if is_connected {
+    if let Some(connected) = connected {
         let hint = "stop the agent and wait until `tiercelctl agents list` shows it as stopped or \
                     offline";
         return Err(ApiError::Rejected {
-            message: format!("agent {name} is connected"),
+            message: format!("agent {connected} is connected"),
             hint: hint.to_owned(),
         });
     }
-    Ok(revocation.map(|revocation| revocation.at))
+    Ok(barred_at)
 }
 
-/// Verifies a token. Returns the action that admits the agent, and the author of that action.
-///
-/// The shared token from `agent_ca.token_file` is never used up, so its action only adds an entry
-/// to the audit log. For a token that a user has created, the action counts one use.
+/// Verifies a token. Afterwards this node has applied all revocations.
 async fn check_token(
     api: &Api,
+    ca: &AgentCa,
     token: &str,
     agent: &str,
-) -> Result<(Author, UserAction), ApiError> {
+) -> Result<Admission, ApiError> {
     let shared_token = api.auth.agent_token.as_ref();
-    if shared_token.is_some_and(|shared| shared.matches(token)) {
-        // The caller checks the revocations next, so they must be up to date.
+    if let Some(shared) = shared_token.filter(|shared| shared.matches(token)) {
         api.operations.catch_up().await?;
-        let author = Author::new(AuthorKind::Token, SHARED_TOKEN);
+        let proof = Proof::SharedToken(shared.hash);
+        return Ok(Admission::recorded(proof, SHARED_TOKEN, agent));
+    }
 
-        // The entry in the audit log has no values before and after the change.
-        let change = Change::new("join agent", agent, "", "");
-        return Ok((author, UserAction::Record(change)));
+    // Anybody can send unknown tokens, so only a few such requests may wait for the leader or for
+    // Kubernetes at the same time.
+    let _permit = api.auth.lookups.acquire().await.ok();
+    if let Some(kubernetes) = ca.kubernetes().filter(|_| is_service_account_token(token)) {
+        let proof = check_node(kubernetes, token, agent).await?;
+        api.operations.catch_up().await?;
+        return Ok(Admission::recorded(proof, KUBERNETES, agent));
     }
 
     let rejected = || ApiError::Forbidden {
@@ -214,11 +285,8 @@ async fn check_token(
     };
     let (id, hash) = parse_secret(token).ok_or_else(rejected)?;
 
-    // The token may have been created through another member a moment ago. Anybody can send
-    // unknown tokens, so only a few such requests may wait for the leader at the same time.
-    let _permit = api.auth.lookups.acquire().await.ok();
+    // The token may have been created through another member a moment ago.
     api.operations.catch_up().await?;
-
     let now = api.view.now();
     let mut is_valid = false;
     api.view.read(&mut |state| {
@@ -230,12 +298,44 @@ async fn check_token(
         return Err(rejected());
     }
 
-    let author = Author::new(AuthorKind::Token, id.clone());
-    let change = AgentTokenChange::Use {
-        id,
-        agent: agent.into(),
+    Ok(Admission {
+        proof: Proof::Token(hash),
+        author: Author::new(AuthorKind::Token, id.clone()),
+        action: UserAction::ChangeAgentToken(AgentTokenChange::Use {
+            id,
+            agent: agent.into(),
+        }),
+    })
+}
+
+/// Verifies that a service account token is that of an agent's pod on the node with this name.
+async fn check_node(kubernetes: &Kubernetes, token: &str, name: &str) -> Result<Proof, ApiError> {
+    let unavailable = |error: anyhow::Error| {
+        tracing::error!(
+            error = format!("{error:#}"),
+            "failed to ask Kubernetes about a joining agent"
+        );
+        ApiError::Unavailable {
+            message: "failed to ask Kubernetes; the log of the aggregator has the cause".to_owned(),
+        }
     };
-    Ok((author, UserAction::ChangeAgentToken(change)))
+    let rejected = || ApiError::Forbidden {
+        message: format!("the token is not that of an agent's pod on the node {name}"),
+        hint: "the name of the agent must be that of its node".to_owned(),
+    };
+
+    let node = kubernetes.node_of_token(token).await.map_err(unavailable)?;
+    if node.as_deref() != Some(name) {
+        return Err(rejected());
+    }
+
+    let created_at = kubernetes
+        .node_created_at(name)
+        .await
+        .map_err(unavailable)?;
+    Ok(Proof::Node {
+        created_at: created_at.ok_or_else(rejected)?,
+    })
 }
 
 fn no_ca() -> ApiError {

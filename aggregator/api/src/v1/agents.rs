@@ -22,7 +22,7 @@ use crate::{Api, ApiError};
 #[serde(deny_unknown_fields)]
 pub(crate) struct Selection {
     /// Only agents in this state.
-    #[schemars(extend("enum" = ["connected", "offline", "stopped"]))]
+    #[schemars(extend("enum" = ["connected", "offline", "refused", "stopped"]))]
     state: Option<String>,
     /// Only agents whose name contains this text, ignoring case.
     q: Option<String>,

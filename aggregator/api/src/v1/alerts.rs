@@ -7,7 +7,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 use tiercel_history::Page;
-use tiercel_raft::wall_clock;
 use tiercel_rest as rest;
 
 use crate::auth::Principal;
@@ -39,7 +38,7 @@ pub(crate) async fn list(
     let mut query = query::parse_page(
         pairs,
         &["columns", "oldest_first"],
-        wall_clock(),
+        api.view.now(),
         principal.scope()?,
     )?;
     if parameters.oldest_first {

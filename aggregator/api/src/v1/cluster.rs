@@ -6,10 +6,10 @@ use axum::body::Bytes;
 use axum::extract::State;
 use tiercel_raft::{NodeId, Operation, OperationError};
 use tiercel_rest::{
-    Addresses, Force, HeldPolicy, NewMember, NodeHealth, Replacement, Response, Snapshot,
-    TransferTarget,
+    Addresses, ConfirmedTime, Force, HeldPolicy, NewMember, NodeHealth, Replacement, Response,
+    Snapshot, TimeConfirmation, TransferTarget,
 };
-use tiercel_state::{Change, rfc3339};
+use tiercel_state::{Change, UserAction, rfc3339};
 use tiercel_tls::Identity;
 
 use crate::auth::Principal;
@@ -118,6 +118,51 @@ pub(crate) async fn decide_held(
         .parse()
         .map_err(|error| ApiError::parameter("policy", error, "send or discard"))?;
     operate(&principal, &api, Operation::DecideHeld { policy }).await
+}
+
+/// Lets the cluster follow a jump of its members' clocks at once, also with its retention.
+pub(crate) async fn confirm_time(
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+    Json(posted): Json<TimeConfirmation>,
+) -> Result<Json<ConfirmedTime>, ApiError> {
+    const DIFFERENCE_MS_MAX: u64 = 60_000;
+
+    let stated = posted.time.parse::<jiff::Timestamp>().map_err(|error| {
+        ApiError::parameter(
+            "time",
+            error.to_string(),
+            "a time such as 2026-11-23T10:33:20Z",
+        )
+    })?;
+    let time = api.operations.measure_wall_time().await;
+    if stated.as_millisecond().abs_diff(time.0.cast_signed()) > DIFFERENCE_MS_MAX {
+        return Err(ApiError::Rejected {
+            message: format!(
+                "the clocks of the members show {}, but yours shows {stated}",
+                rfc3339(time)
+            ),
+            hint: "correct the clocks that are wrong".to_owned(),
+        });
+    }
+
+    // Otherwise the retention would follow the wrong time from which the clocks were set back.
+    let now = api.view.now();
+    if now.since_ms(time) > DIFFERENCE_MS_MAX {
+        return Err(ApiError::Rejected {
+            message: format!(
+                "the time of the cluster, {}, is ahead of the clocks",
+                rfc3339(now)
+            ),
+            hint: "wait until they have caught up, or recover the cluster with `--set-clock-back`"
+                .to_owned(),
+        });
+    }
+
+    audit::apply_user_action(&api, &principal, UserAction::ConfirmTime { time }).await?;
+    Ok(Json(ConfirmedTime {
+        time: rfc3339(api.view.now()),
+    }))
 }
 
 pub(crate) async fn snapshot(

@@ -15,7 +15,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use tiercel_history::{HistoryAlert, HistoryError, Query};
-use tiercel_raft::wall_clock;
 
 use crate::auth::Principal;
 use crate::resources::alerts::{alert_map, columns, columns_json};
@@ -73,7 +72,7 @@ pub(crate) async fn export(
     let query = query::parse(
         pairs,
         &["format", "columns"],
-        wall_clock(),
+        api.view.now(),
         principal.scope()?,
     )?;
     let mut query = Query {

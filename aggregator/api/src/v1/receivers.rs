@@ -5,10 +5,14 @@ use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use tiercel_alert::Priority;
+use tiercel_notify::Archive;
 use tiercel_notify::{Receiver as _, Receivers, store_out_of_order};
+use tiercel_proto::AlertId;
 use tiercel_proto::Sequence;
 use tiercel_rest::{self as rest, LocalAttempts};
-use tiercel_state::{Change, Notification, UserAction, direct_id, internal_alert, rfc3339};
+use tiercel_state::{
+    ArchiveAlert, Change, Notification, UserAction, direct_id, internal_alert, rfc3339,
+};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
@@ -180,8 +184,8 @@ pub(crate) async fn retry(
     }))
 }
 
-/// Sends alerts of the history to an archive again, from this node. Stops at the first alert that
-/// the archive does not accept.
+/// Sends alerts of the history to an archive again, from this node. Those that the archive accepts
+/// are no longer set aside.
 pub(crate) async fn resend(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -193,23 +197,113 @@ pub(crate) async fn resend(
         .receivers
         .archive(&name)
         .ok_or_else(|| unknown(format!("no archive `{name}`")))?;
+    let author = principal.confirmed_author(&api)?;
 
-    let ids = posted.alerts;
-    if !(1..=RESENT_MAX).contains(&ids.len()) {
+    let Selection {
+        alerts,
+        mut settled,
+    } = if posted.alerts.is_empty() {
+        select_set_aside(&api, &principal, &name).await?
+    } else {
+        select_by_ids(&api, &principal, &name, &**archive, &posted.alerts).await?
+    };
+
+    let started = Instant::now();
+    let mut resent = 0;
+    let mut first_failure = None;
+    for alert in &alerts {
+        if started.elapsed() > RESEND_TIMEOUT {
+            first_failure.get_or_insert_with(|| "it is too slow".to_owned());
+            break;
+        }
+
+        // `Ok(None)` means that the archive has accepted the alert.
+        let reason = match store_out_of_order(&**archive, alert).await {
+            Ok(rejected) => rejected.map(|rejected| rejected.reason),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(reason) = reason {
+            let id = alert.alert_id;
+            first_failure.get_or_insert_with(|| format!("it did not accept alert {id}: {reason}"));
+        } else {
+            resent += 1;
+            settled.push(alert.alert_id);
+        }
+    }
+
+    // The alerts have arrived even if this cannot be recorded.
+    let action = UserAction::ResentToArchive {
+        receiver: name.as_str().into(),
+        alerts: settled,
+    };
+    if let Err(error) = api.view.apply_user_action(author, action).await {
+        tracing::warn!(%error, "failed to record alerts that were sent again");
+    }
+
+    match first_failure {
+        Some(failure) => Err(ApiError::Rejected {
+            message: format!(
+                "`{name}` has got {resent} of {} alerts; {failure}",
+                alerts.len()
+            ),
+            hint: "repair the archive, and send the others again".to_owned(),
+        }),
+        None => Ok(Json(rest::Resent { resent })),
+    }
+}
+
+/// What a request sends to an archive again.
+#[derive(Default)]
+struct Selection {
+    alerts: Vec<ArchiveAlert>,
+    /// Alerts that need not stay set aside, because they have left the history.
+    settled: Vec<AlertId>,
+}
+
+async fn select_set_aside(
+    api: &Api,
+    principal: &Principal,
+    archive: &str,
+) -> Result<Selection, ApiError> {
+    api.operations.catch_up().await?;
+    let mut ids = Vec::new();
+    api.view
+        .read(&mut |state| ids = state.archives().set_aside(archive).to_vec());
+
+    // A user with a scope does not find the alerts of others, and this member may lack some.
+    let finds_all = principal.access.scope.is_empty() && api.history.stats().totals.missing == 0;
+
+    let mut selection = Selection::default();
+    for id in ids {
+        match alerts::by_id(api, principal, &id.to_string()).await {
+            Ok(alert) => selection.alerts.extend(alert.into_archive_alert()),
+            Err(ApiError::NotFound { .. }) => selection.settled.extend(finds_all.then_some(id)),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(selection)
+}
+
+/// Checks all alerts, before the first one is sent.
+async fn select_by_ids(
+    api: &Api,
+    principal: &Principal,
+    name: &str,
+    archive: &dyn Archive,
+    ids: &[String],
+) -> Result<Selection, ApiError> {
+    if ids.len() > RESENT_MAX {
         return Err(ApiError::parameter(
             "alerts",
             format!("{} IDs", ids.len()),
-            format!("1 to {RESENT_MAX} IDs"),
+            format!("at most {RESENT_MAX} IDs"),
         ));
     }
 
-    // All alerts are checked before the first one is sent.
-    let mut found = Vec::new();
-    for id in &ids {
-        let alert = alerts::by_id(&api, &principal, id)
-            .await?
-            .into_archive_alert();
-        let alert = alert.ok_or(ApiError::Internal {
+    let mut selection = Selection::default();
+    for id in ids {
+        let alert = alerts::by_id(api, principal, id).await?;
+        let alert = alert.into_archive_alert().ok_or(ApiError::Internal {
             message: "the alert is damaged",
         })?;
         if !archive.selects(&alert) {
@@ -220,45 +314,9 @@ pub(crate) async fn resend(
                 "leave this alert out",
             ));
         }
-        found.push(alert);
+        selection.alerts.push(alert);
     }
-
-    // The entry in the audit log has no value before the change, and the alerts as the value after
-    // it.
-    let change = Change::new(
-        "resend alerts",
-        &name,
-        "",
-        format_args!("{} alerts from {}", ids.len(), ids[0]),
-    );
-    audit::record(&api, &principal.confirmed_author(&api)?, change).await;
-
-    let started = Instant::now();
-    for (id, alert) in ids.iter().zip(found) {
-        if started.elapsed() > RESEND_TIMEOUT {
-            let hint = "the alerts before it were sent; send the others again".to_owned();
-            return Err(ApiError::Rejected {
-                message: format!("`{name}` is too slow; stopped at alert {id}"),
-                hint,
-            });
-        }
-
-        // `Ok(None)` means that the archive has accepted the alert.
-        let reason = match store_out_of_order(&**archive, &alert).await {
-            Ok(rejected) => rejected.map(|rejected| rejected.reason),
-            Err(error) => Some(error.to_string()),
-        };
-        if let Some(reason) = reason {
-            let hint =
-                "the alerts before it were sent; repair the archive, and send the others again"
-                    .to_owned();
-            return Err(ApiError::Rejected {
-                message: format!("`{name}` did not accept alert {id}: {reason}"),
-                hint,
-            });
-        }
-    }
-    Ok(Json(rest::Resent { resent: ids.len() }))
+    Ok(selection)
 }
 
 fn unknown(message: String) -> ApiError {
@@ -302,6 +360,7 @@ fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Recei
 
     let archives = receivers.archives().map(|(name, archive)| {
         let progress = sums.archives.get(name).copied().unwrap_or_default();
+        let set_aside = sums.set_aside.get(name).into_iter().flatten();
         rest::Receiver {
             name: name.to_string(),
             kind: receivers.kind(name).to_owned(),
@@ -310,6 +369,7 @@ fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Recei
             pending: progress.lag(sums.counters.accepted),
             archived: progress.archived,
             rejected: progress.rejected,
+            set_aside: Vec::from_iter(set_aside.map(ToString::to_string)),
             missed: progress.missed,
             ..rest::Receiver::default()
         }

@@ -148,26 +148,35 @@ pub(crate) async fn show(
 }
 
 impl Fleet {
-    /// Reads the rule sets of all agents that are not stopped, the most used set first. The result
+    /// Reads the rule sets of all agents that are connected or offline, the most used set first. The result
     /// is incomplete if a set is not stored or cannot be parsed.
     fn read(api: &Api) -> Self {
         let mut found: Vec<(RuleSet, Vec<Text>)> = Vec::new();
         let mut complete = true;
         api.view.read(&mut |cluster| {
-            let mut used: BTreeMap<&Text, Vec<Text>> = BTreeMap::new();
-            for (name, agent) in cluster
-                .agents()
-                .iter()
-                .filter(|(_, agent)| agent.state != AgentState::Stopped)
-            {
-                used.entry(&agent.report.rules_sha256)
+            let mut used: BTreeMap<(&Text, &Text), Vec<Text>> = BTreeMap::new();
+            for (name, agent) in cluster.agents().iter().filter(|(_, agent)| {
+                matches!(agent.state, AgentState::Connected | AgentState::Offline)
+            }) {
+                let report = &agent.report;
+                used.entry((&report.rules_sha256, &report.rules_description_sha256))
                     .or_default()
                     .push(name.clone());
             }
 
-            for (sha256, agents) in used {
-                match cluster.rule_sets().get(sha256) {
-                    Some(set) => found.push((set.clone(), agents)),
+            // People know a set by the digest of its files, and not by that of its description.
+            for ((sha256, description_sha256), agents) in used {
+                match cluster.rule_sets().get(description_sha256) {
+                    Some(set) => {
+                        let sha256 = sha256.clone();
+                        found.push((
+                            RuleSet {
+                                sha256,
+                                ..set.clone()
+                            },
+                            agents,
+                        ));
+                    }
                     None => complete = false,
                 }
             }

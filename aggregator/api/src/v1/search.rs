@@ -6,7 +6,6 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use tiercel_history::FacetQuery;
-use tiercel_raft::wall_clock;
 use tiercel_rest as rest;
 
 use crate::auth::Principal;
@@ -47,7 +46,7 @@ pub(crate) async fn histogram(
     UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
     UrlQuery(parameters): UrlQuery<HistogramParameters>,
 ) -> Result<Json<rest::Histogram>, ApiError> {
-    let now = wall_clock();
+    let now = api.view.now();
     let query = query::parse(pairs, &["steps", "baseline"], now, principal.scope()?)?;
     let HistogramParameters { steps, baseline } = parameters;
     let steps = steps.unwrap_or(STEPS_DEFAULT).clamp(1, STEPS_MAX);
@@ -104,7 +103,7 @@ pub(crate) async fn facets(
     let mut query = query::parse(
         pairs,
         &["field", "by", "prefix", "top"],
-        wall_clock(),
+        api.view.now(),
         scope,
     )?;
     let wanted = parse_facets(parameters)?;

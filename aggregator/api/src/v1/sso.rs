@@ -12,7 +12,9 @@ use tiercel_proto::error::Chain;
 use tiercel_rest as rest;
 use tiercel_state::{AccountChange, Author, AuthorKind, UserAction};
 
-use crate::auth::{Oidc, OidcLogin, cookie, new_oidc_name, new_secret, set_session_cookie};
+use crate::auth::{
+    Oidc, OidcLogin, SsoRefusal, cookie, new_oidc_name, new_secret, set_session_cookie,
+};
 use crate::server::endpoint::Redirect;
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
@@ -96,10 +98,12 @@ async fn log_in(
 ) -> anyhow::Result<Redirect> {
     if let Some(error) = &callback.error {
         // Anybody can send this text, so it is escaped: it must not look like further log lines.
-        anyhow::bail!("the provider reports: {error:?}");
+        let error = anyhow::anyhow!("the provider reports: {error:?}");
+        return Err(error.context(SsoRefusal::Denied));
     }
-    let login =
-        login.context("the browser has not started this login, or more than 10 minutes ago")?;
+    let login = login
+        .context("the browser has not started this login, or more than 10 minutes ago")
+        .context(SsoRefusal::Expired)?;
     let location = format!("{}{}", base.as_str().trim_end_matches('/'), login.return_to);
     let (identity, access) = oidc
         .finish(base, login, &callback.state, &callback.code)
@@ -130,7 +134,9 @@ async fn log_in(
         .view
         .apply_user_action(author, UserAction::ChangeAccount(change))
         .await?;
-    result.with_context(|| format!("user {user} is disabled or cannot be added"))?;
+    result
+        .with_context(|| format!("user {user} is disabled or cannot be added"))
+        .context(SsoRefusal::Disabled)?;
 
     tracing::info!(user = &*user, "logged in with OpenID Connect");
     Ok(Redirect {
@@ -139,11 +145,11 @@ async fn log_in(
     })
 }
 
-/// Returns to the login page. The reason is only in the log, because the URL can come from anybody.
+/// Returns to the login page. The page shows the kind of the reason, and the log has the details.
 fn failed(base: &Url, error: &anyhow::Error) -> Redirect {
     tracing::warn!(error = %Chain(&**error), "login with OpenID Connect failed");
     Redirect {
-        location: format!("{}login#error=oidc", base),
+        location: format!("{base}login#error={}", SsoRefusal::code_of(error)),
         cookies: vec![remove_login()],
     }
 }

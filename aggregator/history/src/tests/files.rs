@@ -238,7 +238,7 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
     // adds the newest 500 and keeps the existing files, except perhaps the last one, which can be
     // merged with the new alerts.
     assert_eq!(back_up(first.path(), 1..=9_000), 9_000);
-    let before = segment_files(backups.path());
+    let before = segment_files_in(backups.path());
     assert_eq!(back_up(second.path(), 8_000..=9_500), 9_500);
     assert!(
         before.len() > 1 && before[..before.len() - 1].iter().all(|path| path.exists()),
@@ -282,7 +282,7 @@ fn backup_and_restore_say_what_they_lack() {
     // block.
     for damaged in 0..3 {
         let damage = |directory: &Path| {
-            let [path] = &*segment_files(directory) else {
+            let [path] = &*segment_files_in(directory) else {
                 panic!("small segments are merged")
             };
             let mut bytes = fs::read(path).unwrap();
@@ -317,7 +317,7 @@ fn backup_and_restore_say_what_they_lack() {
         );
 
         // The backup of a damaged history reports the lost block.
-        damage(directory.path());
+        damage(&directory.path().join("history"));
         lacks_a_block(history.back_up(short_backup.path(), || {}).unwrap());
 
         // The restore of a damaged backup reports it too.
@@ -415,15 +415,13 @@ fn database_of_a_development_build_is_an_error_and_is_not_touched() {
         fs::write(path, "old").unwrap();
     }
 
-    // Each operation gets `old` as the history or as the backup. `latest` is only there because two
-    // of them need a position, so any alert will do.
+    // The restore reads the empty backup `new` into `old`. `latest` is only there because two
+    // operations need a position, so any alert will do.
     let latest = shell(1).cursor;
-    let history = History::open(new.path(), FOREVER).unwrap();
     let errors = [
         History::open(old.path(), FOREVER).unwrap_err(),
         History::prepare_for_new_log(old.path(), FOREVER, latest.received_at).unwrap_err(),
-        History::restore(old.path(), latest, new.path(), FOREVER).unwrap_err(),
-        history.back_up(old.path(), || {}).unwrap_err(),
+        History::restore(new.path(), latest, old.path(), FOREVER).unwrap_err(),
     ];
 
     let expected = format!(

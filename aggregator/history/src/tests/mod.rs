@@ -148,7 +148,11 @@ fn get(store: &Store, alert_id: AlertId) -> Option<HistoryAlert> {
 }
 
 fn segment_files(data_dir: &Path) -> Vec<PathBuf> {
-    let files = fs::read_dir(data_dir.join("history"))
+    segment_files_in(&data_dir.join("history"))
+}
+
+fn segment_files_in(directory: &Path) -> Vec<PathBuf> {
+    let files = fs::read_dir(directory)
         .unwrap()
         .map(|it| it.unwrap().path());
     let mut files: Vec<_> = files
@@ -1264,6 +1268,7 @@ fn series_expire_while_alerts_keep_coming() {
     let directory = tempfile::tempdir().unwrap();
     let (history, mut writer) = History::open_idle(directory.path(), Retention::default()).unwrap();
     let now = UnixMillis::from(std::time::SystemTime::now()).0;
+    history.set_time(UnixMillis(now));
     let rows = [(1, now - 8 * 24 * HOUR_MS, "old"), (2, now, "new")];
     append(
         &history,

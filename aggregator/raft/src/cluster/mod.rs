@@ -5,19 +5,19 @@ mod elections;
 pub(crate) mod leadership;
 pub(crate) mod read_index;
 pub(crate) mod status;
+mod time;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use openraft::error::{ClientWriteError, RaftError};
 use tiercel_health::Components;
 use tiercel_state::codec::FORMAT;
 use tiercel_state::{
-    Author, Batch, Command, Counters, HeartbeatReport, Reply, State, UnixMillis, UserAction,
-    UserActionError,
+    Author, Batch, Command, Counters, HeartbeatReport, Reply, State, UserAction, UserActionError,
 };
 use tiercel_tls::Credentials;
 use tokio::sync::watch;
@@ -36,7 +36,7 @@ use crate::protocol::peer_info::{
     BackupRecord, ExporterClaim, FsyncTimes, MembershipStatus, PeerInfo, PeerInfoRequest,
 };
 use crate::protocol::proposal::{Admitted, ProposeError};
-use crate::protocol::types::{Member, NodeId, Raft};
+use crate::protocol::types::{Member, NodeId, Raft, RaftMetrics};
 use crate::state_machine::SharedState;
 use crate::transport::peers::Peers;
 use crate::transport::probe::{PeerStatus, PeerStatuses};
@@ -80,6 +80,12 @@ pub(crate) struct Inner {
     failure: watch::Receiver<Option<Failure>>,
     /// Maximum time since the last quorum contact. After that, the leader rejects proposals.
     pub(crate) quorum_contact_max: Duration,
+    /// The interval between heartbeats, which is also the time limit of an append.
+    pub(crate) heartbeat: Duration,
+    /// The applied index while entries wait to be applied, and since when it has not changed.
+    pub(crate) waiting_since: Mutex<Option<(Option<u64>, Instant)>>,
+    /// For each other member, the highest log index that this process has seen it apply.
+    pub(crate) applied_by_peers: Mutex<BTreeMap<NodeId, u64>>,
     /// When the last message from a leader arrived.
     leader_contact: Mutex<Option<Instant>>,
     /// State of the scheduled backups on this node; `None` without a schedule.
@@ -144,6 +150,9 @@ impl Cluster {
             membership: membership_seen,
             failure: failure_seen,
             quorum_contact_max: config.lease(),
+            heartbeat: config.heartbeat,
+            waiting_since: Mutex::default(),
+            applied_by_peers: Mutex::default(),
             leader_contact: Mutex::default(),
             backups: Mutex::default(),
             components: Components::default(),
@@ -207,8 +216,7 @@ impl Cluster {
         let members = metrics.membership_config.membership();
         let (cluster, membership_status) = self.membership_of(request, members);
         let divergence = &self.inner.state.divergence;
-        let not_after = self.inner.credentials.not_after();
-        let ends_at = not_after.duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.update_raft_components();
 
         PeerInfo {
             node: self.inner.node,
@@ -226,9 +234,10 @@ impl Cluster {
                 .map(|(id, member)| (*id, member.raft.clone()))
                 .collect(),
             time: wall_clock(),
-            certificate_ends_at: UnixMillis::default().plus(ends_at),
+            certificate_ends_at: self.inner.credentials.not_after().into(),
             applied_index: metrics.last_applied.map(|id| id.index),
             last_log_index: metrics.last_log_index,
+            requester_had_index: self.index_stored_by(request.node, &metrics),
             since_leader_contact: self.since_leader_contact(),
             fsync: FsyncTimes::from(&self.inner.log.writes()),
             disk_trend: self.inner.disk_trend.hours(),
@@ -242,6 +251,19 @@ impl Cluster {
                 .then(|| self.inner.state.sink.missing()),
             exporter: self.exporter_claim(),
         }
+    }
+
+    /// Returns the highest index of a committed entry that another member is known to have stored.
+    fn index_stored_by(&self, node: NodeId, metrics: &RaftMetrics) -> Option<u64> {
+        let applied = self.inner.applied_by_peers.lock();
+        let applied = applied.unwrap_or_else(|poisoned| poisoned.into_inner());
+
+        // Only a leader knows what it has replicated. Entries that are not committed yet may be
+        // removed again.
+        let replication = metrics.replication.as_ref();
+        let replicated = replication.and_then(|members| *members.get(&node)?);
+        let committed = replicated.min(metrics.last_applied).map(|id| id.index);
+        applied.get(&node).copied().max(committed)
     }
 
     /// Returns the ID of this cluster, and whether the requesting node is one of its `members`.
@@ -282,19 +304,6 @@ impl Cluster {
     /// Reads the state. No entries are applied meanwhile, so `read_state` must be short.
     pub fn read<T>(&self, read_state: impl FnOnce(&State) -> T) -> T {
         read_state(&self.inner.state.read().state)
-    }
-
-    /// Returns the time for new commands and for comparisons with times in the state: the wall
-    /// clock, or the clock of the log if that is ahead. Reads the state, so it must not be called
-    /// within [`Self::read`].
-    pub fn now(&self) -> UnixMillis {
-        let log = self.read(State::now);
-        let mut clock = self
-            .inner
-            .clock
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
-        clock.now(wall_clock(), log, Instant::now())
     }
 
     /// Returns a channel with the current leader, updated on each change.

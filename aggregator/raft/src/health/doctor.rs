@@ -1,31 +1,27 @@
 //! Health check of all members, with warnings for operators.
 
-use crate::clock::wall_clock;
 use crate::cluster::Cluster;
 use crate::cluster::status::{ClusterStatus, MemberStatus};
+use crate::disk::disk_space;
 use crate::health::state_difference::difference;
-use crate::health::{components_of_cluster, describe_component};
+use crate::health::{MEMBERS, components_of_cluster, describe_component};
 use crate::membership::bootstrap::{Decision, decide};
-use crate::protocol::peer_info::{PeerInfo, PeerInfoRequest};
+use crate::protocol::peer_info::PeerInfo;
 use crate::protocol::types::NodeId;
 use crate::quorum::{majority, strength};
 use crate::transport::probe::{PeerStatus, others, probe_peers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tiercel_health::State;
-use tiercel_state::UnixMillis;
 
-/// Maximum clock skew without a warning. The round-trip time is added to it, because that limits
-/// the accuracy of the measurement.
-const CLOCK_SKEW_MAX_MS: i64 = 1_000;
-
-const DAY_MS: u64 = 24 * 3_600_000;
-
-/// A certificate that expires within this time causes a warning.
-const CERTIFICATE_LEFT_MIN_MS: u64 = 30 * DAY_MS;
-
-/// Maximum round-trip time without a warning. A longer round trip delays every ack.
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(150);
+/// The limits for the members, which follow from the timeouts of the cluster.
+#[derive(Debug, Clone, Copy)]
+struct Timeouts {
+    /// `cluster.heartbeat_interval`, which is also the time limit of an append.
+    heartbeat: Duration,
+    /// The lease of the leader.
+    lease: Duration,
+}
 
 /// Result of a health check.
 #[derive(Debug, Clone, PartialEq)]
@@ -61,17 +57,9 @@ impl Cluster {
             .is_empty()
             .then(|| self.why_not_formed(&nodes));
 
-        // This node is in the report too, as if it had responded to its own probe at once.
-        let own = self.peer_info(&PeerInfoRequest {
-            node: by,
-            ..self.inner.peers.peer_info_request()
-        });
-        let own_status = PeerStatus {
-            response: Ok(own.clone()),
-            round_trip: Duration::ZERO,
-            clock_skew_ms: 0,
-        };
-        nodes.insert(by, own_status);
+        self.compare_clocks(&nodes);
+        self.update_components(disk_space(&self.inner.data));
+        nodes.insert(by, self.probe_self());
 
         if let Some(warning) = why_not_formed {
             return HealthReport {
@@ -84,21 +72,8 @@ impl Cluster {
         }
 
         let voters = voters_of(&status);
-        // Ten slow writes in a row must not take longer than the leader lease, or an election
-        // starts.
-        let write_max = self.inner.quorum_contact_max / 10;
-        let mut warnings = warnings(&nodes, &status, wall_clock(), write_max);
-
-        // A node quarantines itself if a majority of the voters agrees on another state. Without
-        // such a majority, an operator must decide.
-        if let Some(difference) = difference(&own, &nodes) {
-            warnings.push(format!(
-                "{difference}; run `tiercelctl cluster doctor` again in a minute, then replace the member that differs"
-            ));
-        }
-        if let Some(error) = self.health().certificate_error {
-            warnings.push(format!("node {by}: {error}"));
-        }
+        let mut warnings = self.warnings_about_members(nodes.clone(), &status);
+        warnings.extend(component_warnings(&nodes, &status));
 
         HealthReport {
             by,
@@ -107,6 +82,43 @@ impl Cluster {
             voters,
             warnings,
         }
+    }
+
+    /// Returns the status of this node, as if it had responded to its own probe at once.
+    fn probe_self(&self) -> PeerStatus {
+        PeerStatus {
+            response: Ok(self.peer_info(&self.inner.peers.peer_info_request())),
+            round_trip: Duration::ZERO,
+            clock_skew_ms: 0,
+        }
+    }
+
+    /// Returns what is wrong with the members by these probes of the others. It is the reason of the
+    /// component [`MEMBERS`].
+    pub(super) fn warnings_about_members(
+        &self,
+        mut nodes: BTreeMap<NodeId, PeerStatus>,
+        status: &ClusterStatus,
+    ) -> Vec<String> {
+        let own = self.probe_self();
+        let own_info = own.response.as_ref().ok();
+        let difference = own_info.and_then(|own| difference(own, &nodes));
+        nodes.insert(self.node(), own);
+
+        let timeouts = Timeouts {
+            heartbeat: self.inner.heartbeat,
+            lease: self.inner.quorum_contact_max,
+        };
+        let mut warnings = warnings(&nodes, status, timeouts);
+
+        // A node quarantines itself if a majority of the voters agrees on another state. Without
+        // such a majority, an operator must decide.
+        if let Some(difference) = difference {
+            warnings.push(format!(
+                "{difference}; run `tiercelctl cluster doctor` again in a minute, then replace the member that differs"
+            ));
+        }
+        warnings
     }
 
     /// Describes what a node without members waits for.
@@ -133,18 +145,16 @@ fn voters_of(status: &ClusterStatus) -> BTreeSet<NodeId> {
     voters.map(|member| member.node).collect()
 }
 
-/// Returns the warnings that follow from the responses of the members. `write_max` is the longest
-/// acceptable duration of a write to the log.
+/// Returns the warnings that follow from the responses of the members.
 fn warnings(
     nodes: &BTreeMap<NodeId, PeerStatus>,
     status: &ClusterStatus,
-    now: UnixMillis,
-    write_max: Duration,
+    timeouts: Timeouts,
 ) -> Vec<String> {
     let mut found = Vec::new();
     for member in &status.members {
         if let Some(peer_status) = nodes.get(&member.node) {
-            found.extend(member_warnings(member, peer_status, now, write_max));
+            found.extend(member_warnings(member, peer_status, timeouts));
         }
     }
     for (node, member) in &status.joining {
@@ -154,18 +164,15 @@ fn warnings(
         ));
     }
 
-    found.extend(clock_warnings(nodes));
     found.extend(quorum_warnings(nodes, status));
     found.extend(version_warning(nodes));
-    found.extend(component_warnings(nodes, status));
     found
 }
 
 fn member_warnings(
     member: &MemberStatus,
     peer_status: &PeerStatus,
-    now: UnixMillis,
-    write_max: Duration,
+    timeouts: Timeouts,
 ) -> Vec<String> {
     let node = member.node;
     let address = &member.member.raft;
@@ -174,7 +181,7 @@ fn member_warnings(
             "node {} responds at {address}, the address of node {node}: correct it with `tiercelctl cluster update`",
             peer_info.node
         )],
-        Ok(peer_info) => warnings_about(node, peer_status, peer_info, now, write_max),
+        Ok(peer_info) => warnings_about(node, peer_status, peer_info, timeouts),
         Err(_) => Vec::from_iter(peer_status.failure(node, address)),
     };
 
@@ -202,7 +209,7 @@ fn quorum_warnings(nodes: &BTreeMap<NodeId, PeerStatus>, status: &ClusterStatus)
     } else if status.leader.is_none() {
         found.push(
             "no leader, although a quorum responds: if this persists for a minute, check that all voters reach each \
-             other's Raft address"
+             other's Raft address in time"
                 .to_owned(),
         );
     } else if answering == needed && voters.len() > 2 {
@@ -239,7 +246,8 @@ fn version_warning(nodes: &BTreeMap<NodeId, PeerStatus>) -> Option<String> {
     ))
 }
 
-/// Returns a warning for each component that is not ok.
+/// Returns a warning for each component that is not ok, except for [`MEMBERS`]: its reason is from
+/// older probes than `nodes`.
 fn component_warnings(nodes: &BTreeMap<NodeId, PeerStatus>, status: &ClusterStatus) -> Vec<String> {
     let members = nodes
         .iter()
@@ -252,89 +260,36 @@ fn component_warnings(nodes: &BTreeMap<NodeId, PeerStatus>, status: &ClusterStat
 
     components_of_cluster(members, leader.unwrap_or(status.node))
         .into_iter()
-        .filter(|(_, component)| component.state != State::Ok)
+        .filter(|(_, component)| component.state != State::Ok && component.name != MEMBERS)
         .map(|(node, component)| describe_component(node, component))
         .collect()
 }
 
-/// Returns a warning for each member whose clock differs from the clocks of most members. That
-/// member can also be this node.
-fn clock_warnings(nodes: &BTreeMap<NodeId, PeerStatus>) -> Vec<String> {
-    let responding = nodes
-        .iter()
-        .filter(|(_, peer_status)| peer_status.response.is_ok());
-    let mut skews: Vec<_> = responding
-        .clone()
-        .map(|(_, peer_status)| peer_status.clock_skew_ms)
-        .collect();
-    skews.sort_unstable();
-
-    // The median skew is the reference. With an even number of members there are two middle values,
-    // and the reference is the point between them that is closest to the clock of this node.
-    let skew_at = |index: usize| skews.get(index).copied().unwrap_or_default();
-    let lower_median = skew_at(skews.len().saturating_sub(1) / 2);
-    let upper_median = skew_at(skews.len() / 2);
-    let reference = 0.clamp(lower_median, upper_median);
-
-    // A slow round trip makes the measurement less accurate, so it widens the tolerance.
-    let slowest = responding
-        .clone()
-        .map(|(_, peer_status)| peer_status.round_trip)
-        .max()
-        .unwrap_or_default();
-    let skew_max_ms = CLOCK_SKEW_MAX_MS
-        + i64::try_from(slowest.as_millis()).unwrap_or(i64::MAX - CLOCK_SKEW_MAX_MS);
-
-    let mut found = Vec::new();
-    for (node, peer_status) in responding {
-        let skew_ms = peer_status.clock_skew_ms - reference;
-        if skew_ms.abs() > skew_max_ms {
-            let seconds = skew_ms.abs() / 1000;
-            let direction = if skew_ms > 0 { "ahead" } else { "behind" };
-            found.push(format!(
-                "the clock of node {node} is {seconds} s {direction}: check its time synchronisation"
-            ));
-        }
-    }
-    found
-}
-
-/// Returns the warnings about the quarantine, network, certificate and disk of a responding member.
-///
-/// `write_max` is the longest acceptable time for a write to the log.
+/// Returns the warnings about the speed of the network and the disk of a responding member.
 fn warnings_about(
     node: NodeId,
     peer_status: &PeerStatus,
     peer_info: &PeerInfo,
-    now: UnixMillis,
-    write_max: Duration,
+    timeouts: Timeouts,
 ) -> Vec<String> {
     let mut found = Vec::new();
-    if let Some(reason) = &peer_info.quarantine {
-        found.push(format!("node {node} is quarantined: {reason}"));
-    }
-    if peer_status.round_trip > ROUND_TRIP_MAX {
+
+    // An append must also reach the disk of the member within one heartbeat interval.
+    if peer_status.round_trip > timeouts.heartbeat * 3 / 5 {
+        let round_trip_ms = peer_status.round_trip.as_millis();
+        let heartbeat_ms = (2 * round_trip_ms).next_multiple_of(100);
         found.push(format!(
-            "the round trip to node {node} takes {} ms",
-            peer_status.round_trip.as_millis()
+            "the round trip to node {node} takes {round_trip_ms} ms, and above {} ms nothing is stored: on all members, \
+             set `cluster.heartbeat_interval: {heartbeat_ms}ms` and `cluster.election_timeout: {{min: {}ms, max: {}ms}}`",
+            timeouts.heartbeat.as_millis(),
+            8 * heartbeat_ms,
+            12 * heartbeat_ms
         ));
     }
 
-    let left_ms = peer_info.certificate_ends_at.since_ms(now);
-    if left_ms < CERTIFICATE_LEFT_MIN_MS {
-        let days = left_ms / DAY_MS;
-        let state = if left_ms == 0 {
-            "has expired".to_owned()
-        } else {
-            format!("expires in {days} days")
-        };
-        found.push(format!(
-            "the certificate of node {node} {state}: renew it with `tiercel-certs renew`"
-        ));
-    }
-
+    // Ten slow writes in a row must not take longer than the lease, or an election starts.
     let p99 = Duration::from_micros(peer_info.fsync.p99_us);
-    if p99 > write_max {
+    if p99 > timeouts.lease / 10 {
         let reason = "acks are delayed, and elections may start needlessly";
         found.push(format!(
             "the log of node {node} has an fsync p99 of {} ms: {reason}",
@@ -403,9 +358,13 @@ mod tests {
         };
         change(&mut status);
 
-        let now = UnixMillis(0);
-        let write_max = Duration::from_millis(150);
-        assert_eq!(warnings(nodes, &status, now, write_max), expected);
+        let timeouts = Timeouts {
+            heartbeat: Duration::from_millis(250),
+            lease: Duration::from_millis(1_500),
+        };
+        let mut found = warnings(nodes, &status, timeouts);
+        found.extend(component_warnings(nodes, &status));
+        assert_eq!(found, expected);
     }
 
     /// `nodes` has the responses of three healthy voters to the probes of node 1, their leader.
@@ -415,15 +374,14 @@ mod tests {
     fn warning_names_the_member_that_needs_attention() {
         let nodes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
 
-        // Both other clocks seem 7.2 s ahead, so the clock of node 1 itself is blamed.
-        let mut own_clock_is_wrong = nodes.clone();
-        own_clock_is_wrong
-            .iter_mut()
-            .skip(1)
-            .for_each(|(_, peer_status)| peer_status.clock_skew_ms = 7_200);
+        let mut distant = nodes.clone();
+        distant.get_mut(&2).unwrap().round_trip = Duration::from_millis(301);
         check(
-            &own_clock_is_wrong,
-            &["the clock of node 1 is 7 s behind: check its time synchronisation"],
+            &distant,
+            &[
+                "the round trip to node 2 takes 301 ms, and above 250 ms nothing is stored: on all members, set \
+                 `cluster.heartbeat_interval: 700ms` and `cluster.election_timeout: {min: 5600ms, max: 8400ms}`",
+            ],
         );
 
         // Node 3 is only a learner, which leaves two voters.
@@ -448,7 +406,7 @@ mod tests {
             |status| status.leader = None,
             &[
                 "no leader, although a quorum responds: if this persists for a minute, check that all voters reach each \
-             other's Raft address",
+             other's Raft address in time",
             ],
         );
 
@@ -477,7 +435,6 @@ mod tests {
         check(
             &down,
             &[
-                "node 2 is quarantined: its state differs",
                 "node 3 (3:5051) was not reached: connection refused",
                 "no quorum: 1 of 3 voters take part, 2 are needed: start the others",
             ],
@@ -490,13 +447,6 @@ mod tests {
     fn what_is_well_is_not_mentioned_and_what_is_not_is() {
         let mut nodes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
         check(&nodes, &[]);
-
-        // The clock of node 2 is wrong.
-        nodes.get_mut(&2).unwrap().clock_skew_ms = -7_200;
-        check(
-            &nodes,
-            &["the clock of node 2 is 7 s behind: check its time synchronisation"],
-        );
 
         // Node 2 is unreachable, and components fail on nodes 1 and 3. The receiver that fails on
         // both nodes is mentioned once.

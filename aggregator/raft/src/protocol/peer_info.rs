@@ -63,6 +63,10 @@ pub struct PeerInfo {
     /// Log index of the last entry.
     #[serde(default)]
     pub last_log_index: Option<u64>,
+    /// The highest log index that the requesting node is known to have stored. If its log ends
+    /// earlier, its disk was reverted.
+    #[serde(default)]
+    pub requester_had_index: Option<u64>,
     /// Time since the last message from a leader; `None` if the process has received none.
     #[serde(default)]
     pub since_leader_contact: Option<Duration>,

@@ -41,6 +41,9 @@ pub struct RestoreOptions {
     pub member: Member,
     /// The operator, for the audit log.
     pub author: Author,
+    /// Whether the new cluster begins at the time of this machine, even if the time of the old one
+    /// was later.
+    pub sets_clock_back: bool,
 }
 
 /// Summary of the new cluster.
@@ -371,6 +374,7 @@ fn create_cluster(
         node,
         member,
         author,
+        sets_clock_back,
     } = options;
 
     let new_cluster = NewCluster {
@@ -379,6 +383,7 @@ fn create_cluster(
         at: wall_clock(),
         author: author.clone(),
         action,
+        sets_clock_back: *sets_clock_back,
     };
     contents.state.start_new_cluster(&new_cluster);
 

@@ -51,6 +51,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             member: member.clone(),
             peers: self.peers.clone(),
             append_limit: AppendLimit::new(),
+            confirmed_index: None,
             is_reachable: true,
             traffic: Traffic::Other,
         }
@@ -68,6 +69,8 @@ pub(crate) struct Connection {
     /// heartbeats use the connection for entries too.
     traffic: Traffic,
     append_limit: AppendLimit,
+    /// The index up to which the peer has confirmed that it has our entries.
+    confirmed_index: Option<u64>,
 }
 
 /// Method of the gRPC service. Both methods have the same signature.
@@ -178,7 +181,24 @@ impl RaftNetwork<TypeConfig> for Connection {
             Err(RPCError::Timeout(_)) => {}
             Err(_) => self.append_limit.fail(),
         }
-        result
+
+        let previous_index = request.prev_log_id.map(|id| id.index);
+        match result? {
+            AppendEntriesResponse::Success => {
+                let last_index = request.entries.last().map(|entry| entry.log_id.index);
+                self.confirmed_index = self.confirmed_index.max(last_index.or(previous_index));
+                Ok(AppendEntriesResponse::Success)
+            }
+            // The machine of the peer was reverted to a snapshot with its memory, which openraft
+            // cannot handle. The peer finds that out with its next probe, and stops.
+            AppendEntriesResponse::Conflict if previous_index <= self.confirmed_index => {
+                let message = "it has lost entries that it had stored";
+                Err(self.record_failed_call(WireError::new(ErrorCode::Unavailable, message)))
+            }
+            response @ (AppendEntriesResponse::Conflict
+            | AppendEntriesResponse::PartialSuccess(_)
+            | AppendEntriesResponse::HigherVote(_)) => Ok(response),
+        }
     }
 
     async fn vote(

@@ -325,9 +325,9 @@ impl State {
             let receiver = row.receiver.clone();
             let error = match &completion.result {
                 AttemptResult::Delivered { .. } => None,
-                AttemptResult::Failed { error, .. } | AttemptResult::Retry { error, .. } => {
-                    Some(error.clone())
-                }
+                AttemptResult::DeliveredMinimal { error, .. }
+                | AttemptResult::Failed { error, .. }
+                | AttemptResult::Retry { error, .. } => Some(error.clone()),
             };
             self.delivery_log
                 .end(completion.id, error.clone(), self.now);
@@ -372,6 +372,13 @@ impl State {
                     self.record_delivery(id, &row, reference);
                     self.continue_after(&row, effects);
                 }
+            }
+            AttemptResult::DeliveredMinimal { reference, error } => {
+                // The message exists, so replies and updates can follow it.
+                if let Some(row) = self.outbox.get(id).cloned() {
+                    self.record_delivery(id, &row, reference);
+                }
+                self.fail(id, FailureReason::Rejected, error, effects);
             }
             AttemptResult::Failed { reason, error } => self.fail(id, reason, error, effects),
             AttemptResult::Retry {

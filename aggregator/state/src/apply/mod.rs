@@ -30,13 +30,14 @@ use uuid::Uuid;
 use self::delivery_log::DeliveryLog;
 use crate::accounts::Accounts;
 use crate::audit::{AuditEntry, AuditLog, Author, Change};
+use crate::cluster::expiry_clock::{ExpiryClock, TimeJump};
 use crate::cluster::membership::Membership;
 use crate::delivery::conversations::Conversations;
 use crate::delivery::dead_letters::DeadLetters;
 use crate::delivery::outbox::Outbox;
 use crate::fleet::agent_tokens::AgentTokens;
 use crate::fleet::agents::Agents;
-use crate::fleet::producers::{BatchError, Producers};
+use crate::fleet::producers::{BatchError, BatchStart, Producers};
 use crate::fleet::rule_bundles::RuleBundles;
 use crate::suppress::inhibition::InhibitionSources;
 use crate::suppress::rate_limits::RateLimits;
@@ -46,10 +47,10 @@ use crate::triage::incidents::Incidents;
 use crate::triage::notes::Notes;
 use crate::triage::views::Views;
 use crate::{
-    Admission, AgentToken, AgentUpdates, Applied, Archives, Batch, BatchReply, Command,
-    ConfigVersions, Counters, DIRECT_SPOOL, Effect, Exception, Incident, IncidentStatus, Item,
-    LinkKey, Note, Numbering, Policy, Reply, Revocations, RuleSets, Sender, Silence, StoredAlert,
-    UnixMillis, User, View,
+    Admission, AgentChange, AgentToken, AgentUpdates, Applied, Archives, AuthorKind, Batch,
+    BatchReply, Command, ConfigVersions, Counters, DIRECT_SPOOL, Effect, Exception, Incident,
+    IncidentStatus, Item, LinkKey, Note, Numbering, Policy, Reply, Revocations, RuleSets, Sender,
+    Silence, StoredAlert, UnixMillis, User, View,
 };
 
 /// How often inactive entries are removed.
@@ -61,8 +62,9 @@ const EXPIRE_INTERVAL_MS: u64 = 3_600_000;
 pub struct State {
     pub(super) cluster_id: Option<Uuid>,
     pub(super) link_key: Option<LinkKey>,
-    /// The latest time of any command. It never goes back.
+    /// The latest time of any command. It goes back only in a restore or a recovery.
     pub(super) now: UnixMillis,
+    pub(crate) expiry_clock: ExpiryClock,
     /// When inactive entries were last removed.
     expired_at: UnixMillis,
     pub(super) counters: Counters,
@@ -201,6 +203,18 @@ impl State {
     /// The latest time of any command.
     pub fn now(&self) -> UnixMillis {
         self.now
+    }
+
+    /// Returns the jump of the time that deletion does not follow yet. `now` is the cluster's time.
+    pub fn time_jump(&self, now: UnixMillis) -> Option<TimeJump> {
+        self.expiry_clock.jump(self.now, now)
+    }
+
+    /// Returns the time by which the age of things is judged before they are deleted or given up.
+    /// It is the cluster's time `now`, without its recent jumps.
+    pub fn expiry_time(&self, now: UnixMillis) -> UnixMillis {
+        let jump_ms = self.time_jump(now).map_or(0, |jump| jump.length_ms);
+        UnixMillis(now.0.saturating_sub(jump_ms))
     }
 
     /// Returns the changes that people and programs made, the latest first.
@@ -399,6 +413,7 @@ impl State {
     pub(super) fn advance_time(&mut self, at: UnixMillis, effects: &mut Vec<Effect>) {
         let before = self.now;
         self.now = self.now.max(at);
+        self.expiry_clock.advance(before, self.now);
         if self.silences.any_began(before, self.now) {
             self.cancel_silenced(effects);
         }
@@ -418,16 +433,28 @@ impl State {
     /// rare.
     fn expire_inactive(&mut self, effects: &mut Vec<Effect>) {
         self.expired_at = self.now;
-        self.silences.expire(self.now);
-        self.sweep_incidents(effects);
-        self.agents.expire(self.now);
+
+        let time = self.expiry_time(self.now);
+        self.silences.expire(time);
+        self.sweep_incidents(time, effects);
+        self.agents.expire(time);
         self.rule_bundles.expire(&self.agents);
-        self.counters.producers_expired += self.producers.expire(self.now);
+        self.counters.producers_expired += self.producers.expire(&self.agents, time);
     }
 
     fn update_agents(&mut self, agent_updates: AgentUpdates, effects: &mut Vec<Effect>) {
         self.advance_time(agent_updates.at, effects);
         for update in agent_updates.updates {
+            if update.change == AgentChange::NodeRemoved {
+                let author = Author::new(AuthorKind::Member, "leader");
+                let note = "Kubernetes has removed the node";
+                if self
+                    .remove_agent(&update.agent, &author, note, effects)
+                    .is_err()
+                {
+                    continue;
+                }
+            }
             if let Some(alert) = self.agents.apply(update) {
                 self.take_direct(Item::Alert(alert), &agent_updates.policy, effects);
             }
@@ -463,27 +490,19 @@ impl State {
                 generation,
                 lane,
                 first,
+                previous_time_nanos,
             } => {
-                // `producers` has the last stored sequence of each lane of each spool. `stored` is
-                // that sequence before this batch, and `through` after it.
-                let key = (generation, lane);
-                let stored = match self
-                    .producers
-                    .check_batch(&node, spool, key, first, self.now)
-                {
-                    Ok(stored) => stored,
-                    Err(error) => return self.reject(error),
-                };
-
                 let lane = SpoolLane {
                     spool,
                     generation,
                     lane,
                 };
-                let through = self.take_spooled(lane, first, stored, batch.items, policy, effects);
-                self.counters.producers_expired +=
-                    self.producers.advance(&node, spool, key, through, self.now);
-                BatchReply::Accepted { through }
+                let start = BatchStart {
+                    first,
+                    previous_time_nanos,
+                };
+                self.admit_spooled(&node, lane, start, batch.items, policy, effects)
+                    .unwrap_or_else(|error| self.reject(error))
             }
             // These alerts come without a spool, so the state numbers them itself.
             Numbering::Direct => {
@@ -504,36 +523,45 @@ impl State {
         self.take_item(item, |alert| direct_id(alert, sequence), policy, effects);
     }
 
-    /// Accepts the items whose sequences are above `stored`, the last stored sequence of the lane.
-    /// `first` is the sequence of the first item. Returns the new last stored sequence.
-    fn take_spooled(
+    /// Accepts the items of a lane that are not stored yet.
+    fn admit_spooled(
         &mut self,
+        node: &Text,
         lane: SpoolLane,
-        first: Sequence,
-        stored: Sequence,
+        start: BatchStart,
         items: Vec<Item>,
         policy: &Policy,
         effects: &mut Vec<Effect>,
-    ) -> Sequence {
-        let mut next = first;
-        let mut through = stored;
+    ) -> Result<BatchReply, BatchError> {
+        let key = (lane.generation, lane.lane);
+        let before = self.producers.lane(node, lane.spool, key)?;
+        let after = before.after(start, items.iter().map(Item::span), self.now)?;
+        self.counters.producers_expired += self.producers.advance(node, lane.spool, key, after);
+
+        let mut next = start.first;
         for item in items {
             // An item can cover several sequences: a range of alerts that the agent has dropped.
             let sequence = next;
             let last = next.plus(item.sequences() - 1);
             next = last.plus(1);
-            if last <= stored {
+            if last <= before.through {
                 self.counters.retransmitted += u64::from(matches!(item, Item::Alert(_)));
                 continue;
             }
 
-            through = last;
-
             // The start of such a range may be stored already, and must not be counted again.
-            let item = part_above(item, sequence, stored);
+            let item = part_above(item, sequence, before.through);
             self.take_item(item, |_| lane.id(sequence), policy, effects);
         }
-        through
+
+        let through = after.through;
+        Ok(match after.last_time {
+            Some(time_nanos) if next <= through => BatchReply::Unverified {
+                through,
+                time_nanos,
+            },
+            Some(_) | None => BatchReply::Accepted { through },
+        })
     }
 
     fn take_item(

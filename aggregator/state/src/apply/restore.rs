@@ -3,8 +3,11 @@
 
 use uuid::Uuid;
 
+use crate::cluster::expiry_clock::ExpiryClock;
 use crate::delivery::outbox::{DeliveryState, HELD};
 use crate::fleet::agent_tokens::AgentTokens;
+use crate::suppress::inhibition::InhibitionSources;
+use crate::suppress::rate_limits::RateLimits;
 use crate::{
     Author, Change, Effect, FailureReason, MembershipChange, MembershipError, NotificationId,
     PendingPolicy, State, UnixMillis,
@@ -22,6 +25,8 @@ pub struct NewCluster {
     pub author: Author,
     /// Action for the audit log.
     pub action: &'static str,
+    /// Whether the new cluster begins at `at` even if the time of the state is later.
+    pub sets_clock_back: bool,
 }
 
 impl State {
@@ -41,10 +46,19 @@ impl State {
             at,
             author,
             action,
+            sets_clock_back,
         } = new_cluster;
         let ancestor = self.cluster_id.replace(*cluster);
         self.membership.start_new_cluster(ancestor, *node);
+        if *sets_clock_back && *at < self.now {
+            self.set_clock_back(*at);
+        }
+        self.expiry_clock.advance(self.now, *at);
         self.now = self.now.max(*at);
+
+        // The old cluster may have given the next numbers to other alerts, which archives have. It
+        // has numbered fewer than one alert per millisecond.
+        self.direct_through = self.direct_through.max(self.now.0);
 
         self.accounts.end_sessions();
         // Agent tokens may have been used or revoked since the backup.
@@ -56,6 +70,36 @@ impl State {
             author.clone(),
             Change::new(action, "cluster", before, after),
         );
+    }
+
+    /// Takes back the time that a wrong clock has added. What has happened since `now` by that clock
+    /// has then happened at `now`, so that nothing waits for a time in the far future.
+    fn set_clock_back(&mut self, now: UnixMillis) {
+        self.now = now;
+        self.expired_at = now;
+        self.expiry_clock = ExpiryClock::default();
+
+        self.incidents.set_clock_back(now);
+        self.conversations.set_clock_back(now);
+        self.agents.set_clock_back(now);
+        self.producers.set_clock_back(now);
+        self.archives.set_clock_back(now);
+        self.rate_limits = RateLimits::default();
+        self.inhibition_sources = InhibitionSources::default();
+        self.last_errors.clear();
+
+        let ids: Vec<_> = self.outbox.iter().map(|(id, _)| *id).collect();
+        for id in ids {
+            self.outbox.update(id, |row| {
+                row.created_at = row.created_at.min(now);
+                if !row.is_held() {
+                    row.delivery = DeliveryState::Pending {
+                        due: now,
+                        error: None,
+                    };
+                }
+            });
+        }
     }
 
     /// Holds, sends or discards all pending notifications, including findings that still wait.

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{OriginKind, Priority, Text};
 use tiercel_proto::AlertId;
 
 use crate::{
-    Author, AuthorKind, Change, Decision, Effect, Incident, MessageKey, SeenIncident, State,
-    StoredAlert, UserActionError,
+    Author, AuthorKind, Change, Classification, Decision, Effect, Incident, MessageKey,
+    SeenIncident, State, StoredAlert, UnixMillis, UserActionError,
 };
+
+/// The name in the origin of the incident about two machines with the certificate of one agent.
+const STOLEN_CERTIFICATE_ORIGIN: &str = "component identity";
 
 impl State {
     /// Applies the decision of a person to all of the incidents or to none. Returns its description
@@ -129,9 +132,45 @@ impl State {
         self.announce_decision(&recovered, effects);
     }
 
-    /// Removes what ended incidents no longer need, and reports those that have expired.
-    pub(super) fn sweep_incidents(&mut self, effects: &mut Vec<Effect>) {
-        let expired = BTreeSet::from_iter(self.incidents.sweep(self.now));
+    /// Removes an agent from the list, and resolves the incidents about its outages, which could
+    /// never end otherwise. Incidents about attacks stay, also that about a stolen certificate.
+    pub(super) fn remove_agent(
+        &mut self,
+        agent: &Text,
+        author: &Author,
+        note: &str,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), UserActionError> {
+        self.agents
+            .remove(agent, self.now)
+            .ok_or(UserActionError::Unknown)?;
+
+        let outages: Vec<SeenIncident> = self
+            .incidents
+            .iter()
+            .filter(|incident| {
+                let origin = &incident.origin;
+                origin.kind == OriginKind::Component
+                    && origin.host == *agent
+                    && &*origin.name != STOLEN_CERTIFICATE_ORIGIN
+                    && !incident.status.is_closed()
+            })
+            .map(|incident| SeenIncident {
+                id: incident.id,
+                revision: Some(incident.revision),
+            })
+            .collect();
+        if !outages.is_empty() {
+            let decision = Decision::Resolve(Classification::Benign);
+            self.decide_incidents(&outages, &decision, &note.into(), author, effects)?;
+        }
+        Ok(())
+    }
+
+    /// Removes what incidents no longer need that had ended by this time, and reports those that
+    /// have expired.
+    pub(super) fn sweep_incidents(&mut self, time: UnixMillis, effects: &mut Vec<Effect>) {
+        let expired = BTreeSet::from_iter(self.incidents.sweep(time));
         if !expired.is_empty() {
             self.counters.incidents_expired += expired.len() as u64;
             let reason = format!("{} without a decision, to make room", expired.len());

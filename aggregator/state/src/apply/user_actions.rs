@@ -5,7 +5,7 @@ use tiercel_tls::Role;
 
 use crate::{
     AccountChange, Author, Change, Effect, NewRevocation, Note, Revocation, Silence, State,
-    UserAction, UserActionError, View,
+    UserAction, UserActionError, View, rfc3339,
 };
 
 impl State {
@@ -82,7 +82,7 @@ impl State {
                 )
             }
             UserAction::RemoveAgent { agent } => {
-                self.agents.remove(&agent).ok_or(UserActionError::Unknown)?;
+                self.remove_agent(&agent, &author, "the agent was removed", effects)?;
                 Change::new("remove agent", agent, "", "")
             }
             UserAction::ApplyConfig(config) => match self.config.apply(config, &author, now) {
@@ -111,6 +111,16 @@ impl State {
             UserAction::ChangeException { id, change } => {
                 self.exceptions.apply(id, change, &author, now)?
             }
+            UserAction::ConfirmTime { time } => {
+                self.expiry_clock.confirm(time);
+                self.advance_time(time, effects);
+                Change::new("confirm time", "cluster", rfc3339(now), rfc3339(self.now))
+            }
+            UserAction::ResentToArchive { receiver, alerts } => {
+                self.archives.forget_set_aside(&receiver, &alerts);
+                let count = format!("{} alerts", alerts.len());
+                Change::new("resend alerts", receiver, "", count)
+            }
             UserAction::Record(change) => change,
             UserAction::ChangeBundles(change) => {
                 match self
@@ -134,7 +144,7 @@ impl State {
         author: &Author,
         effects: &mut Vec<Effect>,
     ) -> Result<Change, UserActionError> {
-        self.silences.expire(self.now);
+        self.silences.expire(self.expiry_time(self.now));
         let id = silence.id;
         let before = self.silences.get(id).map(Silence::describe);
 

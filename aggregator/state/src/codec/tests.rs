@@ -76,6 +76,8 @@ fn commands() -> Vec<Command> {
         5 silence 1 5 900 rule=quiet
         6 heartbeat web-1
         6 stopped web-2
+        6 heartbeat web-9
+        6 remove-agent web-9
         7 watchdog hook
         7 push 1
         7 push 2 gpu=yes canary=yes
@@ -112,7 +114,12 @@ fn commands() -> Vec<Command> {
         after: None,
         through,
         archived: 2,
-        rejected: 1,
+        rejected: vec![tiercel_proto::AlertId {
+            spool: tiercel_proto::SpoolId([7; 16]),
+            generation: tiercel_proto::Generation(1),
+            lane: tiercel_proto::Lane::Critical,
+            sequence: tiercel_proto::Sequence(3),
+        }],
     };
 
     // `variants` returns one sample of each variant of the enum that its use requires.
@@ -290,6 +297,7 @@ fn replay(format: u32, commands: impl IntoIterator<Item = Command>) -> State {
         at: UnixMillis(1),
         author: ada(),
         action: "restore",
+        sets_clock_back: false,
     });
     state.set_members([1, 2, 3].into());
     state.set_members([1, 2].into());
@@ -451,6 +459,7 @@ fn types() -> String {
     trace!(tiercel_health::State, std::net::SocketAddr);
     trace!(
         AgentState,
+        crate::Presence,
         AgentChange,
         Covered,
         SubjectKey,

@@ -16,6 +16,10 @@ use crate::{AlertOutcome, ArchiveCursor, Sender, UnixMillis};
 /// is furthest behind is removed.
 const ARCHIVES_MAX: usize = 256;
 
+/// Limit for the alerts that are set aside for one archive. Beyond it, the oldest are forgotten;
+/// [`ArchiveProgress::rejected`] still counts them.
+const SET_ASIDE_MAX: usize = 1_000;
+
 /// An accepted alert, for archives.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ArchiveAlert {
@@ -63,21 +67,25 @@ pub struct ArchivedBatch {
     /// Alerts that the archive has stored.
     pub archived: u64,
     /// Alerts that the archive rejected.
-    pub rejected: u64,
+    pub rejected: Vec<AlertId>,
 }
 
 /// The archives by name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Archives(BTreeMap<Text, ArchiveProgress>);
+pub struct Archives {
+    progress: BTreeMap<Text, ArchiveProgress>,
+    /// The alerts that each archive has rejected, and that were not sent again; the oldest first.
+    set_aside: BTreeMap<Text, Vec<AlertId>>,
+}
 
 impl Archives {
     /// Returns the progress of an archive; `None` before its first batch.
     pub fn get(&self, receiver: &str) -> Option<&ArchiveProgress> {
-        self.0.get(receiver)
+        self.progress.get(receiver)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&Text, &ArchiveProgress)> {
-        self.0.iter()
+        self.progress.iter()
     }
 
     /// Advances an archive. A batch that was read from another cursor is ignored: another leader
@@ -85,30 +93,58 @@ impl Archives {
     pub(crate) fn advance(&mut self, batch: ArchivedBatch) {
         // The batch has the alerts after the cursor `after`, up to the cursor `through`. For a new
         // archive, `after` is `None`, which is less than any cursor.
-        let before = self.0.get(&batch.receiver).copied();
+        let before = self.progress.get(&batch.receiver).copied();
         let starts_at_cursor = before.map(|progress| progress.cursor) == batch.after;
         let moves_forward = batch.after < Some(batch.through);
         if !starts_at_cursor || !moves_forward {
             return;
         }
 
-        if before.is_none() && self.0.len() >= ARCHIVES_MAX {
-            let furthest_behind = self.0.iter().min_by_key(|(_, progress)| progress.cursor);
+        if before.is_none() && self.progress.len() >= ARCHIVES_MAX {
+            let furthest_behind = self
+                .progress
+                .iter()
+                .min_by_key(|(_, progress)| progress.cursor);
             if let Some(name) = furthest_behind.map(|(name, _)| name.clone()) {
-                self.0.remove(&name);
+                self.progress.remove(&name);
+                self.set_aside.remove(&name);
             }
         }
 
         // Alerts are numbered, so the numbers of the cursors show how many the batch has missed.
-        let processed = batch.archived + batch.rejected;
+        let rejected = batch.rejected.len() as u64;
+        let processed = batch.archived + rejected;
         let expected = batch.after.map_or(processed, |after| {
             batch.through.number.saturating_sub(after.number)
         });
-        let progress = self.0.entry(batch.receiver).or_default();
+        let progress = self.progress.entry(batch.receiver.clone()).or_default();
         progress.cursor = batch.through;
         progress.archived += batch.archived;
-        progress.rejected += batch.rejected;
+        progress.rejected += rejected;
         progress.missed += expected.saturating_sub(processed);
+
+        if rejected > 0 {
+            let set_aside = self.set_aside.entry(batch.receiver).or_default();
+            set_aside.extend(batch.rejected);
+            set_aside.drain(..set_aside.len().saturating_sub(SET_ASIDE_MAX));
+        }
+    }
+
+    /// Returns the alerts that an archive has rejected, and that were not sent again since.
+    pub fn set_aside(&self, receiver: &str) -> &[AlertId] {
+        self.set_aside.get(receiver).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn forget_set_aside(&mut self, receiver: &str, alerts: &[AlertId]) {
+        if let Some(set_aside) = self.set_aside.get_mut(receiver) {
+            set_aside.retain(|id| !alerts.contains(id));
+        }
+    }
+
+    pub(crate) fn set_clock_back(&mut self, now: UnixMillis) {
+        for progress in self.progress.values_mut() {
+            progress.cursor.received_at = progress.cursor.received_at.min(now);
+        }
     }
 }
 
@@ -139,7 +175,7 @@ mod tests {
             after,
             through,
             archived,
-            rejected: 0,
+            rejected: Vec::new(),
         }
     }
 

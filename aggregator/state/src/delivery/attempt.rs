@@ -42,6 +42,14 @@ pub enum AttemptResult {
         /// How the receiver identifies the message, if it can update it.
         reference: Option<Text>,
     },
+    /// The receiver rejected the notification, but accepted its [minimal
+    /// form](crate::Notification::minimal). The whole notification becomes a dead letter.
+    DeliveredMinimal {
+        /// How the receiver identifies the minimal message, if it can update it.
+        reference: Option<Text>,
+        /// Description of the rejection.
+        error: Text,
+    },
     /// The attempt failed and will be retried.
     Retry {
         /// Earliest time of the next attempt.

@@ -137,6 +137,26 @@ impl Conversations {
         Some((receiver, timer))
     }
 
+    /// Moves the times after `now` back to it, and makes all timers due.
+    pub(crate) fn set_clock_back(&mut self, now: UnixMillis) {
+        self.swept_at = now;
+        let timers = std::mem::take(&mut self.timers).into_iter();
+        self.timers = timers
+            .map(|(_, receiver, timer)| (now, receiver, timer))
+            .collect();
+
+        for receiver in self.by_receiver.values_mut() {
+            for conversation in receiver.conversations.values_mut() {
+                conversation.due = conversation.due.min(now);
+                conversation.sent_at = conversation.sent_at.min(Some(now));
+                conversation.active_at = conversation.active_at.min(now);
+            }
+            for message in receiver.messages.values_mut() {
+                message.posted_at = message.posted_at.min(now);
+            }
+        }
+    }
+
     /// Returns whether it is time for a sweep. `is_urgent` says that a sender has no room.
     pub(crate) fn is_sweep_due(&self, now: UnixMillis, is_urgent: bool) -> bool {
         let interval_ms = if is_urgent {

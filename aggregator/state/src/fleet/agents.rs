@@ -19,8 +19,12 @@ pub(crate) const AGENTS_MAX: usize = 100_000;
 /// How long an agent is listed after a clean shutdown. Nodes are often short-lived.
 const STOPPED_SHOWN_MS: u64 = 24 * 3_600_000;
 
-/// How long an offline agent is listed, unless an operator removes it.
+/// How long an offline or refused agent is listed, unless an operator removes it.
 const OFFLINE_SHOWN_MS: u64 = 30 * 24 * 3_600_000;
+
+/// How long the removal of an agent is remembered: longer than its certificate is valid, together
+/// with the longest grace period for renewing it.
+const REMOVAL_KEPT_MS: u64 = 2 * 366 * 24 * 3_600_000;
 
 /// Status reported by an agent. Numbers count from the start of the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -31,6 +35,8 @@ pub struct AgentReport {
     pub boot_id: Text,
     /// SHA-256 of the loaded rules.
     pub rules_sha256: Text,
+    /// SHA-256 of the description of the rules, which identifies their [`RuleSet`](crate::RuleSet).
+    pub rules_description_sha256: Text,
     /// SHA-256 of the loaded BPF programs.
     pub programs_sha256: Text,
     /// Hooks that the rules need but that failed to attach.
@@ -47,6 +53,8 @@ pub struct AgentReport {
     pub components: Vec<Component>,
     /// The IP addresses of the node. They tell from which node a login came.
     pub addresses: Vec<Text>,
+    /// Whether the agent runs on a node of the aggregators' own Kubernetes cluster.
+    pub is_kubernetes_node: bool,
 }
 
 /// A heartbeat that a member of the cluster received.
@@ -57,10 +65,28 @@ pub struct HeartbeatReport {
     pub ago_ms: u64,
     /// Status of the agent.
     pub report: AgentReport,
-    /// Whether the agent announced a clean shutdown.
-    pub is_stopping: bool,
+    pub presence: Presence,
     /// Where the connection of the agent comes from.
     pub address: Option<SocketAddr>,
+}
+
+/// What a member has last seen of an agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Presence {
+    /// The agent has sent a heartbeat.
+    Running,
+    /// The agent has announced a clean shutdown.
+    Stopping,
+    /// After the heartbeat, not even the kernel of the node has responded any more.
+    Vanished,
+    /// The member has refused the certificate, for this reason. The report is empty.
+    Refused(Text),
+}
+
+impl Presence {
+    pub fn is_refused(&self) -> bool {
+        matches!(self, Self::Refused(_))
+    }
 }
 
 /// Connection state of an agent.
@@ -68,6 +94,8 @@ pub struct HeartbeatReport {
 pub enum AgentState {
     /// No heartbeat within `agents.offline_after`.
     Offline,
+    /// The agent tries to connect, but its certificate is revoked or has expired.
+    Refused,
     /// The agent announced a clean shutdown.
     Stopped,
     /// Heartbeats arrive.
@@ -76,12 +104,13 @@ pub enum AgentState {
 
 impl AgentState {
     /// All states, the most urgent first.
-    pub const ALL: [Self; 3] = [Self::Offline, Self::Stopped, Self::Connected];
+    pub const ALL: [Self; 4] = [Self::Offline, Self::Refused, Self::Stopped, Self::Connected];
 
     /// Name in metrics, JSON and logs.
     pub fn name(self) -> &'static str {
         match self {
             Self::Offline => "offline",
+            Self::Refused => "refused",
             Self::Stopped => "stopped",
             Self::Connected => "connected",
         }
@@ -94,7 +123,7 @@ pub struct Agent {
     /// Connection state.
     pub state: AgentState,
     /// Time of the last heartbeat. Most heartbeats are not committed, so a connected agent has
-    /// usually sent later ones.
+    /// usually sent later ones. For a refused agent, it is the time of a recent attempt to connect.
     pub last_heartbeat_at: UnixMillis,
     /// Whether receivers were notified that the agent is gone.
     pub is_notified: bool,
@@ -155,10 +184,6 @@ pub struct AgentUpdate {
 
 /// Kinds of changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly all changes are heartbeats"
-)]
 pub enum AgentChange {
     /// A heartbeat arrived. The alert is raised only if receivers were notified that the agent was
     /// gone.
@@ -170,12 +195,18 @@ pub enum AgentChange {
         /// State of the agent when the leader detected this. The alert describes this state.
         was: AgentState,
     },
+    /// An agent that is not connected was refused. The failed component says why, and what helps.
+    Refused(Component),
+    /// Kubernetes has removed the node, so the agent is removed too.
+    NodeRemoved,
 }
 
 /// All listed agents.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Agents {
     by_name: BTreeMap<Text, Agent>,
+    /// When each name was last removed.
+    removed: BTreeMap<Text, UnixMillis>,
     rejected: u64,
 }
 
@@ -199,8 +230,24 @@ impl Agents {
         self.rejected
     }
 
-    pub(crate) fn remove(&mut self, name: &str) -> Option<()> {
-        self.by_name.remove(name).map(drop)
+    /// Returns when an agent with this name was last removed.
+    pub fn removed_at(&self, name: &str) -> Option<UnixMillis> {
+        self.removed.get(name).copied()
+    }
+
+    pub(crate) fn remove(&mut self, name: &Text, now: UnixMillis) -> Option<()> {
+        self.by_name.remove(name)?;
+        self.removed.insert(name.clone(), now);
+        Some(())
+    }
+
+    pub(crate) fn set_clock_back(&mut self, now: UnixMillis) {
+        for agent in self.by_name.values_mut() {
+            agent.last_heartbeat_at = agent.last_heartbeat_at.min(now);
+        }
+        for at in self.removed.values_mut() {
+            *at = now.min(*at);
+        }
     }
 
     /// Removes agents that have been stopped or offline for a long time.
@@ -208,8 +255,17 @@ impl Agents {
         self.by_name.retain(|_, agent| match agent.state {
             AgentState::Connected => true,
             AgentState::Stopped => now.since_ms(agent.last_heartbeat_at) < STOPPED_SHOWN_MS,
-            AgentState::Offline => now.since_ms(agent.last_heartbeat_at) < OFFLINE_SHOWN_MS,
+            AgentState::Offline | AgentState::Refused => {
+                now.since_ms(agent.last_heartbeat_at) < OFFLINE_SHOWN_MS
+            }
         });
+
+        // Beyond the limit for agents, the oldest removals are forgotten early.
+        let mut times = Vec::from_iter(self.removed.values().copied());
+        times.sort_unstable();
+        let too_many = times.iter().rev().nth(AGENTS_MAX).copied();
+        self.removed
+            .retain(|_, at| now.since_ms(*at) < REMOVAL_KEPT_MS && Some(*at) > too_many);
     }
 
     /// Applies a change and returns the alert to raise. Applying a change again has no effect.
@@ -239,7 +295,7 @@ impl Agents {
                 };
                 alert.filter(|_| was_notified)
             }
-            (AgentChange::Heartbeat(_), None) if is_full => {
+            (AgentChange::Heartbeat(_) | AgentChange::Refused(_), None) if is_full => {
                 self.rejected += 1;
                 None
             }
@@ -255,6 +311,30 @@ impl Agents {
                 self.by_name.insert(name, agent);
                 None
             }
+
+            // A thief with an old certificate must not change the entry of a connected agent.
+            (AgentChange::Refused(_), Some(agent)) if agent.state == AgentState::Connected => None,
+            (AgentChange::Refused(reason), known) => {
+                let is_news = known
+                    .as_ref()
+                    .is_none_or(|agent| agent.state != AgentState::Refused);
+                let report = AgentReport {
+                    components: vec![reason],
+                    ..known.map(|agent| agent.report.clone()).unwrap_or_default()
+                };
+                let agent = Agent {
+                    state: AgentState::Refused,
+                    last_heartbeat_at,
+                    is_notified: true,
+                    report,
+                    rates: None,
+                };
+                self.by_name.insert(name, agent);
+                alert.filter(|_| is_news)
+            }
+
+            // The caller has removed the agent.
+            (AgentChange::NodeRemoved, _) => alert,
             (AgentChange::Stopped, Some(agent)) if agent.state == AgentState::Connected => {
                 agent.state = AgentState::Stopped;
                 agent.last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);

@@ -1,50 +1,36 @@
 //! Detection of retransmitted alerts: the last stored sequence of each lane of each spool.
+//!
+//! An agent draws a new spool ID at each start, so its IDs repeat only if a machine is reverted to a
+//! snapshot with its memory, or cloned with it. The times of the alerts reveal that: a
+//! retransmission has the same times as the stored alerts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 
-use crate::UnixMillis;
+use crate::{Agents, UnixMillis};
 
-/// Limit for spools, at about 300 bytes each: a hundred times the largest deployment we know of.
-pub(crate) const SPOOLS_MAX: usize = 100_000;
+/// Limit for spools, at about 300 bytes each: twenty recent starts of each of 10,000 agents.
+pub(crate) const SPOOLS_MAX: usize = 200_000;
 
-/// Generations kept for each spool regardless of age. An agent in a crash loop creates one with
-/// each start.
-const GENERATIONS_KEPT: usize = 8;
+/// Limit for the spools of one agent. Beyond it, the one that was inactive longest is evicted. Up to
+/// 64 agents can share a certificate.
+pub(crate) const SPOOLS_PER_NODE_MAX: usize = 128;
 
-/// Older generations expire after this time without alerts. An agent sends its oldest alerts first,
-/// so no further alert of such a generation is expected.
-const OLD_GENERATION_SILENCE_MS: u64 = 3_600_000;
+/// Limit for the lanes of one spool. Beyond it, the lane that was inactive longest is evicted. An
+/// agent has three lanes, and a member has one for each of its starts.
+pub(crate) const LANES_PER_SPOOL_MAX: usize = 24;
 
-/// A spool expires after this time without alerts.
+/// A spool expires after this time without alerts, unless it is the latest one of a listed agent.
 const SPOOL_SILENCE_MS: u64 = 30 * 24 * 3_600_000;
-
-/// A spool belongs to one agent. An agent with another name can take it over, as after a rename,
-/// only when the owner has been inactive for this long. Spool IDs are not secret: without this
-/// limit, any agent could advance the sequences of an active one.
-const TAKEOVER_SILENCE_MS: u64 = 3_600_000;
-
-/// Limit for lanes of one spool. Beyond it the lane that was inactive longest is evicted. An agent
-/// has three lanes for each start with undelivered alerts.
-pub(crate) const LANES_PER_SPOOL_MAX: usize = 192;
-
-/// Limit for spools of one agent; further ones are rejected. An agent has one spool, and a new one
-/// for each new disk.
-pub(crate) const SPOOLS_PER_NODE_MAX: usize = 64;
-
-/// The spools of an agent that has [`SPOOLS_PER_NODE_MAX`] expire after this time without alerts.
-const CROWDED_SILENCE_MS: u64 = 24 * 3_600_000;
 
 /// Known spools.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Producers {
     spools: BTreeMap<SpoolId, Spool>,
-    /// Number of spools by owner.
-    owned: BTreeMap<Text, usize>,
+    by_owner: BTreeMap<Text, BTreeSet<SpoolId>>,
 }
 
 /// A known spool.
@@ -57,11 +43,34 @@ pub(crate) struct Spool {
     pub(crate) lanes: BTreeMap<(Generation, Lane), Counted>,
 }
 
-/// The last stored sequence of a lane.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// What is stored of a lane.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Counted {
+    /// The last stored sequence.
     pub(crate) through: Sequence,
-    pub(crate) at: UnixMillis,
+    /// The time of the alert with that sequence in nanoseconds; `None` if the item was no alert.
+    pub(crate) last_time: Option<u64>,
+    /// The latest time of any stored alert, in nanoseconds.
+    time_max: u64,
+    /// When the last batch was accepted.
+    at: UnixMillis,
+}
+
+/// What an item of a batch takes up in its lane.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ItemSpan {
+    pub(crate) sequences: u64,
+    /// The time of the alert, if the item is one.
+    pub(crate) time_nanos: Option<u64>,
+}
+
+/// Where a batch begins in its lane.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct BatchStart {
+    /// The sequence of the first item.
+    pub(crate) first: Sequence,
+    /// The time of the sender's alert before the first item, if the sender has named it.
+    pub(crate) previous_time_nanos: Option<u64>,
 }
 
 /// Why a batch is rejected.
@@ -72,107 +81,159 @@ pub(crate) enum BatchError {
     Full,
 }
 
+impl Counted {
+    const NOTHING: Self = Self {
+        through: Sequence(0),
+        last_time: None,
+        time_max: 0,
+        at: UnixMillis(0),
+    };
+
+    /// Returns what is stored after a batch.
+    pub(crate) fn after(
+        mut self,
+        start: BatchStart,
+        items: impl IntoIterator<Item = ItemSpan>,
+        now: UnixMillis,
+    ) -> Result<Self, BatchError> {
+        let expected = self.through.plus(1);
+        if start.first > expected {
+            return Err(BatchError::Gap { expected });
+        }
+
+        // A batch must not continue the alerts of a twin, even if their number happens to fit.
+        let previous_times = start.previous_time_nanos.zip(self.last_time);
+        if start.first == expected && previous_times.is_some_and(|(sent, stored)| sent != stored) {
+            return Err(BatchError::Conflict);
+        }
+
+        let mut next = start.first;
+        for item in items {
+            let last = next.plus(item.sequences - 1);
+            next = last.plus(1);
+            let time = item.time_nanos;
+
+            if last > self.through {
+                self.through = last;
+                self.last_time = time;
+                self.time_max = self.time_max.max(time.unwrap_or(0));
+            } else if time.is_some_and(|time| self.contradicts(last, time)) {
+                return Err(BatchError::Conflict);
+            }
+        }
+        Ok(Self { at: now, ..self })
+    }
+
+    /// Whether an alert with a stored sequence is certainly not the one that was stored.
+    fn contradicts(&self, sequence: Sequence, time: u64) -> bool {
+        let is_other_last =
+            sequence == self.through && self.last_time.is_some_and(|last| last != time);
+        is_other_last || time > self.time_max
+    }
+}
+
 impl Producers {
-    /// Returns the last stored sequence of the lane if a batch of `node` that starts at `first` can
-    /// be accepted.
-    ///
-    /// A spool belongs to one agent name. Another name may take it over, as after a rename, if the
-    /// owner has been inactive for long enough and the batch starts at exactly the next sequence.
-    /// Any other start indicates a copied spool, whose new alerts would be dropped as
-    /// retransmissions. An agent that does not own the spool gets no information about it.
-    pub(crate) fn check_batch(
+    /// Returns what is stored of a lane, if `node` may add to it. A spool belongs to the agent that
+    /// has used it first.
+    pub(crate) fn lane(
         &self,
         node: &Text,
         spool: SpoolId,
         key: (Generation, Lane),
-        first: Sequence,
-        now: UnixMillis,
-    ) -> Result<Sequence, BatchError> {
-        let known = self.spools.get(&spool);
-        if known.is_none() && self.spools.len() >= SPOOLS_MAX {
-            return Err(BatchError::Full);
+    ) -> Result<Counted, BatchError> {
+        match self.spools.get(&spool) {
+            Some(known) if known.owner != *node => Err(BatchError::Conflict),
+            Some(known) => Ok(known.lanes.get(&key).copied().unwrap_or(Counted::NOTHING)),
+            // An agent that has spools makes room by evicting one of its own.
+            None if self.spools.len() >= SPOOLS_MAX && !self.by_owner.contains_key(node) => {
+                Err(BatchError::Full)
+            }
+            None => Ok(Counted::NOTHING),
         }
-
-        let through = known
-            .and_then(|spool| spool.lanes.get(&key))
-            .map_or(Sequence(0), |counted| counted.through);
-        let expected = through.plus(1);
-
-        let foreign = known.filter(|spool| spool.owner != *node);
-        if foreign.is_some_and(|spool| {
-            let is_owner_active = now.since_ms(spool.last_accepted_at) < TAKEOVER_SILENCE_MS;
-            is_owner_active || first != expected
-        }) {
-            return Err(BatchError::Conflict);
-        }
-
-        let gains_spool = known.is_none() || foreign.is_some();
-        if gains_spool && self.has_maximum_of_spools(node) {
-            return Err(BatchError::Full);
-        }
-        if first > expected {
-            return Err(BatchError::Gap { expected });
-        }
-        Ok(through)
     }
 
-    /// Records `through` as the last stored sequence of the lane `key`, and makes `node` the owner
-    /// of the spool. Returns how many other lanes of the spool were evicted to make room.
+    /// Records what is stored of a lane. Returns how many other lanes of `node` were evicted to make
+    /// room.
     pub(crate) fn advance(
         &mut self,
         node: &Text,
-        spool: SpoolId,
+        id: SpoolId,
         key: (Generation, Lane),
-        through: Sequence,
-        at: UnixMillis,
+        counted: Counted,
     ) -> u64 {
-        // The number of spools that each agent owns.
-        let owned = &mut self.owned;
-        let spool = self.spools.entry(spool).or_insert_with(|| {
-            *owned.entry(node.clone()).or_default() += 1;
-            Spool {
-                owner: node.clone(),
-                last_accepted_at: at,
-                lanes: BTreeMap::new(),
-            }
-        });
-
-        if spool.owner != *node {
-            disown(owned, &spool.owner);
-            *owned.entry(node.clone()).or_default() += 1;
-            spool.owner = node.clone();
+        let mut evicted = 0;
+        if !self.spools.contains_key(&id) {
+            evicted += self.make_room(node);
+            self.by_owner.entry(node.clone()).or_default().insert(id);
         }
 
-        spool.last_accepted_at = at;
-        spool.lanes.insert(key, Counted { through, at });
-        spool.evict_beyond_bound(key)
+        let spool = self.spools.entry(id).or_insert_with(|| Spool {
+            owner: node.clone(),
+            last_accepted_at: counted.at,
+            lanes: BTreeMap::new(),
+        });
+        spool.last_accepted_at = counted.at;
+        spool.lanes.insert(key, counted);
+        evicted + spool.evict_beyond_bound(key)
     }
 
-    /// Removes inactive generations and spools, and returns the number of removed lanes.
-    pub(crate) fn expire(&mut self, now: UnixMillis) -> u64 {
-        let before = self.lanes_len();
-        let owned = &mut self.owned;
-        let is_full = |spools: usize| spools >= SPOOLS_PER_NODE_MAX;
-        let crowded: BTreeSet<Text> = owned
-            .iter()
-            .filter(|(_, spools)| is_full(**spools))
-            .map(|(node, _)| node.clone())
-            .collect();
+    /// Evicts a spool of the agent if there is no room for a further one.
+    fn make_room(&mut self, node: &Text) -> u64 {
+        let own = self.spools_of(node);
+        let is_full = own.len() >= SPOOLS_PER_NODE_MAX || self.spools.len() >= SPOOLS_MAX;
+        match own.first() {
+            Some((_, oldest)) if is_full => self.remove(*oldest),
+            Some(_) | None => 0,
+        }
+    }
 
-        self.spools.retain(|_, spool| {
-            spool.expire_old_generations(now);
-            let silence_max = if crowded.contains(&spool.owner) {
-                CROWDED_SILENCE_MS
-            } else {
-                SPOOL_SILENCE_MS
-            };
-            let stays = now.since_ms(spool.last_accepted_at) < silence_max;
-            if !stays {
-                disown(owned, &spool.owner);
+    /// Returns the spools of an agent, the one that was inactive longest first.
+    fn spools_of(&self, node: &Text) -> Vec<(UnixMillis, SpoolId)> {
+        let ids = self.by_owner.get(node).into_iter().flatten();
+        let mut spools: Vec<_> = ids
+            .filter_map(|id| Some((self.spools.get(id)?.last_accepted_at, *id)))
+            .collect();
+        spools.sort_unstable();
+        spools
+    }
+
+    /// Removes inactive spools, and returns the number of their lanes.
+    pub(crate) fn expire(&mut self, agents: &Agents, now: UnixMillis) -> u64 {
+        let mut inactive = Vec::new();
+        for node in self.by_owner.keys() {
+            let mut spools = self.spools_of(node);
+
+            // A running agent may raise no alert for months.
+            if agents.get(node).is_some() {
+                spools.pop();
             }
-            stays
-        });
-        (before - self.lanes_len()) as u64
+            spools.retain(|(at, _)| now.since_ms(*at) >= SPOOL_SILENCE_MS);
+            inactive.extend(spools);
+        }
+        inactive.into_iter().map(|(_, id)| self.remove(id)).sum()
+    }
+
+    /// Removes a spool, and returns the number of its lanes.
+    fn remove(&mut self, id: SpoolId) -> u64 {
+        let Some(spool) = self.spools.remove(&id) else {
+            return 0;
+        };
+        if let Some(ids) = self.by_owner.get_mut(&spool.owner) {
+            ids.remove(&id);
+            if ids.is_empty() {
+                self.by_owner.remove(&spool.owner);
+            }
+        }
+        spool.lanes.len() as u64
+    }
+
+    pub(crate) fn set_clock_back(&mut self, now: UnixMillis) {
+        for spool in self.spools.values_mut() {
+            spool.last_accepted_at = spool.last_accepted_at.min(now);
+            for lane in spool.lanes.values_mut() {
+                lane.at = lane.at.min(now);
+            }
+        }
     }
 
     #[cfg(test)]
@@ -182,26 +243,6 @@ impl Producers {
 
     pub(crate) fn len(&self) -> usize {
         self.spools.len()
-    }
-
-    fn has_maximum_of_spools(&self, node: &Text) -> bool {
-        self.owned
-            .get(node)
-            .is_some_and(|spools| *spools >= SPOOLS_PER_NODE_MAX)
-    }
-
-    fn lanes_len(&self) -> usize {
-        self.spools.values().map(|spool| spool.lanes.len()).sum()
-    }
-}
-
-/// Decrements the number of spools of the agent.
-fn disown(owned: &mut BTreeMap<Text, usize>, node: &Text) {
-    if let Some(spools) = owned.get_mut(node) {
-        *spools -= 1;
-        if *spools == 0 {
-            owned.remove(node);
-        }
     }
 }
 
@@ -221,31 +262,5 @@ impl Spool {
         };
         self.lanes.remove(&oldest);
         1
-    }
-
-    /// Removes the inactive lanes of all generations before the latest [`GENERATIONS_KEPT`].
-    fn expire_old_generations(&mut self, now: UnixMillis) {
-        let mut generations: Vec<_> = self
-            .lanes
-            .keys()
-            .map(|(generation, _)| *generation)
-            .collect();
-        generations.dedup();
-        let Some(oldest_kept) = generations.iter().rev().nth(GENERATIONS_KEPT - 1).copied() else {
-            return;
-        };
-
-        let old: Vec<_> = self
-            .lanes
-            .range((
-                Bound::Unbounded,
-                Bound::Excluded((oldest_kept, Lane::Critical)),
-            ))
-            .filter(|(_, lane)| now.since_ms(lane.at) >= OLD_GENERATION_SILENCE_MS)
-            .map(|(key, _)| *key)
-            .collect();
-        for key in old {
-            self.lanes.remove(&key);
-        }
     }
 }

@@ -13,10 +13,10 @@ const RULE_SETS_MAX: usize = 16;
 /// The rules of all agents with the same digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleSet {
-    /// Digest of the rule files, as agents report it with each heartbeat.
+    /// Digest of the description. The cluster computes it, so that no agent can describe the rules
+    /// of another one.
     pub sha256: Text,
-    /// The rules as described by the first agent that reported the digest. Only for display: this
-    /// agent may be compromised.
+    /// The rules as the agents describe them: JSON, compressed with gzip.
     pub description: Bytes,
 }
 
@@ -49,7 +49,7 @@ impl RuleSets {
             let is_used = |set: &RuleSet| {
                 agents
                     .iter()
-                    .any(|(_, agent)| agent.report.rules_sha256 == set.sha256)
+                    .any(|(_, agent)| agent.report.rules_description_sha256 == set.sha256)
             };
             let unused = sets
                 .iter()

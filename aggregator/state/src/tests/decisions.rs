@@ -80,25 +80,18 @@ fn gap_is_rejected_with_the_expected_sequence() {
 }
 
 #[test]
-fn copied_spool_is_rejected_and_renamed_agent_is_accepted() {
+fn spool_belongs_to_its_first_agent_for_ever() {
     // `admit NODE GENERATION FIRST RULE...` is a batch of alerts from sequence FIRST on.
     // `web-2=a` is the agent web-2 with spool `a`, which web-1 has used first. web-2 gets a
-    // conflict until web-1 has been silent for an hour (3601s), and even then unless it continues
-    // with exactly the next sequence, 2. After that, web-1 gets the conflicts.
+    // conflict, however long web-1 has been silent, and then takes a new spool ID.
     check(
         "
         1s admit web-1=a 1 1 x
         2s admit web-2=a 1 1 y
         3s admit web-2=a 1 2 y
-        4s admit web-2=a 1 9 y
         5s admit web-2=a 2 1 y
-        3600s admit web-2=a 1 2 y
-        3601s admit web-2=a 1 1 y
-        3601s admit web-2=a 1 9 y
-        3601s admit web-2=a 1 2 y
-        3602s admit web-1=a 1 2 z
-        3602s admit web-1=a 1 3 z
-        3602s admit web-2=a 1 3 z
+        90000s admit web-2=a 1 2 y
+        90001s admit web-1=a 1 2 z
         ",
         expect![[r#"
             1s admit web-1=a 1 1 x
@@ -109,28 +102,14 @@ fn copied_spool_is_rejected_and_renamed_agent_is_accepted() {
               Conflict
             3s admit web-2=a 1 2 y
               Conflict
-            4s admit web-2=a 1 9 y
-              Conflict
             5s admit web-2=a 2 1 y
               Conflict
-            3600s admit web-2=a 1 2 y
+            90000s admit web-2=a 1 2 y
               Conflict
-            3601s admit web-2=a 1 1 y
-              Conflict
-            3601s admit web-2=a 1 9 y
-              Conflict
-            3601s admit web-2=a 1 2 y
+            90001s admit web-1=a 1 2 z
               Accepted { through: Sequence(2) }
               enqueued for hook
-              2 y notified hook
-            3602s admit web-1=a 1 2 z
-              Conflict
-            3602s admit web-1=a 1 3 z
-              Conflict
-            3602s admit web-2=a 1 3 z
-              Accepted { through: Sequence(3) }
-              enqueued for hook
-              3 z notified hook
+              2 z notified hook
         "#]],
     );
 }
@@ -819,18 +798,29 @@ fn spools_of_an_agent_are_limited() {
             &mut output,
         );
     }
+
+    // A further spool replaces the one that was used least recently, so that an agent that restarts
+    // often is not locked out. Other agents are not affected.
+    run(&mut state, "2s admit web-1=s1 1 2 bad", &mut output);
+    run(&mut state, "3s admit web-1=more 1 1 bad", &mut output);
+    run(&mut state, "3s admit web-2=own 1 1 bad", &mut output);
     assert!(!output.contains("Full"), "{output}");
-    run(&mut state, "2s admit web-1=more 1 1 bad", &mut output);
-    assert!(output.ends_with("Full\n"), "{output}");
-    assert_eq!(state.counters().producers_rejected, 1);
-    // Other agents and existing spools are not affected. After a day without alerts the old spools
-    // expire.
+    let limit = crate::fleet::producers::SPOOLS_PER_NODE_MAX;
+    assert_eq!(state.spools_len(), limit + 1);
+
+    // After 30 days without alerts, a spool expires.
     let mut state = restored(&state);
-    output.clear();
-    run(&mut state, "3s admit web-2=more 1 1 bad", &mut output);
-    run(&mut state, "86000s admit web-1=s1 1 2 bad", &mut output);
-    run(&mut state, "90000s admit web-1=again 1 1 bad", &mut output);
-    assert!(!output.contains("Full"), "{output}");
+    run(&mut state, "86000s admit web-1=s1 1 3 bad", &mut output);
+    assert!(
+        output.ends_with("Accepted { through: Sequence(3) }\n"),
+        "{output}"
+    );
+    run(&mut state, "86000s admit web-2=own 1 2 bad", &mut output);
+    run(
+        &mut state,
+        "2600000s admit web-1=again 1 1 bad",
+        &mut output,
+    );
     assert_eq!(state.spools_len(), 3);
 }
 

@@ -87,6 +87,9 @@ fn run(state: &mut State, line: &str, output: &mut String) {
         output.push_str(&state.render());
         return;
     }
+
+    // A script leaves out the hourly ticks of the leader, so its gaps are no jumps of the clock.
+    state.expiry_clock.confirm(at);
     let applied = state.apply(command_for(state, at, verb, &rest));
     assert!(state.incidents.are_shares_right(), "after `{line}`");
     writeln!(output, "{line}").unwrap();
@@ -365,6 +368,7 @@ fn batch(words: &[&str]) -> Batch {
         generation: Generation(generation.parse().unwrap()),
         lane: Lane::Important,
         first: Sequence(first.parse().unwrap()),
+        previous_time_nanos: None,
     };
     Batch {
         numbering,
@@ -440,6 +444,7 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
     };
     let name = activity.split('-').next().unwrap();
     StoredAlert {
+        time_nanos: 0,
         rule: name.into(),
         priority: alert.priority,
         hostname: alert.hostname.clone(),

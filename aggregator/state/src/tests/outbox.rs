@@ -385,6 +385,7 @@ fn pending_notifications_of_previous_cluster_are_possible_duplicates() {
         at: UnixMillis(20_000),
         author: ada(),
         action: "recover",
+        sets_clock_back: false,
     };
     for policy in [
         None,

@@ -178,6 +178,7 @@ fn crowded_sender_loses_its_least_severe_incidents_after_a_day_and_they_are_expi
     state.apply(command(UnixMillis(DAY_MS / 2), "tick", &[]));
     assert_eq!(state.counters().incidents_expired, 0);
 
+    state.expiry_clock.confirm(UnixMillis(2 * DAY_MS));
     state.apply(command(UnixMillis(2 * DAY_MS), "tick", &[]));
     assert_eq!(status(&state, "mild+lab-7"), IncidentStatus::Expired);
     assert_eq!(status(&state, "other+db-1"), IncidentStatus::Open);
@@ -311,6 +312,7 @@ fn crowded_sender_loses_no_incident_and_no_message_in_which_another_has_a_part()
     });
     deliver_all(&mut state);
     flood(&mut state, 45_000, "none", with_new_origin);
+    state.expiry_clock.confirm(UnixMillis(2 * DAY_MS));
     state.apply(command(UnixMillis(2 * DAY_MS), "tick", &[]));
     assert!(state.counters().messages_evicted > 0);
 

@@ -331,6 +331,28 @@ impl Incidents {
         }
     }
 
+    /// Moves the times after `now` back to it. An incident with such an alert ends, because its
+    /// findings would count as notified until that time returns.
+    pub(crate) fn set_clock_back(&mut self, now: UnixMillis) {
+        self.overflows.clear();
+        self.expired_at = self.expired_at.min(Some(now));
+
+        let later = self.iter().filter(|incident| active_at(incident) > now);
+        for id in Vec::from_iter(later.map(|incident| incident.id)) {
+            self.drop_findings(id);
+            self.change(id, |incident| {
+                incident.first_at = incident.first_at.min(now);
+                incident.last_at = incident.last_at.min(now);
+                if incident.origin.kind != OriginKind::Component {
+                    incident.ends_at = incident.ends_at.min(now);
+                }
+                for entry in &mut incident.log {
+                    entry.at = entry.at.min(now);
+                }
+            });
+        }
+    }
+
     fn drop_findings(&mut self, id: AlertId) {
         if let Some(incident) = self.by_id.get_mut(id) {
             Arc::make_mut(incident).drop_findings(&mut self.shares);

@@ -34,6 +34,9 @@ function healthBadge(components: Status["components"]) {
   );
 }
 
+/** A user with a scope gets only the part of the name before the slash. */
+const isReceiver = ({ name }: Status["components"][number]) => name.split("/")[0] === "receiver";
+
 /** The bar at the top of every page: links with badges, the clock, and the menus. */
 export function Header() {
   // Only the counts of the agents are needed, not their list.
@@ -47,15 +50,15 @@ export function Header() {
   }, [status]);
 
   const components = status?.components ?? [];
-  const offline = agents?.counts.offline ?? 0;
+  // A refused agent delivers no alerts either.
+  const offline = (agents?.counts.offline ?? 0) + (agents?.counts.refused ?? 0);
   const active = silences?.filter(({ status }) => status.state === "active").length ?? 0;
   // The badges next to the links, by the name of the page.
   const badges: Record<string, preact.ComponentChild> = {
     Silences: active > 0 && <span class="n">{active}</span>,
     Agents: offline > 0 && <span class="n bad">{offline} offline</span>,
-    // A health component without a node is a receiver.
-    Receivers: healthBadge(components.filter(({ node }) => node === null)),
-    Cluster: healthBadge(components.filter(({ node }) => node !== null)),
+    Receivers: healthBadge(components.filter(isReceiver)),
+    Cluster: healthBadge(components.filter((component) => !isReceiver(component))),
   };
 
   const current = pageOf(path.value)?.path;

@@ -19,8 +19,9 @@ const person = (sub, name, ...groups) => ({ sub, claims: { preferred_username: n
 const ada = person("1", "ada", "dev", "soc");
 const bearer = ({ token }) => client({ authorization: `Bearer ${token}` });
 
-function assertRejected({ url, status }, reason) {
-  assert.deepEqual([url, status], [`${EXTERNAL_URL}/login#error=oidc`, 401], reason);
+/** `reason` must be in the log, and `code` selects the text on the login page. */
+function assertRejected({ url, status }, reason, code = "failed") {
+  assert.deepEqual([url, status], [`${EXTERNAL_URL}/login#error=${code}`, 401], reason);
   console.log(`rejected: ${reason}`);
 }
 
@@ -37,9 +38,13 @@ async function groups() {
     (await logIn({ sub: "2", claims: { preferred_username: "bob", groups: "leads" } })).role,
     "admin",
   );
-  assertRejected(await logIn(person("3", "eve", "sales")), "no role in `api.oidc.roles`");
+  assertRejected(
+    await logIn(person("3", "eve", "sales")),
+    "no role in `api.oidc.roles`",
+    "no_role",
+  );
   const changeState = (url) => (url.startsWith(CALLBACK) ? url.replace("state=", "state=x") : url);
-  assertRejected(await logIn(ada, page, changeState), "another login");
+  assertRejected(await logIn(ada, page, changeState), "another login", "expired");
 
   for (const site of [
     "https://evil.example/",
@@ -117,7 +122,7 @@ async function sameName() {
     (await first.call("PATCH", `/users/${second.name}`, { disabled: true })).status,
     200,
   );
-  assertRejected(await logIn(person("2", "another", "leads")), "is disabled");
+  assertRejected(await logIn(person("2", "another", "leads")), "is disabled", "disabled");
 }
 
 async function otherUsers() {
@@ -290,6 +295,7 @@ async function providers() {
   assertRejected(
     await logIn({ sub: "1", edit: tooManyGroups }),
     "only a reference to claim `groups`",
+    "no_role",
   );
 }
 
@@ -299,7 +305,7 @@ async function groupsClaim() {
     claims: { email: "kim@example.org", email_verified },
   });
   assert.equal((await logIn(withEmail(true))).role, "admin");
-  assertRejected(await logIn(withEmail(false)), "no role in `api.oidc.roles`");
+  assertRejected(await logIn(withEmail(false)), "no role in `api.oidc.roles`", "no_role");
 }
 
 async function faults() {

@@ -12,8 +12,8 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tiercel_rest::{
-    Addresses, AuditEntry, AuditLog, AuthorKind, Empty, Force, NewMember, Replacement, Response,
-    Snapshot, Status, TransferTarget,
+    Addresses, AuditEntry, AuditLog, AuthorKind, ConfirmedTime, Empty, Force, NewMember,
+    Replacement, Response, Snapshot, Status, TimeConfirmation, TransferTarget,
 };
 
 use crate::client::{Client, Connection, RequestError, query};
@@ -99,6 +99,9 @@ pub(crate) enum ClusterCommand {
     /// Enable the features of the new version after all members have been upgraded. Prevents a
     /// downgrade.
     FinalizeUpgrade,
+    /// Confirm that the clocks of the members are right after a jump or an outage. The cluster then
+    /// follows them at once, and deletes what is older than its retention.
+    ConfirmTime,
     /// Write a snapshot on the connected node, so that it can truncate its log.
     Snapshot,
     /// Back up the replicated state to a file and verify it.
@@ -172,6 +175,15 @@ pub(crate) async fn run(
             return backup::fetch(client, file, *stale, output).await;
         }
         ClusterCommand::VerifyBackup { file } => return backup::verify(file, output),
+        ClusterCommand::ConfirmTime => {
+            let time = humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string();
+            let confirmed: ConfirmedTime = client
+                .post("/api/v1/cluster/confirm-time", &TimeConfirmation { time })
+                .await?;
+            return output.document(&confirmed, |confirmed| {
+                vec![format!("the time of the cluster is {}", confirmed.time)]
+            });
+        }
         ClusterCommand::Snapshot => {
             let snapshot: Snapshot = client.post("/api/v1/cluster/snapshot", &Empty {}).await?;
             return output.document(&snapshot, |snapshot| vec![snapshot.message.clone()]);

@@ -7,9 +7,6 @@
 {{- $grpc := dig "outputs" "grpc" dict $config }}
 {{- $readsPods := dig "containers" "kubernetes_api" "enabled" false $config }}
 {{- $readsNode := dig "node" "kubernetes_labels" false $config }}
-{{- $securityContext := include "tiercel.agentSecurityContext" . | fromJson }}
-{{- /* Before Kubernetes 1.30, an annotation selects the profile of AppArmor. */}}
-{{- $hasAppArmorField := semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version }}
 {{- $certs := .Values.certs }}
 {{- $hasCerts := or ($certs.ca).crt ($certs.server).crt ($certs.server).key ($certs.client).crt ($certs.client).key }}
 {{- if and $grpc.tls (not $certs.existingSecret) (not (and ($certs.ca).crt ($certs.server).crt ($certs.server).key)) }}
@@ -76,9 +73,6 @@ spec:
       annotations:
         # The agent reads its configuration only at the start.
         checksum/config: {{ list $config $imported $certs | toYaml | sha256sum }}
-        {{- if not $hasAppArmorField }}
-        container.apparmor.security.beta.kubernetes.io/agent: {{ include "tiercel.appArmorAnnotation" $securityContext.appArmorProfile }}
-        {{- end }}
         {{- range $key, $value := .Values.agent.podAnnotations }}
         {{- if not (hasPrefix "container.apparmor.security.beta.kubernetes.io/falco" $key) }}
         {{ $key }}: {{ toString $value | quote }}
@@ -115,7 +109,7 @@ spec:
           {{- with .Values.agent.envFrom }}
           envFrom: {{ toJson . }}
           {{- end }}
-          securityContext: {{ ternary $securityContext (omit $securityContext "appArmorProfile") $hasAppArmorField | toJson }}
+          securityContext: {{ include "tiercel.agentSecurityContext" . }}
           ports: [{name: metrics, containerPort: 8765}{{ if $grpc.tls }}, {name: grpc, containerPort: 5060}{{ end }}]
           startupProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 2, failureThreshold: 60}
           livenessProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 15, timeoutSeconds: 5}
@@ -124,6 +118,7 @@ spec:
           volumeMounts:
             - {name: tiercel-config, mountPath: /etc/tiercel/config, readOnly: true}
             - {name: tiercel-join, mountPath: /etc/tiercel/join, readOnly: true}
+            - {name: tiercel-identity, mountPath: /etc/tiercel/identity, readOnly: true}
             - {name: tiercel-data, mountPath: /var/lib/tiercel}
             - {name: tiercel-etc, mountPath: /host/etc, readOnly: true}
             - {name: tiercel-run, mountPath: /host/run, readOnly: true}
@@ -152,8 +147,13 @@ spec:
             {{- end }}
       volumes:
         - {name: tiercel-config, configMap: {name: {{ $name }}}}
-        # The agent does not wait for the job that creates it.
+        # The certificate of the CA. The agent does not wait for the job that creates it.
         - {name: tiercel-join, secret: {secretName: {{ $name }}, optional: true, defaultMode: 0400}}
+        # This token proves to the aggregators on which node the pod runs. Because of its audience, it permits no requests to the API server.
+        - name: tiercel-identity
+          projected:
+            defaultMode: 0400
+            sources: [{serviceAccountToken: {audience: tiercel, expirationSeconds: 3600, path: token}}]
         # Alerts that no aggregator has acked yet, pulled rules, and the certificate.
         - {name: tiercel-data, hostPath: {path: /var/lib/tiercel/{{ include "tiercel.namespace" . }}-{{ include "tiercel.name" . }}, type: DirectoryOrCreate}}
         # Users, and sockets of container runtimes. Some hosts deny access to the root directory of init.
@@ -204,13 +204,6 @@ kind: Service
 spec: {{ set (omit . "name") "selector" (include "tiercel.selector" $agent | fromJson) | toJson }}
 {{- end }}
 
-{{- define "tiercel.appArmorAnnotation" -}}
-{{- if eq .type "Localhost" }}localhost/{{ .localhostProfile }}
-{{- else if eq .type "RuntimeDefault" }}runtime/default
-{{- else }}unconfined
-{{- end }}
-{{- end }}
-
 {{- define "tiercel.agentRules" -}}
 {{- if first . }}
 - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
@@ -253,7 +246,7 @@ uplink:
     {{- range $number := untilStep 1 (int .Values.aggregator.replicas | add1 | int) 1 }}
     - {{ $name }}-aggregator-{{ $number }}.{{ $name }}-aggregator:5050
     {{- end }}
-  join: {server: "{{ $name }}.{{ include "tiercel.namespace" . }}.svc:2802", token_file: /etc/tiercel/join/agent-token}
+  join: {server: "{{ $name }}.{{ include "tiercel.namespace" . }}.svc:2802", token_file: /etc/tiercel/identity/token}
   tls: {ca_file: /etc/tiercel/join/ca.crt, cert_file: /var/lib/tiercel/agent.pem, key_file: /var/lib/tiercel/agent.pem}
 webserver: {listen: "[::]:8765"}
 {{- end }}

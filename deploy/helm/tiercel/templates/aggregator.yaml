@@ -7,6 +7,7 @@
 {{- $config := mergeOverwrite (include "tiercel.aggregatorConfig" . | fromYaml) .Values.aggregator.config }}
 {{- $imported := include "tiercel.importedValues" $aggregator }}
 {{- $sidekick := .Values.ofSidekick }}
+{{- $outputsSecret := ($sidekick.config).existingSecret }}
 {{- $writesReports := eq (toString (($sidekick.config).policyreport).enabled) "true" }}
 {{- range $config.receivers }}{{ if hasKey . "policy_report" }}{{ $writesReports = true }}{{ end }}{{ end }}
 {{- /* Without the import, the aggregators use changes of the shared keys without a restart. */}}
@@ -42,10 +43,8 @@ kind: ServiceAccount
   {{- with merge dict .Values.aggregator.serviceAccountAnnotations $role }}
   annotations: {{ toJson . }}
   {{- end }}
-{{- if $writesReports }}
 ---
-{{ include "tiercel.clusterRole" (list $name (include "tiercel.reportRules" .) "aggregator" .) }}
-{{- end }}
+{{ include "tiercel.clusterRole" (list $name (include "tiercel.aggregatorRules" $writesReports) "aggregator" .) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -68,7 +67,7 @@ spec:
         {{- with .Values.aggregator.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ $name }}
-      automountServiceAccountToken: {{ $writesReports }}
+      automountServiceAccountToken: true
       {{- with .Values.aggregator.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
@@ -94,6 +93,13 @@ spec:
               {{- end }}
               pod=$TIERCEL_AGGREGATOR__NODE__NAME
               cd /var/lib/tiercel/aggregator
+              {{- with $outputsSecret }}
+              # Without this Secret, the import lacks receivers, which the whole cluster would then lose. An unknown key makes the
+              # member start with its last valid configuration instead, and report the Secret.
+              if [ -e last-valid.yaml ] && [ -z "$(ls /etc/tiercel/falco/outputs)" ]; then
+                echo 'the Secret {{ . }} is missing or empty: true' >>$CONFIG
+              fi
+              {{- end }}
               cluster() { tiercelctl --server https://{{ $service }}.{{ include "tiercel.namespace" . }}.svc:2802 cluster "$@"; }
               while [ -e /etc/tiercel/pause/$pod ]; do sleep 1; done
               if [ ! -e log.redb ] && [ ! -e joined ] && cluster status >/dev/null 2>&1; then
@@ -144,19 +150,26 @@ spec:
             {{- if $imported }}
             {{- include "tiercel.importMounts" . | nindent 12 }}
             {{- end }}
+            {{- if $outputsSecret }}
+            - {name: tiercel-outputs, mountPath: /etc/tiercel/falco/outputs, readOnly: true}
+            {{- end }}
             {{- with .Values.aggregator.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - {name: tiercel-config, configMap: {name: {{ $name }}}}
         - {name: tiercel-certs, secret: {secretName: {{ $name }}, defaultMode: 0440}}
         - {name: tiercel-pause, configMap: {name: {{ $name }}-pause, optional: true}}
         {{- with .Values.aggregator.secretName }}
-        - {name: tiercel-secrets, secret: {secretName: {{ . }}, defaultMode: 0440}}
+        # A missing Secret must not keep a member from starting, because the cluster could lose its quorum.
+        - {name: tiercel-secrets, secret: {secretName: {{ . }}, optional: true, defaultMode: 0440}}
+        {{- end }}
+        {{- with $outputsSecret }}
+        - {name: tiercel-outputs, secret: {secretName: {{ . }}, optional: true, defaultMode: 0440}}
         {{- end }}
         {{- if $imported }}
         - {name: tiercel-falco, secret: {secretName: {{ $name }}-falco, defaultMode: 0440}}
         - {name: tiercel-imported, emptyDir: {medium: Memory, sizeLimit: 16Mi}}
-        {{- with list ($sidekick.config).existingSecret ($sidekick.webui).existingSecret | compact | uniq }}
-        - {name: tiercel-variables, projected: {defaultMode: 0440, sources: [{{ range . }}{secret: {name: {{ . }}}}, {{ end }}]}}
+        {{- with list $outputsSecret ($sidekick.webui).existingSecret | compact | uniq }}
+        - {name: tiercel-variables, projected: {defaultMode: 0440, sources: [{{ range . }}{secret: {name: {{ . }}, optional: true}}, {{ end }}]}}
         {{- else }}
         - {name: tiercel-variables, emptyDir: {}}
         {{- end }}
@@ -203,12 +216,17 @@ spec:
   selector: {{ $selector }}
   ports: [{name: api, port: 2802, appProtocol: https}, {name: http-input, port: 2801}, {name: ingest, port: 5050}]
 
-{{- define "tiercel.reportRules" -}}
+{{- /* The aggregators verify the tokens of agents, and ask whether a node still exists. The argument says whether they write policy reports. */}}
+{{- define "tiercel.aggregatorRules" -}}
+- {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+- {apiGroups: [""], resources: [nodes], verbs: [get]}
+{{- if . }}
 - {apiGroups: [wgpolicyk8s.io], resources: [policyreports, clusterpolicyreports], verbs: [create]}
 - apiGroups: [wgpolicyk8s.io]
   resources: [policyreports, clusterpolicyreports]
   resourceNames: [falco-policy-report, falco-cluster-policy-report]
   verbs: [get, update]
+{{- end }}
 {{- end }}
 
 {{- define "tiercel.aggregatorConfig" -}}
@@ -219,7 +237,7 @@ tls: {ca_file: /etc/tiercel/certs/ca.crt, cert_file: /etc/tiercel/certs/tls.crt,
 agent_ca:
   cert_file: /etc/tiercel/certs/agent-ca.crt
   key_file: /etc/tiercel/certs/agent-ca.key
-  token_file: /etc/tiercel/certs/agent-token
+  kubernetes: {service_account: {{ include "tiercel.namespace" . }}/{{ $name }}-agent}
 cluster:
   bootstrap: true
   members:

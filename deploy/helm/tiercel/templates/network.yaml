@@ -2,15 +2,21 @@
 {{- $name := include "tiercel.name" . }}
 {{- $aggregator := list "aggregator" . }}
 {{- $selector := include "tiercel.selector" $aggregator }}
+{{- $scrapers := .Values.networkPolicy.scrapers }}
+{{- if and $scrapers (not .Values.networkPolicy.enabled) }}
+  {{- fail "networkPolicy.scrapers has no effect without networkPolicy.enabled" }}
+{{- end }}
 {{- if .Values.networkPolicy.enabled }}
-# All ports of the aggregators require certificates or tokens. Only members need to reach each other by Raft.
+# The aggregators require certificates or tokens, except for /metrics on the port of the HTTP input. Only members need to reach
+# each other by Raft.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 {{ include "tiercel.metadata" (prepend $aggregator (printf "%s-aggregator" $name)) }}
 spec:
   podSelector: {matchLabels: {{ $selector }}}
   ingress:
-    - ports: [{{ range list "ingest" "http-input" "api" }}{port: {{ . }}, protocol: TCP}, {{ end }}]
+    - ports: [{port: ingest, protocol: TCP}, {port: api, protocol: TCP}]
+    - {ports: [{port: http-input, protocol: TCP}]{{ with $scrapers }}, from: {{ toJson . }}{{ end }}}
     - {ports: [{port: raft, protocol: TCP}], from: [{podSelector: {matchLabels: {{ $selector }}}}]}
     {{- if include "tiercel.hasProxy" . }}
     - {ports: [{port: api-http, protocol: TCP}]{{ with .Values.networkPolicy.proxies }}, from: {{ toJson . }}{{ end }}}
@@ -21,9 +27,12 @@ kind: NetworkPolicy
 {{ include "tiercel.metadata" (list (printf "%s-agent" $name) "agent" .) }}
 spec:
   podSelector: {matchLabels: {{ include "tiercel.selector" (list "agent" .) }}}
-  {{- $ports := list 8765 5060 (include "tiercel.auditPort" . | default 9765) }}
+  {{- $ports := list 5060 (include "tiercel.auditPort" . | default 9765) }}
   {{- range .Values.agent.services }}{{ range .ports }}{{ $ports = append $ports (default .port .targetPort) }}{{ end }}{{ end }}
-  ingress: [{ports: [{{ range toStrings $ports | uniq }}{port: {{ . }}, protocol: TCP}, {{ end }}]}]
+  ingress:
+    - {ports: [{port: 8765, protocol: TCP}]{{ with $scrapers }}, from: {{ toJson . }}{{ end }}}
+    {{- /* A further Service for the port of the metrics must not open that port to all. */}}
+    - ports: [{{ range without (toStrings $ports | uniq) "8765" "metrics" }}{port: {{ . }}, protocol: TCP}, {{ end }}]
 {{- end }}
 {{- with .Values.uiService }}
 {{- if .enabled }}

@@ -3,8 +3,8 @@
 
 use tiercel_proto::{Lane, Sequence};
 
+use super::Spool;
 use super::stream::{FallbackBatch, Stream};
-use super::{Spool, StreamId};
 
 impl Spool {
     /// Returns the sequence of the next critical alert.
@@ -50,13 +50,9 @@ impl Spool {
     /// Returns a function that says where to stop reading a critical stream: at `end` in the stream
     /// of this run, and after the last alert in the streams of earlier runs.
     fn end_of_critical(&self, end: Sequence) -> impl Fn(&Stream) -> Sequence + use<> {
-        let current = StreamId {
-            spool: self.claim.id,
-            generation: self.claim.generation,
-            lane: Lane::Critical,
-        };
+        let current = self.generation;
         move |stream| {
-            if stream.id == current {
+            if stream.id.generation == current {
                 end
             } else {
                 stream.next

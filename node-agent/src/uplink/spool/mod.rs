@@ -11,7 +11,9 @@
 //! If the agent is killed, no alert is lost for which [`Spool::append`] had returned, unless the
 //! disk is full: the next run then reports the number of alerts that were only in memory. A power
 //! failure may lose the alerts since the last [`Spool::sync`] of their lane. Their sequences are
-//! not reused, because the next run has a new generation.
+//! not reused, because each run draws a new spool ID. For the same reason, a disk can be reverted to
+//! a snapshot or cloned. Only a snapshot with memory brings a run back: the cluster then notices
+//! that it has other alerts under these IDs, and the agent [renames](Spool::rename) the stream.
 
 mod append;
 pub(crate) mod atomic_file;
@@ -20,7 +22,7 @@ mod cluster_history;
 mod error;
 mod eviction;
 mod fallback_cursor;
-mod identity;
+mod lock;
 mod reader;
 mod record;
 mod recovery;
@@ -36,16 +38,18 @@ pub use skipped_ranges::SkipReason;
 pub use stream::{Batch, BatchLimits, FallbackBatch};
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::time::Instant;
 
+use nix::fcntl::Flock;
+use tiercel_alert::Timestamp;
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId};
 
 use atomic_file::Durability;
 use checkpoint::{Checkpoint, CheckpointFile, Entry};
 use cluster_history::ClusterHistory;
-use identity::Claim;
 use segment::Segment;
 use skipped_ranges::SkippedRanges;
 use stream::Stream;
@@ -88,7 +92,10 @@ pub struct SpoolCounts {
 #[derive(Debug)]
 pub struct Spool {
     options: SpoolOptions,
-    claim: Claim,
+    _lock: Flock<File>,
+    /// The spool ID with which this run has begun.
+    id: SpoolId,
+    generation: Generation,
     cluster_history: ClusterHistory,
     checkpoint_file: CheckpointFile,
     /// The streams of each lane, oldest first. The last stream of a lane belongs to this run.
@@ -114,10 +121,17 @@ impl Spool {
     /// # Errors
     /// If the directory cannot be used, or another process uses it.
     pub fn open(options: SpoolOptions) -> Result<Self, SpoolError> {
-        // The claim locks the directory, and has the spool ID and the new generation.
-        let claim = Claim::new(&options.directory)?;
+        let lock = lock::lock(&options.directory)?;
         let checkpoint_file = CheckpointFile::in_directory(&options.directory);
-        let recovery = recovery::recover(&options.directory, &checkpoint_file, claim.id)?;
+        let recovery = recovery::recover(&options.directory, &checkpoint_file)?;
+
+        // A run that was killed may not have synced the names of its segments.
+        if let Err(error) = atomic_file::sync_directory(&options.directory) {
+            tracing::warn!(%error, "failed to sync the directory of the spool");
+        }
+
+        let spool = SpoolId::random();
+        let generation = Generation(recovery.last_generation.saturating_add(1));
 
         // Alerts that the previous run had only in memory count as both recovered and skipped, so
         // that the counters add up.
@@ -136,8 +150,8 @@ impl Spool {
         let mut lanes = recovery.streams;
         for lane in Lane::ALL {
             let id = StreamId {
-                spool: claim.id,
-                generation: claim.generation,
+                spool,
+                generation,
                 lane,
             };
             lanes[lane.index()].push_back(Stream::new(
@@ -148,7 +162,7 @@ impl Spool {
         }
 
         tracing::info!(
-            directory = %options.directory.display(), spool = %claim.id, generation = %claim.generation,
+            directory = %options.directory.display(), %spool, %generation,
             recovered = counts.recovered, torn_bytes = counts.torn_bytes, "opened spool"
         );
         if lost > 0 {
@@ -158,10 +172,12 @@ impl Spool {
             );
         }
 
-        Ok(Self {
+        let mut spool = Self {
             cluster_history: ClusterHistory::in_directory(&options.directory),
             options,
-            claim,
+            _lock: lock,
+            id: spool,
+            generation,
             checkpoint_file,
             lanes,
             settled: recovery.settled,
@@ -172,16 +188,20 @@ impl Spool {
             fallback_sent: None,
             fallback_written: recovery.fallback_written,
             counts,
-        })
+        };
+
+        // The checkpoint tells the next run that this generation is taken.
+        spool.checkpoint();
+        Ok(spool)
     }
 
     pub fn id(&self) -> SpoolId {
-        self.claim.id
+        self.id
     }
 
     /// Returns the number of this run.
     pub fn generation(&self) -> Generation {
-        self.claim.generation
+        self.generation
     }
 
     /// Returns whether the lane has unsent alerts that can be read now.
@@ -206,8 +226,7 @@ impl Spool {
 
     /// Marks the stream as acked up to and including the sequence.
     pub fn ack(&mut self, stream: StreamId, through: Sequence) {
-        let is_current =
-            self.claim.generation == stream.generation && self.claim.id == stream.spool;
+        let is_current = self.generation == stream.generation;
         let Some(found) = self.stream_mut(stream) else {
             return;
         };
@@ -215,6 +234,46 @@ impl Spool {
         self.settled.extend(result.segments);
         self.counts.acked += result.alerts;
         self.has_changed = true;
+    }
+
+    /// Returns whether the cluster has stored another alert under an ID of the stream than this
+    /// spool has. `time` is that of the cluster's alert with the sequence `through`.
+    pub fn contradicts(&mut self, stream: StreamId, through: Sequence, time: Timestamp) -> bool {
+        let is_current = self.generation == stream.generation;
+        let Some(found) = self.stream_mut(stream) else {
+            return false;
+        };
+
+        // An earlier run can have sent alerts that a power failure has then removed from the disk.
+        if through >= found.next {
+            return is_current;
+        }
+        found.time_at(through).is_some_and(|own| own != time)
+    }
+
+    /// Gives the unacked alerts of a stream, and its future ones, a new spool ID. They keep their
+    /// sequences.
+    pub fn rename(&mut self, stream: StreamId) {
+        let directory = self.options.directory.clone();
+        let Some(found) = self.stream_mut(stream) else {
+            return;
+        };
+
+        found.id.spool = SpoolId::random();
+        found.restart_at(Sequence::FIRST, SkipReason::AckedUnderPreviousId);
+        tracing::warn!(
+            old = %stream, new = %found.id,
+            "the cluster has other alerts with the same IDs, so this machine was reverted, cloned or renamed; using new IDs"
+        );
+
+        for segment in &mut found.segments {
+            if let Err(error) = segment.rename(&directory, found.id) {
+                tracing::error!(%error, "failed to rename spool segment, its alerts may be sent twice");
+            }
+        }
+        self.has_unsynced_names = true;
+        self.has_changed = true;
+        self.checkpoint();
     }
 
     /// Continues the lane at the first unacked alert.
@@ -238,10 +297,10 @@ impl Spool {
         true
     }
 
-    /// Continues the stream at the sequence that the cluster expects.
+    /// Goes back to the sequence that the cluster expects, if the cluster has lost its state.
     ///
-    /// If that sequence is after the first unacked one, an ack was lost. If it is before, the
-    /// cluster has lost its state.
+    /// A sequence after the first unacked one is no ack: the cluster may have other alerts under
+    /// these IDs. The retransmission finds that out.
     pub fn expect(&mut self, stream: StreamId, expected: Sequence) {
         if let Some(found) = self.stream_mut(stream)
             && expected < found.unacked
@@ -250,10 +309,8 @@ impl Spool {
                 %stream, acked_before = %found.unacked, %expected,
                 "cluster has lost alerts that it had acked, reporting them as skipped"
             );
-            found.restart_at(expected);
+            found.restart_at(expected, SkipReason::AckedByPreviousCluster);
             self.has_changed = true;
-        } else if expected > Sequence::FIRST {
-            self.ack(stream, Sequence(expected.0 - 1));
         }
     }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tiercel_proto::{AlertId, Lane, Sequence, SpoolId};
+use tiercel_proto::{AlertId, Lane, Sequence};
 
 use super::checkpoint::{Checkpoint, CheckpointFile, Entry};
 use super::error::SpoolError;
@@ -18,6 +18,8 @@ use super::stream::Stream;
 pub(super) struct Recovery {
     /// Streams with unacked alerts by lane, oldest first.
     pub(super) streams: [VecDeque<Stream>; 3],
+    /// The generation of the latest earlier run; 0 if there was none.
+    pub(super) last_generation: u32,
     /// Segments without unacked alerts, which can be deleted.
     pub(super) settled: Vec<Segment>,
     /// Bytes that were truncated because a write was incomplete.
@@ -30,11 +32,7 @@ pub(super) struct Recovery {
 
 /// Reads the directory. Segments that cannot be read become gaps, which are reported to the cluster
 /// in their order.
-pub(super) fn recover(
-    directory: &Path,
-    file: &CheckpointFile,
-    own: SpoolId,
-) -> Result<Recovery, SpoolError> {
+pub(super) fn recover(directory: &Path, file: &CheckpointFile) -> Result<Recovery, SpoolError> {
     let Checkpoint { entries, fallback } = file.read();
     let mut entries: BTreeMap<StreamId, Entry> = entries
         .into_iter()
@@ -43,11 +41,11 @@ pub(super) fn recover(
     let mut files = segment_files(directory).map_err(SpoolError::io("list", directory))?;
 
     let mut ids: Vec<StreamId> = entries.keys().chain(files.keys()).copied().collect();
-    // Streams with another spool ID are older than all streams with the current one.
-    ids.sort_by_key(|id| (id.spool == own, id.spool, id.generation, id.lane));
+    ids.sort_by_key(|id| (id.generation, *id));
     ids.dedup();
 
     let mut recovery = Recovery {
+        last_generation: ids.last().map_or(0, |id| id.generation.0),
         fallback_written: fallback,
         ..Recovery::default()
     };
@@ -129,9 +127,7 @@ impl Recovery {
     /// fallback writes older streams first, so every stream before that of its last alert was
     /// written completely.
     fn fallback_next(&self, stream: &Stream) -> Sequence {
-        let written = self
-            .fallback_written
-            .filter(|id| (id.spool, id.lane) == (stream.id.spool, stream.id.lane));
+        let written = self.fallback_written.filter(|id| id.lane == stream.id.lane);
         match written {
             Some(written) if written.generation > stream.id.generation => stream.next,
             Some(written) if written.generation == stream.id.generation => written.sequence.plus(1),

@@ -172,6 +172,16 @@ impl Segment {
         Ok(())
     }
 
+    /// Gives the file the name that it has in another stream.
+    pub(super) fn rename(&mut self, directory: &Path, stream: StreamId) -> io::Result<()> {
+        if let Store::Disk { path, .. } = &mut self.store {
+            let renamed = directory.join(file_name(stream, self.first));
+            fs::rename(&path, &renamed)?;
+            *path = renamed;
+        }
+        Ok(())
+    }
+
     /// Syncs the file. Returns whether there were unsynced records.
     pub(super) fn sync(&mut self) -> io::Result<bool> {
         match &mut self.store {

@@ -23,9 +23,12 @@ pub enum SkipReason {
     Damaged,
     /// A cluster that has since lost its state acked the alert. This is not a loss of the agent.
     AckedByPreviousCluster,
+    /// The cluster acked the alert before its stream was renamed.
+    AckedUnderPreviousId,
 }
 
 impl SkipReason {
+    /// The reasons that metrics show.
     pub const ALL: [Self; 4] = [
         Self::OverQuota,
         Self::DiskFailed,
@@ -40,6 +43,15 @@ impl SkipReason {
             Self::DiskFailed => "disk_failed",
             Self::Damaged => "damaged",
             Self::AckedByPreviousCluster => "acked_by_previous_cluster",
+            Self::AckedUnderPreviousId => "acked_under_previous_id",
+        }
+    }
+
+    /// Whether no cluster has ever acked the alerts.
+    pub(super) fn is_loss(self) -> bool {
+        match self {
+            Self::OverQuota | Self::DiskFailed | Self::Damaged => true,
+            Self::AckedByPreviousCluster | Self::AckedUnderPreviousId => false,
         }
     }
 }

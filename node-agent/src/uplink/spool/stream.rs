@@ -6,7 +6,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use prost::Message;
-use tiercel_alert::Alert;
+use tiercel_alert::{Alert, Timestamp};
 use tiercel_proto::{AlertId, Envelope, Sequence, v1};
 
 use super::reader::{Found, Reader};
@@ -27,6 +27,8 @@ pub struct Batch {
     pub stream: StreamId,
     /// The sequence of the first item.
     pub first: Sequence,
+    /// The time of the alert before the first item, if the previous batch has ended with it.
+    pub previous_time: Option<Timestamp>,
     /// The sequence after the last item.
     pub end: Sequence,
     /// Alerts and skipped ranges.
@@ -92,6 +94,8 @@ pub(super) struct Stream {
     unsent: Sequence,
     /// All earlier sequences were sent at least once.
     sent: Sequence,
+    /// The sequence and the time of the alert that was last put into a batch.
+    last_read: Option<(Sequence, Timestamp)>,
     reader: Reader,
     read_retry: Option<ReadRetry>,
     /// The next sequence for the fallback output.
@@ -109,6 +113,7 @@ impl Stream {
             skipped,
             unsent: unacked,
             sent: unacked,
+            last_read: None,
             reader: Reader::default(),
             read_retry: None,
             fallback_next: unacked,
@@ -144,9 +149,13 @@ impl Stream {
     /// rejection or a lost connection, whereas `self.sent` only grows, so an alert before
     /// `self.sent` is a retransmission.
     pub(super) fn next_batch(&mut self, limits: BatchLimits, now: Instant) -> (Batch, u64) {
+        let previous = self
+            .last_read
+            .filter(|(sequence, _)| sequence.plus(1) == self.unsent);
         let mut batch = Batch {
             stream: self.id,
             first: self.unsent,
+            previous_time: previous.map(|(_, time)| time),
             end: self.unsent,
             items: Vec::new(),
             alerts: 0,
@@ -178,6 +187,7 @@ impl Stream {
                     alert,
                     bytes: length,
                 } => {
+                    self.last_read = Some((self.unsent, Timestamp(alert.time_unix_nanos)));
                     batch.items.push(v1::Item {
                         kind: Some(v1::item::Kind::Alert(alert)),
                     });
@@ -211,8 +221,9 @@ impl Stream {
         let mut reader = std::mem::take(&mut self.fallback_reader);
         while self.fallback_next < end && batch.alerts.len() < alerts_max {
             if let Some(range) = self.skipped.at(self.fallback_next) {
-                let is_loss = range.reason != SkipReason::AckedByPreviousCluster;
-                batch.missing += if is_loss { range.count } else { 0 };
+                if range.reason.is_loss() {
+                    batch.missing += range.count;
+                }
                 self.fallback_next = range.end();
                 continue;
             }
@@ -234,6 +245,14 @@ impl Stream {
             }
         }
         self.fallback_reader = reader;
+    }
+
+    /// Returns the time of the alert with this sequence, if the spool still has that alert.
+    pub(super) fn time_at(&self, sequence: Sequence) -> Option<Timestamp> {
+        match self.read_at(sequence, &mut Reader::default()).ok()? {
+            Found::Alert { alert, .. } => Some(Timestamp(alert.time_unix_nanos)),
+            Found::GapUntil(_) => None,
+        }
     }
 
     fn alert_id(&self, sequence: Sequence) -> AlertId {
@@ -355,17 +374,17 @@ impl Stream {
         AckResult { alerts, segments }
     }
 
-    /// Moves the start of the stream back to an acked sequence, for a cluster that has lost its
-    /// state. Such a cluster accepts new alerts only after the sequences that it lacks have been
-    /// reported as skipped.
-    pub(super) fn restart_at(&mut self, first: Sequence) {
+    /// Moves the start of the stream back to an acked sequence that the cluster does not know. The
+    /// cluster accepts new alerts only after the sequences that it lacks have been reported as
+    /// skipped.
+    pub(super) fn restart_at(&mut self, first: Sequence, reason: SkipReason) {
         if first >= self.unacked {
             return;
         }
         self.skipped.insert(SkippedRange {
             first,
             count: self.unacked.0 - first.0,
-            reason: SkipReason::AckedByPreviousCluster,
+            reason,
             rules: RuleCounts::default(),
         });
         self.unacked = first;

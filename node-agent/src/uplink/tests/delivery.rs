@@ -201,7 +201,10 @@ async fn certificate_is_renewed_before_it_expires() {
             .days_left(SystemTime::now())
     };
     wait_until("the renewal", || days_left() == 89).await;
-    assert!(agent.verify_certificate().unwrap().is_ok());
+    wait_until("a healthy certificate", || {
+        agent.certificate_health().0 == tiercel_health::State::Ok
+    })
+    .await;
 }
 
 #[actix::test]
@@ -442,15 +445,21 @@ async fn renewed_certificate_is_used_for_the_next_connection() {
 }
 
 #[actix::test]
-async fn start_error_names_the_cause() {
+async fn second_agent_cannot_use_the_spool() {
+    let setup = Setup::new();
+    let config = setup.config(&["127.0.0.1:1"]);
+    let _agent = start(config.clone(), None).unwrap();
+    let busy = start(config, None).map(|_| ()).unwrap_err();
+    assert!(matches!(busy, StartError::Spool(_)), "{busy}");
+}
+
+#[actix::test]
+async fn agent_starts_without_its_certificate_and_names_the_cause() {
     let setup = Setup::new();
     let mut config = setup.config(&["127.0.0.1:1"]);
-    let agent = start(config.clone(), None).unwrap();
-    let busy = start(config.clone(), None).map(|_| ()).unwrap_err();
-    assert!(matches!(busy, StartError::Spool(_)), "{busy}");
-    drop(agent);
     config.tls.certificate = Path::new("/nonexistent.pem").to_owned();
-    let error = start(config, None).map(|_| ()).unwrap_err().to_string();
+    let (state, error) = start(config, None).unwrap().certificate_health();
+    assert_eq!(state, tiercel_health::State::Failed);
     assert!(
         error.starts_with("failed to read certificate /nonexistent.pem: "),
         "{error}"

@@ -223,6 +223,7 @@ impl FakeAggregator {
             cluster: cluster.clone(),
             mode,
             agent_ca: Arc::clone(&pki.agent_ca),
+            ca: std::fs::read_to_string(pki.dir.path().join("ca.pem")).unwrap(),
         });
         let router = Routes::new(service).into_axum_router();
         let server = Server::new("ingest", LIMITS, router, credentials.rejections())
@@ -250,6 +251,8 @@ struct Service {
     cluster: Cluster,
     mode: ResponseMode,
     agent_ca: Arc<Ca>,
+    /// The CA certificates of the cluster, as PEM.
+    ca: String,
 }
 
 #[tonic::async_trait]
@@ -283,7 +286,10 @@ impl Ingest for Service {
             90,
             &request.get_ref().signing_request,
         );
-        Ok(Response::new(v1::RenewCertificateResponse { certificate }))
+        Ok(Response::new(v1::RenewCertificateResponse {
+            certificate,
+            ca: self.ca.clone(),
+        }))
     }
 }
 
@@ -367,6 +373,7 @@ fn response(batch: &v1::Batch, result: Result<u64, u64>) -> v1::ForwardResponse 
             lane,
             sequence,
             log_index: 1,
+            unverified_time_unix_nanos: None,
         }),
         Err(expected_sequence) => forward_response::Kind::Retry(v1::Retry {
             spool_id,
@@ -376,6 +383,7 @@ fn response(batch: &v1::Batch, result: Result<u64, u64>) -> v1::ForwardResponse 
             expected_sequence,
             reason: "busy".to_owned(),
             leader_address: String::new(),
+            is_conflict: false,
         }),
     };
     v1::ForwardResponse { kind: Some(kind) }

@@ -22,7 +22,11 @@ pub(super) async fn find(api: &Api, incident: &Incident) -> Result<Vec<rest::Adv
     api.view.read(&mut |state| {
         for rule in &by_severity {
             let agent = state.agents().get(&rule.sender.name);
-            let set = agent.and_then(|agent| state.rule_sets().get(&agent.report.rules_sha256));
+            let set = agent.and_then(|agent| {
+                state
+                    .rule_sets()
+                    .get(&agent.report.rules_description_sha256)
+            });
             rules.extend(set.map(|set| (rule.name.clone(), set.clone())));
         }
     });

@@ -198,9 +198,9 @@ impl RuleBundles {
     /// why an agent is offline.
     pub fn reports(&self, agents: &Agents) -> impl Iterator<Item = (&Text, &BundleReport)> {
         self.reports.iter().filter(|(name, _)| {
-            agents
-                .get(name)
-                .is_some_and(|agent| agent.state != AgentState::Stopped)
+            agents.get(name).is_some_and(|agent| {
+                matches!(agent.state, AgentState::Connected | AgentState::Offline)
+            })
         })
     }
 

@@ -1,9 +1,10 @@
-/** The nine states in which the page shows an agent, the most urgent first. */
+/** The ten states in which the page shows an agent, the most urgent first. */
 import type { Agent } from "../../api/types";
 import { visible } from "../../format";
 
 export const STATES = [
   ["offline", "offline"],
+  ["refused", "refused"],
   ["failed", "failed"],
   ["degraded", "degraded"],
   ["dropping", "dropping events"],
@@ -18,7 +19,7 @@ export type AgentState = (typeof STATES)[number][0];
 
 /** Returns the most urgent state that applies. An agent with another `version` is outdated. */
 export function stateOf(agent: Agent, version: string): AgentState {
-  if (agent.state === "offline" || agent.state === "stopped") return agent.state;
+  if (agent.state !== "connected") return agent.state;
   if (hasFailed(agent)) return "failed";
   if (agent.components.some(({ state }) => state === "degraded")) return "degraded";
   if (agent.dropped > 0) return "dropping";
@@ -51,6 +52,7 @@ export function describe(agent: Agent, state: AgentState, version: string): stri
   switch (state) {
     case "offline":
       return "No heartbeat. Check the node and its network.";
+    case "refused":
     case "failed":
     case "degraded":
       return visible(agent.components.map(({ name, reason }) => `${name}: ${reason}`).join("; "));

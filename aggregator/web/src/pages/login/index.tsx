@@ -10,6 +10,20 @@ import "./login.css";
 /** Secret of a one-time link `/login#link=SECRET`. */
 const linkSecret = () => new URLSearchParams(location.hash.slice(1)).get("link");
 
+/** The reasons for which a single sign-on ends at `/login#error=CODE`, by their codes. */
+const SSO_REFUSALS = new Map([
+  ["denied", "The identity provider has denied the login."],
+  ["expired", "The login was begun in another window, or more than 10 minutes ago. Try again."],
+  ["no_role", "Your groups give you no role in Tiercel. Ask an admin to check api.oidc.roles."],
+  ["disabled", "Your user is disabled or cannot be added. Ask an admin."],
+  ["failed", "The single sign-on has failed. The log of the aggregator has the reason."],
+]);
+
+function ssoRefusal(): string {
+  const code = new URLSearchParams(location.hash.slice(1)).get("error");
+  return SSO_REFUSALS.get(code ?? "") ?? "";
+}
+
 export function LoginPage() {
   return (
     <main class="login">
@@ -32,7 +46,7 @@ export function LoginForm() {
   const [initial, setInitial] = useState<{ name: string; password: string }>();
   // Whether the form sets a new password instead of asking for the current one.
   const setsPassword = Boolean(link || initial);
-  const [error, setError] = useState("");
+  const [error, setError] = useState(ssoRefusal);
   const [isBusy, setBusy] = useState(false);
   const oidc = useData<LoginOptions>("/v1/login").value?.oidc;
 

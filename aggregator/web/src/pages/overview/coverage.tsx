@@ -78,6 +78,7 @@ export function Coverage() {
               )}
             </dd>
             <Names label="Offline" state="offline" agents={agents} />
+            <Names label="Refused" state="refused" agents={agents} />
             <Names label="Failed" state="failed" agents={connected} />
             <Names label="Degraded" state="degraded" agents={connected} />
             <dt>Events dropped</dt>

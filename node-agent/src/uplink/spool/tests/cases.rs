@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use expect_test::{Expect, expect};
 use tempfile::TempDir;
-use tiercel_alert::Priority;
+use tiercel_alert::{Priority, Timestamp};
 use tiercel_proto::{Generation, Lane, Sequence, v1};
 
 use super::{LIMITS, Simulation, alert};
@@ -34,40 +34,72 @@ fn second_agent_in_the_same_directory_is_rejected() {
 }
 
 #[test]
-fn every_run_has_a_new_generation() {
+fn every_run_has_a_new_id_and_the_next_generation() {
     let mut simulation = Simulation::new(1024 * 1024);
-    let id = simulation.spool().id();
+    let mut ids = vec![simulation.spool().id()];
     for generation in 2..5 {
         simulation.open();
-        assert_eq!(
-            (simulation.spool().id(), simulation.spool().generation()),
-            (id, Generation(generation))
-        );
+        assert_eq!(simulation.spool().generation(), Generation(generation));
+        assert!(!ids.contains(&simulation.spool().id()));
+        ids.push(simulation.spool().id());
     }
 }
 
 #[test]
-fn damaged_identity_is_replaced_and_alerts_are_kept() {
+fn alerts_after_a_revert_of_the_disk_are_counted_and_earlier_ones_only_once() {
     let mut simulation = Simulation::new(1024 * 1024);
     simulation.append(Priority::Critical, 3, 10);
-    let id = simulation.spool().id();
-    fs::write(
-        simulation.directory.path().join("identity"),
-        "tiercel spool 1\nid 00",
-    )
-    .unwrap();
-    simulation.open();
-    assert_ne!(simulation.spool().id(), id);
-    assert_eq!(simulation.spool().counts().recovered, 3);
+    let files = fs::read_dir(simulation.directory.path()).unwrap();
+    let snapshot: Vec<_> = files
+        .map(|file| file.unwrap().path())
+        .map(|path| (fs::read(&path).unwrap(), path))
+        .collect();
+
+    for _ in 0..3 {
+        simulation.open();
+        simulation.append(Priority::Critical, 10, 10);
+        simulation.drain();
+
+        simulation.spool = None;
+        fs::remove_dir_all(simulation.directory.path()).unwrap();
+        fs::create_dir(simulation.directory.path()).unwrap();
+        for (content, path) in &snapshot {
+            fs::write(path, content).unwrap();
+        }
+    }
+    assert_eq!(simulation.cluster.counted.len(), 33);
+}
+
+#[test]
+fn renamed_stream_keeps_its_unacked_alerts_across_a_restart() {
+    let mut simulation = Simulation::new(1024 * 1024);
+    simulation.append(Priority::Critical, 2, 10);
     simulation.drain();
-    assert!(
-        simulation
-            .cluster
-            .counted
-            .values()
-            .all(|(stream, _)| stream.spool == id)
+    simulation.append(Priority::Critical, 2, 10);
+    let (old, _) = simulation.cluster.counted[&0];
+
+    // The alert with sequence 4 has the time 3. The stream has no sequence 5 yet.
+    let spool = simulation.spool();
+    assert!(!spool.contradicts(old, Sequence(4), Timestamp(3)));
+    assert!(spool.contradicts(old, Sequence(4), Timestamp(77)));
+    assert!(spool.contradicts(old, Sequence(5), Timestamp(4)));
+
+    spool.rename(old);
+    simulation.append(Priority::Critical, 1, 10);
+    simulation.check_sums();
+    simulation.open();
+    check(
+        &mut simulation,
+        expect![[r#"
+        1/critical 1..6: skip 2 acked_under_previous_id {} #2 #3 #4
+    "#]],
     );
-    assert_eq!(simulation.cluster.counted.len(), 3);
+
+    simulation.drain();
+    simulation.check_sums();
+    let (new, _) = simulation.cluster.counted[&4];
+    assert_ne!(new.spool, old.spool);
+    assert_eq!(simulation.segments(), Vec::<PathBuf>::new());
 }
 
 /// Returns all batches as `generation/lane first..end: items`.
@@ -214,47 +246,6 @@ fn alerts_lost_after_the_checkpoint_are_reported() {
 }
 
 #[test]
-fn spool_with_an_unwritable_identity_uses_a_temporary_id() {
-    let mut simulation = Simulation::new(1024 * 1024);
-
-    // `append` takes the priority, the number of alerts and the size of each. `open` restarts the
-    // agent.
-    simulation.append(Priority::Critical, 2, 10);
-    let id = simulation.spool().id();
-
-    // A directory in place of the temporary file prevents writing the identity, as on a full disk.
-    // Each of two restarts then uses a new ID, and appends one alert.
-    let obstacle = simulation.directory.path().join("identity.new");
-    fs::create_dir(&obstacle).unwrap();
-    let mut ids = vec![id];
-    for _ in 0..2 {
-        simulation.open();
-        simulation.append(Priority::Critical, 1, 10);
-        assert!(
-            !ids.contains(&simulation.spool().id()),
-            "a reused ID would cause duplicate sequences"
-        );
-        ids.push(simulation.spool().id());
-    }
-
-    // When the identity can be written again, the spool returns to its first ID. This is only the
-    // second run with that ID, so the generation is 2.
-    fs::remove_dir(obstacle).unwrap();
-    simulation.open();
-    assert_eq!(
-        (simulation.spool().id(), simulation.spool().generation()),
-        (id, Generation(2))
-    );
-
-    // `drain` sends everything to a model of the cluster, which gets the four alerts of all runs.
-    simulation.drain();
-    assert_eq!(
-        (simulation.cluster.counted.len(), simulation.cluster.skipped),
-        (4, 0)
-    );
-}
-
-#[test]
 fn missing_segment_is_reported() {
     let mut simulation = Simulation::new(64 * 1024);
     simulation.append(Priority::Warning, 20, 1000);
@@ -340,7 +331,7 @@ fn oversized_alert_is_truncated() {
 }
 
 #[test]
-fn expected_later_sequence_counts_as_an_ack() {
+fn expected_later_sequence_is_no_ack() {
     let mut simulation = Simulation::new(1024 * 1024);
     simulation.append(Priority::Critical, 5, 10);
     let stream = simulation
@@ -349,13 +340,14 @@ fn expected_later_sequence_counts_as_an_ack() {
         .unwrap()
         .stream;
     simulation.spool().expect(stream, Sequence(4));
+    simulation.spool().rewind(Lane::Critical);
     check(
         &mut simulation,
         expect![[r#"
-        1/critical 4..6: #3 #4
+        1/critical 1..6: #0 #1 #2 #3 #4
     "#]],
     );
-    assert_eq!(simulation.spool().counts().acked, 3);
+    assert_eq!(simulation.spool().counts().acked, 0);
 }
 
 #[test]

@@ -188,7 +188,12 @@ impl Simulation {
         let mut files: Vec<_> = files
             .filter(|file| file.extension().is_some_and(|end| end == "segment"))
             .collect();
-        files.sort();
+
+        // A name begins with the random spool ID, which the generation follows.
+        files.sort_by_key(|file| {
+            let name = file.file_name().unwrap().to_str().unwrap();
+            name.split_once('-').unwrap().1.to_owned()
+        });
         files
     }
 }

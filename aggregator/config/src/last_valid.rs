@@ -1,0 +1,127 @@
+//! Lets a node start with an invalid configuration file, which a running node survives too.
+//! Otherwise one mistake would go unnoticed until the members restart, and then cost the quorum.
+//!
+//! The node keeps a copy of its last valid file in `data_dir`. A node without that copy has never
+//! run, and refuses an invalid file.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use serde::Deserialize;
+use tiercel_config::{Document, environment};
+use tiercel_state::Route;
+
+use crate::raw::{RawConfig, RawSharedConfig};
+use crate::{Config, DEFAULT_DATA_DIR, VARIABLE_PREFIX, read_shared, validate};
+
+const FILE_NAME: &str = "last-valid.yaml";
+
+/// The one key that is needed to find the copy.
+#[derive(Deserialize)]
+struct Location {
+    data_dir: Option<PathBuf>,
+}
+
+impl Config {
+    /// Like [`Self::load`], but a node that has run before gets a configuration in spite of errors,
+    /// with [`Self::file_errors`]. It is that of the last valid file. If the only errors are about
+    /// unreadable files, the node's own sections are taken from the present file.
+    pub fn load_for_start(path: &Path) -> anyhow::Result<Self> {
+        let text = fs::read_to_string(path)
+            .with_context(|| format!("failed to read configuration {}", path.display()))?;
+        let errors = match Self::parse(path, &text, environment()) {
+            Ok(config) => return Ok(config),
+            Err(errors) => errors,
+        };
+
+        let Some(config) = combine_with_copy(path, &text, &errors.lines()) else {
+            return Err(errors.into());
+        };
+        Ok(Self {
+            text,
+            file_errors: errors.lines(),
+            ..config
+        })
+    }
+}
+
+fn combine_with_copy(path: &Path, text: &str, errors: &[String]) -> Option<Config> {
+    let copy = read_copy(path, text)?;
+    let (shared, _, _) = read_shared(FILE_NAME, &copy);
+
+    // Any other error can hide a section, such as one that is indented wrongly. The default of that
+    // section could turn authentication off, or shorten the retention.
+    let own_text = if are_about_files(errors) { text } else { &copy };
+    Some(Config {
+        shared: Arc::new(shared?),
+        ..read_own_sections(path, own_text)?
+    })
+}
+
+/// Reads the sections of one node. The shared sections of the result are a placeholder. Returns
+/// `None` for errors that are not about files, which environment variables can cause even in the copy.
+fn read_own_sections(path: &Path, text: &str) -> Option<Config> {
+    let mut document = parse(path, text);
+    let raw = document.read_part::<RawConfig, RawSharedConfig>(&document.root())?;
+    let placeholder = Route::root("".into(), Vec::new()).into();
+    let config = validate::validate(raw, placeholder, &mut document);
+    are_about_files(&document.into_errors().lines()).then_some(config)
+}
+
+/// Returns whether each error only says that a file which the configuration names is unreadable.
+fn are_about_files(errors: &[String]) -> bool {
+    let is_about_file =
+        |error: &String| error.contains(": failed to read ") || error.contains(": failed to open ");
+    errors.iter().all(is_about_file)
+}
+
+fn parse(path: &Path, text: &str) -> Document {
+    let file = path.display().to_string();
+    Document::parse(&file, text, VARIABLE_PREFIX, environment())
+}
+
+/// Returns the last valid text of the file at `path`, whose present text is `text`.
+fn read_copy(path: &Path, text: &str) -> Option<String> {
+    // After a syntax error, the line with the key is read alone.
+    let line = text.lines().find(|line| line.starts_with("data_dir:"));
+    let data_dir = [text, line.unwrap_or("{}")].into_iter().find_map(|text| {
+        let mut document = parse(path, text);
+        document.read::<Location>(&document.root())?.data_dir
+    });
+
+    let data_dir = data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into());
+    let copy = fs::read_to_string(data_dir.join(FILE_NAME)).ok()?;
+    copy.strip_prefix(&heading(path)).map(str::to_owned)
+}
+
+/// The first line of the copy names the file, so that another file cannot start this node by mistake.
+fn heading(path: &Path) -> String {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    format!("# The last valid version of {}\n", path.display())
+}
+
+/// Keeps a valid text of the file at `path`. Only the owner can read the copy, because the text may
+/// contain secrets.
+pub(crate) fn keep(path: &Path, text: &str, data_dir: &Path) {
+    let copy = data_dir.join(FILE_NAME);
+    let partial = copy.with_extension("partial");
+    let write = || -> io::Result<()> {
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&partial)?;
+        file.write_all((heading(path) + text).as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&partial, &copy)
+    };
+
+    if let Err(error) = write() {
+        tracing::warn!(%error, file = %copy.display(), "failed to keep a copy of the configuration");
+    }
+}

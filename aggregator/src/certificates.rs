@@ -1,0 +1,114 @@
+//! Renews the certificate of this node, and reports whether it can issue those of agents.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tiercel_aggregator_config::Config;
+use tiercel_api::AgentCa;
+use tiercel_certs::{CERTIFICATE_DAYS, Ca, KeyPairFiles, Names, Validity, renew_files};
+use tiercel_health::State;
+use tiercel_raft::Cluster;
+use tiercel_tls::{Credentials, HandshakeError, Reloading, verify_issued};
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The certificate is renewed this long before it expires: a month before it would become a warning.
+const RENEW_BEFORE: Duration = Duration::from_hours(60 * 24);
+
+/// Renews the certificate of this node with the key in `tls.ca_key_file`.
+#[derive(Debug)]
+pub(crate) struct OwnRenewal {
+    ca: Reloading<Ca>,
+    files: KeyPairFiles,
+}
+
+impl OwnRenewal {
+    /// Returns `None` if the node does not have the key of the CA.
+    pub(crate) fn new(config: &Config) -> Option<Self> {
+        let ca = KeyPairFiles {
+            certificate: config.tls.ca.clone(),
+            key: config.ca_key_file.clone()?,
+        };
+        let paths = vec![ca.certificate.clone(), ca.key.clone()];
+
+        Some(Self {
+            ca: Reloading::new(paths, move || {
+                Ca::read(&ca).map_err(|error| error.to_string())
+            }),
+            files: KeyPairFiles {
+                certificate: config.tls.certificate.clone(),
+                key: config.tls.key.clone(),
+            },
+        })
+    }
+
+    /// Returns why the key of the CA cannot be used.
+    pub(crate) fn error(&self) -> Option<String> {
+        self.ca.error()
+    }
+
+    /// Renews the certificate if it expires soon, or if the key belongs to another CA than its issuer.
+    /// `cluster` has the time.
+    fn renew_if_due(&self, cluster: &Cluster, credentials: &Credentials) -> anyhow::Result<()> {
+        if let Some(error) = self.error() {
+            anyhow::bail!("failed to load `tls.ca_key_file`: {error}");
+        }
+        let ca = self.ca.get().map_err(anyhow::Error::msg)?;
+
+        let wall_time = cluster.wall_time().into();
+        let current = std::fs::read_to_string(&self.files.certificate).unwrap_or_default();
+        let is_of_other_ca =
+            verify_issued(&current, ca.certificate_pem()) == Err(HandshakeError::UnknownAuthority);
+        if !is_of_other_ca && wall_time + RENEW_BEFORE < credentials.not_after() {
+            return Ok(());
+        }
+
+        // The start of the validity never moves forwards, because both times may be wrong.
+        let mut validity =
+            Validity::days_by_both(cluster.now().into(), wall_time, CERTIFICATE_DAYS);
+        let previous = tiercel_certs::inspect(&self.files.certificate)?;
+        validity.not_before = validity.not_before.min(previous.not_before);
+        renew_files(&ca, &self.files, Names::default(), validity)
+            .context("failed to renew the certificate of this node")?;
+        credentials.reload()?;
+        info!(identity = %credentials.identity(), "renewed the certificate of this node");
+        Ok(())
+    }
+}
+
+/// Keeps the components `renewal` and `agent_ca` up to date until `stop` is cancelled. Must be called
+/// inside a tokio runtime.
+pub(crate) fn start(
+    cluster: Cluster,
+    credentials: Credentials,
+    renewal: Option<OwnRenewal>,
+    agent_ca: Option<Arc<AgentCa>>,
+    stop: CancellationToken,
+) {
+    let round = Arc::new(move || {
+        let components = cluster.components();
+        match renewal
+            .as_ref()
+            .map(|it| it.renew_if_due(&cluster, &credentials))
+        {
+            Some(Ok(())) => components.set("renewal", State::Ok, ""),
+            Some(Err(error)) => components.set("renewal", State::Failed, &format!("{error:#}")),
+            None => {}
+        }
+
+        if let Some((state, reason)) = agent_ca.as_deref().map(AgentCa::health) {
+            components.set("agent_ca", state, &reason);
+        }
+    });
+
+    tokio::spawn(stop.run_until_cancelled_owned(async move {
+        loop {
+            let round = round.clone();
+            drop(tokio::task::spawn_blocking(move || round()).await);
+            tokio::time::sleep(ROUND_INTERVAL).await;
+        }
+    }));
+}

@@ -1,0 +1,241 @@
+//! A spool in memory, which can be copied for a snapshot. Its methods follow those of the real
+//! spool, whose files have tests of their own.
+
+use std::collections::VecDeque;
+
+use tiercel_alert::{Alert, Timestamp};
+use tiercel_proto::{Generation, Lane, Sequence, SpoolId, v1};
+
+/// Limit for the alerts of a batch; small, so that there are many batches.
+const BATCH_ALERTS_MAX: usize = 12;
+
+/// Identity of a stream, as in the spool of the real agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct StreamId {
+    pub(super) spool: SpoolId,
+    pub(super) generation: Generation,
+    pub(super) lane: Lane,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Spool {
+    generation: u32,
+    /// The streams of each lane, oldest first.
+    lanes: [VecDeque<Stream>; 3],
+}
+
+/// The alerts of one lane in one run of the agent. Sequences start at 1, indexes at 0.
+#[derive(Clone)]
+struct Stream {
+    id: StreamId,
+    alerts: Vec<Alert>,
+    /// Number of alerts that were acked under a previous ID, and are reported as skipped.
+    skipped: usize,
+    /// Number of acked sequences; `sent` includes them.
+    acked: usize,
+    sent: usize,
+    /// The index of the alert that was last put into a batch.
+    last_read: Option<usize>,
+}
+
+/// Consecutive items of one stream.
+pub(super) struct SpoolBatch {
+    pub(super) stream: StreamId,
+    /// The sequence after the last item.
+    pub(super) end: Sequence,
+    pub(super) message: v1::Batch,
+}
+
+/// How an alert that the cluster has stored compares with the alert in the spool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Comparison {
+    Agrees,
+    Contradicts,
+    /// The cluster has more alerts of an earlier run than the spool. The agent takes that for the
+    /// effect of a power failure or a reverted disk, and trusts the ack.
+    BeyondEarlierRun,
+}
+
+impl Spool {
+    /// Begins a run of the agent, with a new spool ID.
+    pub(super) fn open(&mut self) {
+        self.generation += 1;
+        let spool = SpoolId::random();
+
+        for lane in Lane::ALL {
+            let id = StreamId {
+                spool,
+                generation: Generation(self.generation),
+                lane,
+            };
+            self.lanes[lane.index()].push_back(Stream {
+                id,
+                alerts: Vec::new(),
+                skipped: 0,
+                acked: 0,
+                sent: 0,
+                last_read: None,
+            });
+        }
+    }
+
+    pub(super) fn append(&mut self, alert: Alert) {
+        let streams = &mut self.lanes[Lane::of(alert.priority).index()];
+        streams.back_mut().unwrap().alerts.push(alert);
+    }
+
+    /// Returns the times of the alerts that wait for an ack.
+    pub(super) fn unacked(&self) -> impl Iterator<Item = Timestamp> {
+        self.lanes.iter().flatten().flat_map(Stream::unacked)
+    }
+
+    /// Returns the times of the alerts of one stream that wait for an ack.
+    pub(super) fn unacked_in(&self, id: StreamId) -> impl Iterator<Item = Timestamp> {
+        self.stream(id).into_iter().flat_map(Stream::unacked)
+    }
+
+    /// Returns the first sequence of the stream that is not acked.
+    pub(super) fn first_unacked(&self, id: StreamId) -> Sequence {
+        sequence_at(self.stream(id).map_or(0, |stream| stream.acked))
+    }
+
+    pub(super) fn has_unsent(&self, lane: Lane) -> bool {
+        self.lanes[lane.index()].iter().any(Stream::has_unsent)
+    }
+
+    /// Returns the next items of the lane, those of earlier runs first.
+    pub(super) fn next_batch(&mut self, lane: Lane) -> Option<SpoolBatch> {
+        let streams = &mut self.lanes[lane.index()];
+        let stream = streams.iter_mut().find(|stream| stream.has_unsent())?;
+        let first = stream.sent;
+        let first_alert = first.max(stream.skipped);
+        stream.sent = stream.alerts.len().min(first_alert + BATCH_ALERTS_MAX);
+
+        let mut items = Vec::new();
+        if first < first_alert {
+            let count = (first_alert - first) as u64;
+            items.push(skipped_item(count, "acked_under_previous_id"));
+        }
+        items.extend(
+            stream.alerts[first_alert..stream.sent]
+                .iter()
+                .map(alert_item),
+        );
+
+        let previous = stream.last_read.filter(|index| index + 1 == first);
+        let previous_time = previous.map(|index| stream.alerts[index].time);
+        if first_alert < stream.sent {
+            stream.last_read = Some(stream.sent - 1);
+        }
+
+        Some(SpoolBatch {
+            stream: stream.id,
+            end: sequence_at(stream.sent),
+            message: v1::Batch {
+                previous_time_unix_nanos: previous_time.map(|time| time.0),
+                ..message(stream.id, sequence_at(first), items)
+            },
+        })
+    }
+
+    pub(super) fn ack(&mut self, id: StreamId, through: Sequence) {
+        let Some(stream) = self.stream_mut(id) else {
+            return;
+        };
+        let count = usize::try_from(through.0).unwrap().min(stream.alerts.len());
+        stream.acked = stream.acked.max(count);
+        stream.sent = stream.sent.max(stream.acked);
+    }
+
+    /// Continues the lane at the first unacked alert.
+    pub(super) fn rewind(&mut self, lane: Lane) {
+        for stream in &mut self.lanes[lane.index()] {
+            stream.sent = stream.acked;
+        }
+    }
+
+    /// Compares the time of the cluster's alert with the sequence `through` with that in the spool.
+    pub(super) fn compare(&self, id: StreamId, through: Sequence, time: Timestamp) -> Comparison {
+        let Some(stream) = self.stream(id) else {
+            return Comparison::Agrees;
+        };
+        let index = usize::try_from(through.0 - 1).unwrap();
+
+        match stream.alerts.get(index) {
+            // The real spool may have deleted an acked alert.
+            Some(own) if own.time == time || index < stream.acked => Comparison::Agrees,
+            None if id.generation.0 != self.generation => Comparison::BeyondEarlierRun,
+            Some(_) | None => Comparison::Contradicts,
+        }
+    }
+
+    /// Gives the unacked alerts of a stream, and its future ones, a new spool ID. Returns whether
+    /// the stream still had the old one.
+    pub(super) fn rename(&mut self, id: StreamId) -> bool {
+        let Some(stream) = self.stream_mut(id) else {
+            return false;
+        };
+        stream.id.spool = SpoolId::random();
+
+        if stream.acked > 0 {
+            stream.skipped = stream.skipped.max(stream.acked);
+            stream.acked = 0;
+            stream.sent = 0;
+        }
+        true
+    }
+
+    fn stream(&self, id: StreamId) -> Option<&Stream> {
+        let streams = &self.lanes[id.lane.index()];
+        streams.iter().find(|stream| stream.id == id)
+    }
+
+    fn stream_mut(&mut self, id: StreamId) -> Option<&mut Stream> {
+        let streams = &mut self.lanes[id.lane.index()];
+        streams.iter_mut().find(|stream| stream.id == id)
+    }
+}
+
+impl Stream {
+    fn has_unsent(&self) -> bool {
+        self.sent < self.alerts.len()
+    }
+
+    fn unacked(&self) -> impl Iterator<Item = Timestamp> {
+        let first = self.acked.max(self.skipped);
+        self.alerts[first..].iter().map(|alert| alert.time)
+    }
+}
+
+fn sequence_at(index: usize) -> Sequence {
+    Sequence::FIRST.plus(index as u64)
+}
+
+/// Returns the message with these items of a stream.
+pub(super) fn message(stream: StreamId, first: Sequence, items: Vec<v1::Item>) -> v1::Batch {
+    v1::Batch {
+        spool_id: stream.spool.0.to_vec().into(),
+        generation: stream.generation.0,
+        lane: stream.lane.number(),
+        first_sequence: first.0,
+        previous_time_unix_nanos: None,
+        items,
+    }
+}
+
+pub(super) fn alert_item(alert: &Alert) -> v1::Item {
+    v1::Item {
+        kind: Some(v1::item::Kind::Alert(alert.into())),
+    }
+}
+
+pub(super) fn skipped_item(count: u64, reason: &str) -> v1::Item {
+    let range = v1::SkippedRange {
+        count,
+        reason: reason.to_owned(),
+        ..v1::SkippedRange::default()
+    };
+    v1::Item {
+        kind: Some(v1::item::Kind::SkippedRange(range)),
+    }
+}

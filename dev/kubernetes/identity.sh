@@ -1,0 +1,124 @@
+# The part of test.sh in which agents prove their nodes. The cluster has one real node, so further
+# nodes are only objects, and their agents run in the pod `stand-in`.
+
+in_stand_in() { kubectl -n "$namespace" exec stand-in -- sh -ec "$1"; }
+write_in_stand_in() { kubectl -n "$namespace" exec -i stand-in -- sh -ec "cat >$1"; }
+
+# create_node NODE: creates a node, and the pods agent-NODE and stranger-NODE on it, which never start
+create_node() {
+  local pod account
+  kubectl create -f - <<<"{apiVersion: v1, kind: Node, metadata: {name: $1}}"
+  while read -r pod account; do
+    kubectl -n "$namespace" create -f - <<<"{apiVersion: v1, kind: Pod, metadata: {name: $pod-$1},
+      spec: {nodeName: $1, serviceAccountName: $account, tolerations: [{operator: Exists}],
+      containers: [{name: none, image: none}]}}"
+  done <<'END'
+agent tiercel-agent
+stranger default
+END
+}
+
+delete_node() {
+  kubectl -n "$namespace" delete pod {agent,stranger}-"$1" --force
+  kubectl delete node "$1"
+}
+
+# pod_token POD ACCOUNT AUDIENCE: prints a token such as the kubelet gets for a pod
+pod_token() {
+  kubectl -n "$namespace" create token "$2" --audience "$3" \
+    --bound-object-kind Pod --bound-object-name "$1"
+}
+agent_token() { pod_token "agent-$1" tiercel-agent tiercel; }
+
+# join_as NAME TOKEN: asks for a new certificate, as an agent that has none yet
+join_as() {
+  local files=/tmp/$1 server=tiercel.$namespace.svc:2802
+  in_stand_in "rm -rf $files; mkdir $files; echo '$2' >$files/token"
+  write_in_stand_in "$files/agent.yaml" <<END
+node: {name: $1}
+capture: {source: none}
+kubernetes_audit: {webhook: {listen: "127.0.0.1:9765"}}
+uplink:
+  aggregators: ["tiercel-aggregator-1.tiercel-aggregator:5050"]
+  join: {server: "$server", token_file: $files/token}
+  tls: {ca_file: /tmp/ca.crt, cert_file: $files/agent.pem, key_file: $files/agent.pem}
+  spool: {directory: $files/spool}
+END
+  in_stand_in "tiercel-agent join --config $files/agent.yaml --server $server --token-file $files/token" |
+    grep -x "joined as $1"
+}
+
+is_connected() { ctl agents list --state connected | grep -w "$1"; }
+
+start_agent() {
+  in_stand_in "tiercel-agent run --config /tmp/$1/agent.yaml >/tmp/log 2>&1 & echo \$! >/tmp/pid"
+  expect is_connected "$1"
+}
+kill_agent() { in_stand_in 'kill -KILL $(cat /tmp/pid)'; }
+
+# has_critical_incidents NODE COUNT
+has_critical_incidents() {
+  ctl incidents list --status open --output json |
+    jq --slurp --exit-status --arg node "$1" --argjson count "$2" \
+      'map(select((.name | contains($node)) and (.priority | ascii_downcase) == "critical")) | length == $count'
+}
+
+test_foreign_names() {
+  step 'issue a certificate only to the pod of an agent, and only for the name of its node'
+  local of_real_node reason="not that of an agent's pod on the node"
+  of_real_node=$(kubectl -n "$namespace" exec daemonset/tiercel-agent -- \
+    sh -c 'cat /etc/tiercel/identity/token')
+
+  refused "$reason node-2" join_as node-2 "$of_real_node"
+  refused "$reason node-1" join_as node-1 "$(agent_token node-2)"
+  refused "$reason node-2.x" join_as node-2.x "$(agent_token node-2)"
+  refused "$reason node-2" join_as node-2 "$(pod_token stranger-node-2 default tiercel)"
+  refused "$reason node-2" join_as node-2 \
+    "$(pod_token agent-node-2 tiercel-agent https://kubernetes.default.svc)"
+  join_as node-2 "$(agent_token node-2)"
+}
+
+test_removed_node() {
+  step 'page for a killed agent, and leave no incident open when its node is removed'
+  start_agent node-2
+  kill_agent
+  expect has_critical_incidents node-2 1
+
+  delete_node node-2
+  expect has_critical_incidents node-2 0
+}
+
+test_revoked_node() {
+  step 'refuse a revoked node, even with a new token, until it is installed anew'
+  join_as node-3 "$(agent_token node-3)"
+  start_agent node-3
+
+  # The running agent tries to join again by itself.
+  compromised=node-3 follow kubernetes 'agents revoke'
+  expect in_stand_in "grep 'node is not known to be newer' /tmp/log"
+  ! is_connected node-3 || exit 1
+  kill_agent
+  refused 'agent node-3 is revoked' join_as node-3 "$(agent_token node-3)"
+
+  delete_node node-3
+  create_node node-3
+  expect join_as node-3 "$(agent_token node-3)"
+  delete_node node-3
+}
+
+test_identity() {
+  local namespace=tiercel-identity
+  helm install tiercel deploy/helm/tiercel -n "$namespace" --create-namespace --wait
+  expect is_connected node-1
+
+  start_shell "$namespace" stand-in
+  kubectl -n "$namespace" get secret tiercel-agent -o 'jsonpath={.data.ca\.crt}' | base64 -d |
+    write_in_stand_in /tmp/ca.crt
+  create_node node-2
+  create_node node-3
+
+  test_foreign_names
+  test_removed_node
+  test_revoked_node
+  uninstall
+}

@@ -1,0 +1,106 @@
+//! Values that are read from files, and read again when the files change.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The metadata that changes when a file is modified or replaced.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct FileStamp {
+    changed_seconds: i64,
+    changed_nanoseconds: i64,
+    bytes: u64,
+    inode: u64,
+}
+
+impl FileStamp {
+    /// Returns `None` for a file that cannot be found.
+    pub(super) fn of(path: &Path) -> Option<Self> {
+        let metadata = std::fs::metadata(path).ok()?;
+        Some(Self {
+            changed_seconds: metadata.ctime(),
+            changed_nanoseconds: metadata.ctime_nsec(),
+            bytes: metadata.len(),
+            inode: metadata.ino(),
+        })
+    }
+}
+
+type Load<T> = Box<dyn Fn() -> Result<T, String> + Send + Sync>;
+
+/// A value that follows its files. While they are missing or invalid, the last valid value stays in
+/// use.
+pub struct Reloading<T> {
+    paths: Vec<PathBuf>,
+    load: Load<T>,
+    loaded: Mutex<Loaded<T>>,
+}
+
+struct Loaded<T> {
+    stamps: Vec<Option<FileStamp>>,
+    value: Option<Arc<T>>,
+    error: Option<String>,
+}
+
+impl<T> Reloading<T> {
+    /// `load` reads the files at these paths. It is first called when the value is needed.
+    pub fn new(
+        paths: Vec<PathBuf>,
+        load: impl Fn() -> Result<T, String> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            paths,
+            load: Box::new(load),
+            loaded: Mutex::new(Loaded {
+                stamps: Vec::new(),
+                value: None,
+                error: None,
+            }),
+        }
+    }
+
+    /// Returns the last valid value, or the error if there has never been one.
+    pub fn get(&self) -> Result<Arc<T>, String> {
+        self.read(|loaded| {
+            let value = loaded.value.clone();
+            value.ok_or_else(|| loaded.error.clone().unwrap_or_default())
+        })
+    }
+
+    /// Returns why the files cannot be used as they are now.
+    pub fn error(&self) -> Option<String> {
+        self.read(|loaded| loaded.error.clone())
+    }
+
+    fn read<R>(&self, read: impl FnOnce(&Loaded<T>) -> R) -> R {
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+
+        // The stamps come before the content, so that the next call notices a file that changes
+        // while it is being read.
+        let stamps: Vec<_> = self.paths.iter().map(|path| FileStamp::of(path)).collect();
+        if stamps != loaded.stamps {
+            let was_loaded = loaded.value.is_some();
+            loaded.stamps = stamps;
+            loaded.error = (self.load)()
+                .map(|value| loaded.value = Some(Arc::new(value)))
+                .err();
+
+            if let Some(error) = loaded.error.as_ref().filter(|_| was_loaded) {
+                tracing::warn!(
+                    error,
+                    "failed to reload changed files, keeping the previous ones"
+                );
+            }
+        }
+        read(&loaded)
+    }
+}
+
+impl<T> std::fmt::Debug for Reloading<T> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter
+            .debug_tuple("Reloading")
+            .field(&self.paths)
+            .finish()
+    }
+}

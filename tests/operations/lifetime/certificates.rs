@@ -1,0 +1,88 @@
+//! Certificates that expire while their hosts are away, and names that resemble others.
+
+use anyhow::ensure;
+use serde_json::Value;
+
+use super::site::{Site, marks};
+
+#[test]
+fn absent_host_returns_within_the_grace_period_and_is_listed_after_it() {
+    let Some(mut site) = Site::start(1, Value::Null) else {
+        return;
+    };
+    for name in ["laptop", "removed", "forgotten"] {
+        site.add_agent(name);
+        site.machine(name).shut_down();
+    }
+    site.expect("tiercelctl agents remove removed", "");
+
+    site.pass_days(16);
+    site.machine("laptop").switch_on();
+    site.machine("removed").switch_on();
+    site.raise("laptop", "back-0");
+    site.expect_marks(&marks("back", 1));
+    site.expect_agent("removed", "refused");
+    site.discard("laptop");
+    site.discard("removed");
+
+    // The certificate of the third host has expired 93 days ago.
+    site.pass_days(84);
+    site.machine("forgotten").switch_on();
+    site.raise("forgotten", "late-0");
+    site.expect_agent("forgotten", "refused");
+    site.expect("tiercelctl agents show forgotten", "tiercel-agent join");
+    site.expect_warning("2 refused");
+    site.expect_notification("agent refused");
+    let health = site.machine("forgotten").agent_health().unwrap();
+    assert!(health.contains("tiercel-agent join"), "{health}");
+
+    // The command in the hint helps, and the alert has waited.
+    site.expect(&Site::join_commands("forgotten"), "joined as");
+    site.expect_agent("forgotten", "connected");
+    site.expect_marks(&marks("late", 1));
+}
+
+#[test]
+fn member_without_the_key_of_the_ca_reports_the_end_of_its_certificate() {
+    let Some(mut site) = Site::prepare(3, Value::Null) else {
+        return;
+    };
+    let tls = site.machine("m3").config["tls"].as_object_mut().unwrap();
+    tls.remove("ca_key_file");
+    site.start_members();
+    site.run("cp m1/aggregator-m1.pem old.pem");
+
+    site.pass_days(360);
+    site.expect("! cmp old.pem m1/aggregator-m1.pem", "differ");
+    site.expect_warning("tiercel-certs renew");
+    site.expect_notification("certificate");
+
+    // The operator is reminded of the own certificate too.
+    site.expect("tiercelctl cluster status", "client certificate expires");
+
+    site.run("tiercel-certs renew m3/aggregator-m3.pem --dir ca");
+    site.run("tiercel-certs renew client-ada.pem --dir ca");
+    site.expect_no_warnings();
+}
+
+#[test]
+fn name_that_resembles_another_node_is_refused() {
+    let Some(mut site) = Site::start(1, Value::Null) else {
+        return;
+    };
+    site.add_agent("node-1");
+    site.add_agent("thief");
+    site.run("tiercelctl agents token create --uses 9 -o json | jq -r .token > stolen");
+    site.run("tiercelctl agents revoke thief --reason 'found a miner'");
+
+    for name in ["node-1.x", "NODE-1", "thief.example.org", "Thief"] {
+        site.install_agent(name);
+        let commands = Site::join_commands(name);
+        let (_, join) = commands.split_once('\n').unwrap();
+        site.run(&format!("cp stolen {name}/token; ! {join}"));
+        site.wait("no certificate", || {
+            ensure!(!site.path(name).join("agent.pem").exists());
+            Ok(())
+        });
+    }
+}

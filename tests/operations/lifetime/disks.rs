@@ -1,0 +1,120 @@
+//! Disks that are reverted to a snapshot, cloned or full.
+
+use std::collections::BTreeSet;
+
+use anyhow::ensure;
+use serde_json::Value;
+use tiercel_tests::harness::wait_for;
+
+use super::site::{LIMIT, Site, marks};
+
+/// Raises alerts on an agent, and adds them to those that the cluster must have.
+fn raise_all(site: &Site, agent: &str, new: BTreeSet<String>, all: &mut BTreeSet<String>) {
+    for mark in new {
+        site.raise(agent, &mark);
+        all.insert(mark);
+    }
+    site.expect_marks(all);
+}
+
+#[test]
+fn reverted_and_cloned_nodes_deliver_all_alerts() {
+    let Some(mut site) = Site::start(1, Value::Null) else {
+        return;
+    };
+    site.add_agent("web");
+    let mut all = BTreeSet::new();
+    raise_all(&site, "web", marks("first", 3), &mut all);
+    site.run("cp -a web/spool snapshot");
+    raise_all(&site, "web", marks("before", 20), &mut all);
+
+    site.machine("web").cut_power();
+    site.run("rm -r web/spool; cp -a snapshot web/spool");
+    site.machine("web").switch_on();
+    raise_all(&site, "web", marks("reverted", 10), &mut all);
+
+    // Another node is installed from an image that contains the spool.
+    site.install_agent("clone");
+    site.run("cp -a web/spool clone/spool");
+    site.expect(&Site::join_commands("clone"), "joined as");
+    site.machine("clone").switch_on();
+    for agent in ["clone", "web"] {
+        for mark in marks(agent, 5) {
+            site.raise(agent, &mark);
+            all.insert(mark);
+        }
+    }
+
+    // The clone also sends, under its own name, what its image had not marked as acked.
+    site.wait("the alerts of both nodes", || {
+        let found = BTreeSet::from_iter(site.marks_of("m1")?);
+        ensure!(found == all, "{found:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn reverted_member_stops_and_is_replaced() {
+    let Some(mut site) = Site::start(3, Value::Null) else {
+        return;
+    };
+    site.add_agent("web");
+    site.machine("m3").shut_down();
+    site.run("cp -a m3/data snapshot");
+    site.machine("m3").switch_on();
+
+    let mut all = BTreeSet::new();
+    raise_all(&site, "web", marks("before", 5), &mut all);
+    // The members ask each other how far they have come every five seconds.
+    std::thread::sleep(std::time::Duration::from_secs(11));
+
+    site.machine("m3").cut_power();
+    site.run("rm -r m3/data; cp -a snapshot m3/data");
+    site.machine("m3").switch_on();
+    let third = site.machine("m3").daemon();
+    wait_for("its exit", LIMIT, || (!third.is_running()).then_some(())).unwrap();
+    let log = third.log_tail();
+    assert!(log.contains("was reverted to an earlier state"), "{log}");
+
+    site.machine("m3").cut_power();
+    site.replace_member("m3", "m4");
+    raise_all(&site, "web", marks("after", 5), &mut all);
+    site.expect_no_warnings();
+}
+
+#[test]
+fn full_disk_is_shown_and_notified() {
+    let Some(mut site) = Site::prepare(3, Value::Null) else {
+        return;
+    };
+
+    // The data of the third member is on a small file system that only this process sees.
+    let data = site.path("m3/data").display().to_string();
+    let mount =
+        format!("mkdir {data}; mount -t tmpfs -o size=128m,mode=700 tmpfs {data}; exec \"$@\"");
+    let private = [
+        "unshare",
+        "--map-root-user",
+        "--mount",
+        "sh",
+        "-ec",
+        &mount,
+        "sh",
+    ];
+    site.machine("m1").switch_on();
+    site.machine("m2").switch_on();
+    site.machine("m3").switch_on_through(&private);
+    site.expect_no_warnings();
+
+    let pid = site.machine("m3").daemon().pid();
+    let seen = format!("/proc/{pid}/root{data}");
+    let free = format!("$(stat --file-system --format '%a * %S' {seen})");
+    site.run(&format!(
+        "fallocate --length $(({free} - 8000000)) {seen}/filler"
+    ));
+    site.expect_warning("disk");
+    site.expect_notification("disk");
+
+    site.run(&format!("rm {seen}/filler"));
+    site.expect_no_warnings();
+}

@@ -1,0 +1,124 @@
+//! An intruder chooses the text of an alert, and a web firewall refuses requests by their text.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+use anyhow::ensure;
+use serde_json::json;
+
+use super::site::{Site, marks};
+
+const FORBIDDEN: &str = "/etc/passwd";
+
+#[derive(Default)]
+struct Firewall {
+    is_off: bool,
+    /// The path and the body of each accepted request.
+    accepted: Vec<(String, String)>,
+}
+
+impl Firewall {
+    fn count(&self, path: &str, text: &str) -> usize {
+        let is_match = |(to, body): &&(String, String)| to == path && body.contains(text);
+        self.accepted.iter().filter(is_match).count()
+    }
+}
+
+/// Responds to one request, with the status `refusal` if the body has the forbidden text.
+fn respond(mut stream: &TcpStream, firewall: &Mutex<Firewall>, refusal: u16) -> Option<()> {
+    let mut reader = BufReader::new(stream);
+    let lines = (&mut reader).lines().map_while(Result::ok);
+    let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+    let path = head.first()?.split(' ').nth(1)?.to_owned();
+    let length = head
+        .iter()
+        .find_map(|line| line.strip_prefix("content-length: "))?;
+
+    let mut body = vec![0; length.parse().ok()?];
+    reader.read_exact(&mut body).ok()?;
+    let body = String::from_utf8(body).ok()?;
+
+    let mut firewall = firewall.lock().unwrap();
+    let mut status = refusal;
+    if firewall.is_off || !body.contains(FORBIDDEN) {
+        firewall.accepted.push((path, body));
+        status = 200;
+    }
+    write!(
+        stream,
+        "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
+    )
+    .ok()
+}
+
+fn refused_alerts_block_no_others(refusal: u16) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let firewall = Arc::new(Mutex::new(Firewall::default()));
+    let shared = firewall.clone();
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            respond(&stream, &shared, refusal);
+        }
+    });
+
+    let settings = json!({
+        "external_url": "https://tiercel.example.org",
+        "rate_limit": {"per_minute": 600, "burst": 600},
+        "route": {"receiver": "pager"},
+        "receivers": [
+            {"name": "pager", "webhook": {"url": format!("{url}/pager")}},
+            {"name": "logs", "mode": "archive", "webhook": {"url": format!("{url}/logs")}},
+        ],
+    });
+    let Some(site) = Site::start(1, settings) else {
+        return;
+    };
+
+    // Each alert has a rule and a host of its own, so that it is notified by itself.
+    let send = |name: &str, output: &str| {
+        let alert = json!({"rule": name, "hostname": name, "output": output, "priority": "Critical", "source": "syscall"});
+        let input = site.address("m1", "http_input");
+        assert_eq!(
+            tiercel_tests::harness::post(input, "/", &alert).unwrap().0,
+            200
+        );
+    };
+    let expect_count = |path: &str, text: &str, expected: usize| {
+        site.wait(&format!("{expected} times {text} at {path}"), || {
+            let count = firewall.lock().unwrap().count(path, text);
+            ensure!(count == expected, "there are {count}");
+            Ok(())
+        });
+    };
+    marks("refused", 12)
+        .iter()
+        .for_each(|name| send(name, FORBIDDEN));
+    marks("other", 5)
+        .iter()
+        .for_each(|name| send(name, "harmless"));
+
+    expect_count("/pager", "harmless", 5);
+    expect_count("/logs", "harmless", 5);
+    expect_count("/pager", "notification refused", 12);
+    site.expect(
+        "tiercelctl receiver set-aside logs -o json | jq -s length | grep -x 12",
+        "",
+    );
+
+    firewall.lock().unwrap().is_off = true;
+    site.run("tiercelctl receiver resend logs");
+    expect_count("/logs", FORBIDDEN, 12);
+}
+
+#[test]
+fn alerts_that_get_status_403_block_no_others() {
+    refused_alerts_block_no_others(403);
+}
+
+#[test]
+fn alerts_that_get_status_500_block_no_others() {
+    refused_alerts_block_no_others(500);
+}

@@ -1,0 +1,88 @@
+//! Whatever a running program survives, it also survives at its start.
+
+use serde_json::{Value, json};
+
+use super::site::{Site, marks};
+
+#[test]
+fn agent_outlives_the_only_member_in_its_configuration() {
+    let Some(mut site) = Site::start(1, Value::Null) else {
+        return;
+    };
+    site.add_agent("web");
+    site.add_voter("m2");
+    site.add_voter("m3");
+    site.expect("wc -l < web/spool/members", "3");
+    site.expect("tiercelctl cluster remove m1", "removed");
+    site.discard("m1");
+
+    site.machine("web").shut_down();
+    site.machine("web").switch_on();
+    site.raise("web", "after-0");
+    site.expect_marks(&marks("after", 1));
+
+    // The certificate is renewed by the other members too.
+    site.run("cp web/agent.pem old.pem");
+    site.pass_days(2);
+    site.expect("! cmp old.pem web/agent.pem", "differ");
+}
+
+#[test]
+fn members_start_with_a_missing_secret_or_a_broken_file() {
+    let Some(mut site) = Site::prepare(3, Value::Null) else {
+        return;
+    };
+    site.run("echo http://127.0.0.1:1/chat > chat-url");
+    let chat = json!({"name": "chat", "slack": {"url_file": site.path("chat-url")}});
+    for member in site.members.clone() {
+        let receivers = &mut site.machine(&member).config["receivers"];
+        receivers.as_array_mut().unwrap().push(chat.clone());
+    }
+    site.start_members();
+    site.add_agent("web");
+
+    // All members restart without the secret, and the third also with a misspelt key.
+    site.run("mv chat-url aside");
+    site.machine("m3").config["recievers"] = json!([]);
+    for member in site.members.clone() {
+        site.machine(&member).shut_down();
+    }
+    site.start_members();
+
+    site.raise("web", "after-0");
+    site.expect_marks(&marks("after", 1));
+    site.expect_notification("after-0");
+    site.expect_warning("chat-url");
+
+    site.run("mv aside chat-url");
+    site.expect_warning("recievers");
+    let third = site.machine("m3");
+    third.config.as_object_mut().unwrap().remove("recievers");
+    third.write_config();
+    site.expect_no_warnings();
+}
+
+#[test]
+fn mistake_in_the_file_does_not_turn_authentication_off() {
+    let Some(mut site) = Site::prepare(1, Value::Null) else {
+        return;
+    };
+    site.run("head -c 24 /dev/urandom | base64 > input-token");
+    let input = json!({"token_file": site.path("input-token")});
+    site.machine("m1").config["http_input"] = input.clone();
+    site.start_members();
+
+    // The section is indented wrongly, so that it becomes a part of the route.
+    let member = site.machine("m1");
+    member.shut_down();
+    member.config.as_object_mut().unwrap().remove("http_input");
+    member.config["route"]["http_input"] = input;
+    site.start_members();
+
+    let alert =
+        json!({"rule": "Forged", "output": "o", "priority": "Critical", "source": "syscall"});
+    let (status, _) =
+        tiercel_tests::harness::post(site.address("m1", "http_input"), "/", &alert).unwrap();
+    assert_eq!(status, 401);
+    site.expect_warning("http_input");
+}

@@ -1,0 +1,464 @@
+//! An installation on several machines. Each machine is a directory with a clock of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use tiercel_tests::harness::{
+    AdjustableClock, Daemon, Scratch, WebhookReceiver, binary, free_address, get, post,
+    run_bounded, skip, wait_for_success,
+};
+
+pub(super) const LIMIT: Duration = Duration::from_secs(45);
+
+pub(super) const DAY: i64 = 24 * 3_600;
+
+/// The rule of all agents. Their events come from the audit webhook, which needs no privileges.
+const RULES: &str = "
+- rule: Mark
+  desc: An alert of a test.
+  source: k8s_audit
+  condition: ka.verb = create
+  output: '%ka.target.name'
+  priority: CRITICAL
+";
+
+/// A member or a node, whether it is switched on or not.
+pub(super) struct Machine {
+    pub(super) directory: PathBuf,
+    pub(super) clock: AdjustableClock,
+    pub(super) config: Value,
+    program: &'static str,
+    daemon: Option<Daemon>,
+}
+
+pub(super) struct Site {
+    machines: BTreeMap<String, Machine>,
+    /// The names of the members, also of those that are switched off.
+    pub(super) members: Vec<String>,
+    /// Sections that replace those in the configuration of each member.
+    settings: Value,
+    /// The directory of the current CA.
+    pub(super) ca: String,
+    /// The true time, which is also that of the operator.
+    clock: AdjustableClock,
+    seconds_ahead: i64,
+    pub(super) receiver: WebhookReceiver,
+    scratch: Scratch,
+}
+
+impl Site {
+    /// Starts a cluster with the members `m1`, `m2` and so on. Returns `None`, and skips the test,
+    /// without libfaketime.
+    pub(super) fn start(members: usize, settings: Value) -> Option<Self> {
+        let mut site = Self::prepare(members, settings)?;
+        site.start_members();
+        Some(site)
+    }
+
+    /// Like [`Self::start`], but the members are still switched off.
+    pub(super) fn prepare(members: usize, settings: Value) -> Option<Self> {
+        let scratch = Scratch::new("lifetime").unwrap();
+        let Some(clock) = AdjustableClock::new(&scratch.join("clock")) else {
+            skip("the lifetime of a cluster", "libfaketime is not installed");
+            return None;
+        };
+        let mut site = Self {
+            machines: BTreeMap::new(),
+            members: Vec::new(),
+            settings,
+            ca: "ca".to_owned(),
+            clock,
+            seconds_ahead: 0,
+            receiver: WebhookReceiver::start().unwrap(),
+            scratch,
+        };
+        site.run("tiercel-certs init --dir ca; cp ca/ca.pem trusted.pem");
+        site.run("tiercel-certs issue client ada --role admin --dir ca; cp ca/client-ada.* .");
+
+        let names = Vec::from_iter((1..=members).map(|id| format!("m{id}")));
+        let mut founders = Vec::new();
+        for (id, name) in (1..).zip(&names) {
+            site.install_member(name);
+            let config = &mut site.machine(name).config;
+            config["node"]["id"] = json!(id);
+            let listen = &config["listen"];
+            founders.push(json!({"id": id, "raft": listen["raft"], "ingest": listen["ingest"]}));
+        }
+        for name in &names {
+            site.machine(name).config["cluster"] = json!({"bootstrap": true, "members": founders});
+        }
+        Some(site)
+    }
+
+    pub(super) fn start_members(&mut self) {
+        for name in self.members.clone() {
+            self.machine(&name).switch_on();
+        }
+        self.expect("tiercelctl cluster wait", "");
+    }
+
+    pub(super) fn machine(&mut self, name: &str) -> &mut Machine {
+        self.machines.get_mut(name).unwrap()
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.scratch.join(name)
+    }
+
+    /// Returns the address of a listener of a member.
+    pub(super) fn address(&self, member: &str, listener: &str) -> SocketAddr {
+        address(&self.machines[member].config["listen"][listener])
+    }
+
+    fn install(&mut self, name: &str, program: &'static str, config: Value) {
+        let directory = self.path(name);
+        fs::create_dir_all(&directory).unwrap();
+        let clock = AdjustableClock::new(&directory.join("clock")).unwrap();
+        clock.set(self.seconds_ahead).unwrap();
+
+        let machine = Machine {
+            directory,
+            clock,
+            config,
+            program,
+            daemon: None,
+        };
+        self.machines.insert(name.to_owned(), machine);
+    }
+
+    /// Prepares the machine of a member, without a section `cluster`.
+    pub(super) fn install_member(&mut self, name: &str) {
+        let file = |file: &str| self.path(name).join(file);
+        let [ingest, raft, http_input, api] = [(); 4].map(|()| free_address().unwrap());
+        let mut config = json!({
+            "node": {"name": name},
+            "data_dir": file("data"),
+            "listen": {"ingest": ingest, "raft": raft, "http_input": http_input, "api": api},
+            "tls": {
+                "ca_file": file("ca.pem"),
+                "ca_key_file": file("ca.key"),
+                "cert_file": file(&format!("aggregator-{name}.pem")),
+                "key_file": file(&format!("aggregator-{name}.key")),
+            },
+            "agent_ca": {"cert_file": file("agent-ca.pem"), "key_file": file("agent-ca.key")},
+            "route": {"receiver": "hook"},
+            "receivers": [{"name": "hook", "webhook": {"url": self.receiver.url()}}],
+        });
+        for (section, value) in self.settings.as_object().into_iter().flatten() {
+            config[section] = value.clone();
+        }
+        if config["backup"].is_object() {
+            config["backup"]["directory"] = json!(self.path("backups"));
+        }
+        self.install(name, "tiercel-aggregator", config);
+        self.members.push(name.to_owned());
+
+        let ca = &self.ca;
+        self.run(&format!(
+            "tiercel-certs issue aggregator {name} --ip 127.0.0.1 --dir {ca}
+             cp {ca}/aggregator-{name}.* {ca}/ca.key {ca}/agent-ca.* {name}
+             cp trusted.pem {name}/ca.pem"
+        ));
+    }
+
+    /// Starts a new member as a learner.
+    pub(super) fn add_learner(&mut self, name: &str) {
+        self.install_member(name);
+        let [raft, ingest] = ["raft", "ingest"].map(|listener| self.address(name, listener));
+        let add = format!("tiercelctl cluster add {name} --raft {raft} --ingest {ingest}");
+        self.expect(&format!("{add} > {name}/token"), "");
+
+        let token_file = self.path(name).join("token");
+        let machine = self.machine(name);
+        machine.config["cluster"] = json!({"join": {"token_file": token_file}});
+        machine.switch_on();
+    }
+
+    pub(super) fn add_voter(&mut self, name: &str) {
+        self.add_learner(name);
+        self.expect(&format!("tiercelctl cluster promote {name} --wait"), "");
+    }
+
+    pub(super) fn replace_member(&mut self, old: &str, new: &str) {
+        self.add_learner(new);
+        let replace = format!("tiercelctl cluster replace {old} --with {new} --wait");
+        self.expect(&replace, "");
+        self.discard(old);
+    }
+
+    /// Throws a machine away, without telling the cluster.
+    pub(super) fn discard(&mut self, name: &str) {
+        self.machines.remove(name).unwrap().cut_power();
+        self.members.retain(|member| member != name);
+    }
+
+    /// Prepares a node that knows only the first member, and has a token for joining.
+    pub(super) fn install_agent(&mut self, name: &str) {
+        let file = |file: &str| self.path(name).join(file);
+        let member = &self.members[0];
+        let config = json!({
+            "node": {"name": name},
+            "rules": {"files": [file("rules.yaml")]},
+            "capture": {"source": "none"},
+            "kubernetes_audit": {"webhook": {"listen": free_address().unwrap()}},
+            "webserver": {"listen": free_address().unwrap()},
+            "uplink": {
+                "aggregators": [self.address(member, "ingest")],
+                "tls": {"ca_file": file("ca.pem"), "cert_file": file("agent.pem"), "key_file": file("agent.pem")},
+                "spool": {"directory": file("spool")},
+            },
+        });
+        self.install(name, "tiercel-agent", config);
+        fs::write(self.path(name).join("rules.yaml"), RULES).unwrap();
+        self.machine(name).write_config();
+    }
+
+    /// Returns the commands that let a node join with a new token. The private `/run` keeps the
+    /// command from starting a service on the machine of the test.
+    pub(super) fn join_commands(name: &str) -> String {
+        format!(
+            "tiercelctl agents token create -o json | jq -r .token > {name}/token
+             unshare --map-root-user --mount sh -c \"mount -t tmpfs tmpfs /run; \
+             tiercel-agent join --server $server --config {name}/config.yaml --token-file {name}/token\""
+        )
+    }
+
+    pub(super) fn add_agent(&mut self, name: &str) {
+        self.install_agent(name);
+        self.expect(&Self::join_commands(name), "joined as");
+        self.machine(name).switch_on();
+        self.expect_agent(name, "connected");
+    }
+
+    /// Lets a running agent raise an alert whose output is `mark`.
+    pub(super) fn raise(&self, agent: &str, mark: &str) {
+        let webhook =
+            address(&self.machines[agent].config["kubernetes_audit"]["webhook"]["listen"]);
+        let now = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(self.seconds_ahead);
+        let event = json!({
+            "kind": "Event",
+            "auditID": mark,
+            "stage": "ResponseComplete",
+            "stageTimestamp": now.to_string(),
+            "verb": "create",
+            "objectRef": {"resource": "pods", "name": mark},
+        });
+
+        let send = || {
+            let (status, text) = post(webhook, "/k8s-audit", &event)?;
+            ensure!(status == 200, "{status}: {text}");
+            Ok(())
+        };
+        self.wait("the agent to accept an event", send);
+    }
+
+    /// Returns the outputs of the alerts of the rule `Mark` that a member has, sorted.
+    pub(super) fn marks_of(&self, member: &str) -> anyhow::Result<Vec<String>> {
+        let server = self.address(member, "api");
+        let search = format!(
+            "tiercelctl --server https://{server} alerts list --since 500d --limit 1000 -o json 2> /dev/null |
+             jq -r '.. | objects | select(.rule == \"Mark\" and .output) | .output | split(\" \") | last'"
+        );
+        let mut marks = Vec::from_iter(self.try_run(&search)?.lines().map(str::to_owned));
+        marks.sort();
+        Ok(marks)
+    }
+
+    /// Waits until each running member has each of these alerts exactly once, and no other one.
+    #[track_caller]
+    pub(super) fn expect_marks(&self, marks: &BTreeSet<String>) {
+        for member in self.running_members() {
+            self.wait(&format!("the alerts on {member}"), || {
+                let found = self.marks_of(member)?;
+                ensure!(
+                    found.iter().eq(marks),
+                    "expected {marks:?}, found {found:?}"
+                );
+                Ok(())
+            });
+        }
+    }
+
+    #[track_caller]
+    pub(super) fn expect_agent(&self, name: &str, state: &str) {
+        let list = format!("tiercelctl agents list --state {state}");
+        self.expect(
+            &format!("{list} | awk '{{ print $1 }}' | grep -Fx {name}"),
+            "",
+        );
+    }
+
+    #[track_caller]
+    pub(super) fn expect_no_warnings(&self) {
+        self.wait("no warnings", || {
+            let report = self.try_run("tiercelctl cluster doctor || true")?;
+
+            // Other tests can make the disk slow, and then this warning is right.
+            let mut warnings = report.lines().filter(|line| line.starts_with("warning:"));
+            let is_healthy = warnings.all(|warning| warning.contains("has an fsync p99"));
+            ensure!(report.contains("quorum:") && is_healthy, "{report}");
+            Ok(())
+        });
+    }
+
+    #[track_caller]
+    pub(super) fn expect_warning(&self, text: &str) {
+        self.expect("{ ! tiercelctl cluster doctor; } | grep ^warning:", text);
+    }
+
+    /// Waits until the receiver has a notification that contains this text.
+    #[track_caller]
+    pub(super) fn expect_notification(&self, text: &str) {
+        self.wait(text, || {
+            let deliveries = self.receiver.deliveries();
+            let mut bodies = deliveries.iter().map(|delivery| delivery.body.to_string());
+            ensure!(bodies.any(|body| body.contains(text)), "it has not arrived");
+            Ok(())
+        });
+    }
+
+    pub(super) fn leader(&self) -> String {
+        let status = "tiercelctl cluster status -o json";
+        let name =
+            format!("{status} | jq -er 'first(.. | objects | select(.leader == true) | .name)'");
+        self.expect(&name, "").trim().to_owned()
+    }
+
+    /// Moves all clocks forwards, and returns when each program has noticed that.
+    pub(super) fn move_clocks(&mut self, seconds: i64) {
+        self.seconds_ahead += seconds;
+        self.clock.set(self.seconds_ahead).unwrap();
+        for machine in self.machines.values() {
+            machine.clock.set(self.seconds_ahead).unwrap();
+        }
+        std::thread::sleep(AdjustableClock::DELAY);
+    }
+
+    /// Lets days pass at once. The cluster does not believe such a jump until it is confirmed.
+    pub(super) fn pass_days(&mut self, days: i64) {
+        self.move_clocks(days * DAY);
+        self.expect(
+            "tiercelctl cluster confirm-time",
+            "the time of the cluster is",
+        );
+    }
+
+    /// Runs shell commands of the operator once, and returns their output.
+    #[track_caller]
+    pub(super) fn run(&self, commands: &str) -> String {
+        self.try_run(commands).unwrap()
+    }
+
+    /// Repeats shell commands of the operator until they succeed and print this text.
+    #[track_caller]
+    pub(super) fn expect(&self, commands: &str, expected: &str) -> String {
+        self.wait(&format!("`{expected}` from {commands}"), || {
+            let output = self.try_run(commands)?;
+            ensure!(output.contains(expected), "{output}");
+            Ok(output)
+        })
+    }
+
+    #[track_caller]
+    pub(super) fn wait<T>(&self, what: &str, attempt: impl FnMut() -> anyhow::Result<T>) -> T {
+        match wait_for_success(what, LIMIT, attempt) {
+            Ok(result) => result,
+            Err(error) => {
+                let daemons = self.machines.values().filter_map(|it| it.daemon.as_ref());
+                let logs = String::from_iter(daemons.map(Daemon::log_tail));
+                panic!("day {}: {error:#}{logs}", self.seconds_ahead / DAY)
+            }
+        }
+    }
+
+    /// The commands run in the directory that has the machines. `$server` is a running member.
+    fn try_run(&self, commands: &str) -> anyhow::Result<String> {
+        let programs = binary("tiercelctl")?.with_file_name("");
+        let member = self.running_members().next();
+        let server = member.map(|member| self.address(member, "api").to_string());
+        let server = server.unwrap_or_default();
+        let script = format!("exec 2>&1; PATH={}:$PATH\n{commands}", programs.display());
+
+        let mut shell = Command::new("env");
+        shell
+            .args(self.clock.environment())
+            .args(["bash", "-o", "pipefail", "-ec", &script])
+            .current_dir(self.scratch.path())
+            .env("server", &server)
+            .env("TIERCEL_SERVER", format!("https://{server}"))
+            .env("TIERCEL_CA", "trusted.pem")
+            .env("TIERCEL_CERT", "client-ada.pem")
+            .env("TIERCEL_KEY", "client-ada.key");
+
+        let output = run_bounded(&mut shell, LIMIT)?;
+        let text = String::from_utf8(output.stdout)?;
+        ensure!(output.status.success(), "{commands} has failed: {text}");
+        Ok(text)
+    }
+
+    fn running_members(&self) -> impl Iterator<Item = &String> {
+        let is_running = |name: &&String| self.machines[*name].daemon.is_some();
+        self.members.iter().filter(is_running)
+    }
+}
+
+impl Machine {
+    pub(super) fn write_config(&self) -> PathBuf {
+        let file = self.directory.join("config.yaml");
+        fs::write(&file, format!("{:#}", self.config)).unwrap();
+        file
+    }
+
+    pub(super) fn switch_on(&mut self) {
+        self.switch_on_through(&[]);
+    }
+
+    /// Starts the program through a command, which must execute its further arguments.
+    pub(super) fn switch_on_through(&mut self, wrapper: &[&str]) {
+        let (program, config) = (binary(self.program).unwrap(), self.write_config());
+        let environment = self.clock.environment();
+
+        let mut arguments = Vec::from_iter(environment.iter().map(String::as_str));
+        arguments.extend(wrapper);
+        arguments.extend([program.to_str().unwrap(), "run", "--config"]);
+        arguments.push(config.to_str().unwrap());
+
+        let name = self.config["node"]["name"].as_str().unwrap();
+        let daemon = Daemon::start(name, Path::new("env"), &arguments, &self.directory);
+        self.daemon = Some(daemon.unwrap());
+    }
+
+    pub(super) fn shut_down(&mut self) {
+        self.daemon.take().unwrap().terminate().unwrap();
+    }
+
+    pub(super) fn cut_power(&mut self) {
+        if let Some(mut daemon) = self.daemon.take() {
+            daemon.kill().unwrap();
+        }
+    }
+
+    pub(super) fn daemon(&mut self) -> &mut Daemon {
+        self.daemon.as_mut().unwrap()
+    }
+
+    /// Returns the text of `/readyz` of an agent.
+    pub(super) fn agent_health(&self) -> anyhow::Result<String> {
+        Ok(get(address(&self.config["webserver"]["listen"]), "/readyz")?.1)
+    }
+}
+
+/// Returns the marks `PREFIX-0` and so on.
+pub(super) fn marks(prefix: &str, count: usize) -> BTreeSet<String> {
+    (0..count).map(|n| format!("{prefix}-{n}")).collect()
+}
+
+fn address(value: &Value) -> SocketAddr {
+    value.as_str().unwrap().parse().unwrap()
+}
