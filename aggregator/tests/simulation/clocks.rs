@@ -24,8 +24,13 @@ const ERROR_MIN: Duration = Duration::from_mins(3);
 const ERROR_MAX: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// How far the time of the state may be from that of the correct clocks. A member follows a step of
-/// one minute at once, and a command can be committed long after it was proposed.
+/// one minute at once.
 const TOLERANCE: Duration = Duration::from_mins(2);
+
+/// How long after its proposal a command can be committed. If a member loses power while it receives
+/// a snapshot, the leader waits for the time limit of the transfer, because the simulated network has
+/// no keep-alive. The leader may lack a quorum meanwhile.
+const COMMIT_DELAY_MAX: Duration = Duration::from_mins(5);
 
 /// Longest time for which a clock is wrong, and for which all clocks are correct.
 const WRONG_MS_MAX: u64 = 10_000;
@@ -98,7 +103,7 @@ impl Clocks {
     pub(super) fn plausible_times(&self) -> Option<RangeInclusive<UnixMillis>> {
         let settings = self.settings();
         let true_time = BEGINNING + settings.began_at.elapsed();
-        let earliest = UnixMillis(0).plus(true_time - TOLERANCE);
+        let earliest = UnixMillis(0).plus(true_time - COMMIT_DELAY_MAX - TOLERANCE);
         let latest = UnixMillis(0).plus(true_time + settings.ahead_max + TOLERANCE);
         (!settings.has_followed_wrong_clock).then_some(earliest..=latest)
     }
