@@ -1729,6 +1729,12 @@ async fn a_node_without_a_leader_is_alive_and_not_ready() {
         (status, &body["status"]),
         (StatusCode::SERVICE_UNAVAILABLE, &json!("not ready"))
     );
+
+    // Only the exclusion of the failed component makes the node ready.
+    let without_disk = server.get("/readyz?exclude=disk").await.0;
+    assert_eq!(without_disk, StatusCode::SERVICE_UNAVAILABLE);
+    let without_commits = server.get("/readyz?exclude=commits").await.0;
+    assert_eq!(without_commits, StatusCode::OK);
 }
 
 #[tokio::test]

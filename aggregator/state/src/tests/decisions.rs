@@ -788,6 +788,22 @@ fn lanes_of_a_spool_are_limited_and_the_least_active_is_evicted() {
 }
 
 #[test]
+fn new_agent_is_rejected_and_counted_when_the_cluster_has_too_many_spools() {
+    let mut state = State::default();
+    for agent in 0..crate::fleet::producers::SPOOLS_MAX {
+        let node = format!("n{agent}");
+        let batch = [&*node, "1", "1", "bad"];
+        state.apply(command(UnixMillis(1_000), "admit", &batch));
+    }
+    assert_eq!(state.counters().producers_rejected, 0);
+
+    let mut output = String::new();
+    run(&mut state, "2s admit more 1 1 bad", &mut output);
+    assert!(output.ends_with("Full\n"), "{output}");
+    assert_eq!(state.counters().producers_rejected, 1);
+}
+
+#[test]
 fn spools_of_an_agent_are_limited() {
     let mut state = State::default();
     let mut output = String::new();
