@@ -1,4 +1,5 @@
-//! Renews the certificate of this node, and reports whether it can issue those of agents.
+//! Renews the certificate of this node, and reports whether it can issue those of agents and use
+//! that of the HTTP input.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use tiercel_api::AgentCa;
 use tiercel_certs::{CERTIFICATE_DAYS, Ca, KeyPairFiles, Names, Validity, renew_files};
 use tiercel_health::State;
 use tiercel_raft::Cluster;
-use tiercel_tls::{Credentials, HandshakeError, Reloading, verify_issued};
+use tiercel_tls::{Credentials, HandshakeError, HttpsFiles, Reloading, verify_issued};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -79,13 +80,14 @@ impl OwnRenewal {
     }
 }
 
-/// Keeps the components `renewal` and `agent_ca` up to date until `stop` is cancelled. Must be called
+/// Keeps the components `renewal`, `agent_ca` and `http_input` up to date until `stop` is cancelled. Must be called
 /// inside a tokio runtime.
 pub(crate) fn start(
     cluster: Cluster,
     credentials: Credentials,
     renewal: Option<OwnRenewal>,
     agent_ca: Option<Arc<AgentCa>>,
+    http_input_tls: Option<Arc<HttpsFiles>>,
     stop: CancellationToken,
 ) {
     let round = Arc::new(move || {
@@ -101,6 +103,15 @@ pub(crate) fn start(
 
         if let Some((state, reason)) = agent_ca.as_deref().map(AgentCa::health) {
             components.set("agent_ca", state, &reason);
+        }
+
+        match http_input_tls.as_deref().map(HttpsFiles::error) {
+            Some(None) => components.set("http_input", State::Ok, ""),
+            Some(Some(error)) => {
+                let reason = format!("failed to load `http_input.tls`: {error}");
+                components.set("http_input", State::Degraded, &reason);
+            }
+            None => {}
         }
     });
 

@@ -55,7 +55,7 @@ pub use error::HistoryError;
 pub use filter::{Filter, ProcessFilter};
 pub use query::{Page, Query};
 pub use record::{Cursor, HistoryAlert, ParseCursorError, Position};
-pub use replica::{ArchivePage, Check, Members, Repair, Replica};
+pub use replica::{ArchivePage, Check, Lookup, Members, Repair, Replica};
 pub use retention::Retention;
 pub use series::{OTHER, SeriesCount, SeriesLabels};
 pub use store::{DIRECTORY, HistoryStats, Totals};

@@ -6,16 +6,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tiercel_alert::Timestamp;
+use tiercel_proto::AlertId;
 use tiercel_state::{ArchiveAlert, ArchiveCursor};
 
-use crate::HistoryError;
 use crate::block::Block;
-use crate::record::Span;
+use crate::record::{HistoryAlert, Span};
 use crate::store::Store;
+use crate::{Backend as _, Filter, HistoryError};
 
 /// Limit for a response with more than one block.
 const RESPONSE_BYTES: u64 = 4 << 20;
@@ -25,6 +28,9 @@ const ARCHIVE_PAGE_BYTES_MAX: usize = 2 << 20;
 /// The bytes per alert that a page may have if that exceeds [`ARCHIVE_PAGE_BYTES_MAX`]. This is
 /// twice the size of a usual alert.
 const ARCHIVE_ALERT_BYTES: usize = 2 << 10;
+
+/// How often a lookup checks whether the writer has taken the queued alerts.
+const WRITER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The other members of the cluster.
 pub trait Members: Send + Sync {
@@ -109,6 +115,16 @@ pub struct ArchivePage {
     pub is_full: bool,
 }
 
+/// Whether the history of a node has an alert.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lookup {
+    Found,
+    /// The cluster has not stored the alert, or the retention has removed it.
+    Absent,
+    /// The history has a gap, or cannot be read.
+    Unknown,
+}
+
 /// The history of this node, with access to the histories of the other members.
 #[derive(Debug, Clone)]
 pub struct Replica<M> {
@@ -117,6 +133,22 @@ pub struct Replica<M> {
 }
 
 impl<M: Members> Replica<M> {
+    /// Looks for the alert with this ID and time among all alerts that this node has applied.
+    pub async fn look_up(&self, id: AlertId, time: Timestamp) -> Lookup {
+        let applied = self.store.queue.latest();
+        while self.on_store(move |store| store.awaits(applied)).await {
+            tokio::time::sleep(WRITER_POLL_INTERVAL).await;
+        }
+
+        let permit = self.store.lookups.clone().acquire_owned().await;
+        self.on_store(move |store| {
+            // The search keeps its permit even if the caller stops waiting.
+            let _permit = permit;
+            look_up(store, id, time)
+        })
+        .await
+    }
+
     /// Copies a few megabytes into the newest gap for which another member has alerts.
     pub async fn repair(&self) -> Result<Repair, HistoryError> {
         let gaps = self.on_store(Store::gaps).await;
@@ -346,6 +378,19 @@ impl<M: Members> Replica<M> {
         } else {
             Err(format!("node {node} sent other alerts than requested"))
         }
+    }
+}
+
+fn look_up(store: &Store, id: AlertId, time: Timestamp) -> Lookup {
+    let Ok(mut found) = store.find(&[id], &Filter::default()) else {
+        return Lookup::Unknown;
+    };
+
+    match found.pop().and_then(HistoryAlert::into_archive_alert) {
+        Some(stored) if stored.alert.time == time => Lookup::Found,
+        Some(_) => Lookup::Absent,
+        None if store.unavailable().is_empty() => Lookup::Absent,
+        None => Lookup::Unknown,
     }
 }
 

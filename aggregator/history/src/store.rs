@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use tiercel_state::{ArchiveCursor, Sender, UnixMillis};
+use tokio::sync::Semaphore;
 
 use crate::block::{Block, BlockWriter};
 use crate::cache::AlertCache;
@@ -73,6 +74,9 @@ pub(crate) struct Store {
     pub(crate) stats: Mutex<HistoryStats>,
     /// The time by which the age of alerts is judged; see [`History::set_time`](crate::History).
     pub(crate) time: Mutex<UnixMillis>,
+    /// Lets lookups take turns, because each may read every block. Agents cause them, so they must
+    /// not compete with people for the permits of searches.
+    pub(crate) lookups: Arc<Semaphore>,
 }
 
 impl Store {
@@ -92,6 +96,7 @@ impl Store {
             cache: Mutex::default(),
             stats: Mutex::default(),
             time: Mutex::default(),
+            lookups: Arc::new(Semaphore::new(1)),
             segments,
         };
         store.update_totals();
@@ -218,6 +223,12 @@ impl Store {
         self.trim(self.time())?;
         self.update_totals();
         Ok(())
+    }
+
+    /// Whether alerts up to this position are still in the queue of a writer that works.
+    pub(crate) fn awaits(&self, latest: ArchiveCursor) -> bool {
+        let taken = lock(&self.recent).span().through;
+        taken.number < latest.number && self.queue.out_of_reach().is_none()
     }
 
     /// Returns all blocks, oldest first. The last one is the open block, which may be empty. The

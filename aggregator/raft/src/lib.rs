@@ -47,7 +47,7 @@ pub use health::doctor::HealthReport;
 pub use health::{Health, MEMBERS, describe_component};
 pub use log::{LogError, LogOwner, WRITE_BUCKETS_SECONDS, WriteStats};
 pub use membership::admin::OPERATION_TIMEOUT;
-pub use membership::join::{JoinError, join, owner_of};
+pub use membership::join::{JoinError, has_log, join, owner_of};
 pub use protocol::join_token::{JoinToken, JoinTokenError};
 pub use protocol::operation::{Operation, OperationError, Outcome};
 pub use protocol::peer_info::{

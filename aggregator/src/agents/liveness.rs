@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tiercel_alert::Text;
-use tiercel_health::{Component, State};
+use tiercel_health::Component;
 use tiercel_state::{
     Agent, AgentChange, AgentReport, AgentState, AgentUpdate, Agents, HeartbeatReport, Presence,
     UnixMillis,
@@ -61,7 +61,8 @@ pub(super) struct LivenessTracker {
 struct Refusals {
     first_at: Instant,
     last_at: Instant,
-    reason: Text,
+    /// The failed component that says why the last attempt was refused.
+    component: Component,
 }
 
 /// The last heartbeat that this leader received from an agent.
@@ -95,12 +96,12 @@ impl LivenessTracker {
             let age = Duration::from_millis(heartbeat.ago_ms);
             let at = now.checked_sub(age).unwrap_or(now);
 
-            if let Presence::Refused(reason) = heartbeat.presence {
+            if let Presence::Refused(component) = heartbeat.presence {
                 let earlier = self.refusals.get(&heartbeat.agent);
                 let refusals = Refusals {
                     first_at: earlier.map_or(at, |earlier| earlier.first_at),
                     last_at: at,
-                    reason,
+                    component,
                 };
                 self.refusals.insert(heartbeat.agent, refusals);
                 continue;
@@ -204,8 +205,13 @@ impl LivenessTracker {
         now: Now,
         alerts: &AgentAlerts,
     ) -> Vec<AgentUpdate> {
-        self.refusals.retain(|_, refusals| {
-            now.here.saturating_duration_since(refusals.last_at) < REFUSALS_APART_MAX
+        // Refusals from before the removal of an agent must not list it again.
+        self.refusals.retain(|name, refusals| {
+            let age = |at| now.here.saturating_duration_since(at);
+            let is_before =
+                |removed_at: UnixMillis| now.log <= removed_at.plus(age(refusals.first_at));
+            age(refusals.last_at) < REFUSALS_APART_MAX
+                && !agents.removed_at(name).is_some_and(is_before)
         });
 
         let mut updates = Vec::new();
@@ -222,17 +228,11 @@ impl LivenessTracker {
                 continue;
             }
 
-            let reason = Component {
-                name: "certificate".to_owned(),
-                state: State::Failed,
-                reason: refusals.reason.to_string(),
-                since_ms: now.log.0,
-            };
             updates.push(AgentUpdate {
                 agent: name.clone(),
                 last_heartbeat_at: now.log,
-                change: AgentChange::Refused(reason),
-                alert: alerts.about_refusal(name, &refusals.reason, now.log),
+                change: AgentChange::Refused(refusals.component.clone()),
+                alert: alerts.about_refusal(name, &refusals.component.reason, now.log),
             });
         }
         updates
@@ -409,8 +409,14 @@ mod tests {
     fn repeated_refusals_are_one_change() {
         let mut fixture = Fixture::new();
         let mut changes = Vec::new();
+        let reason = Component {
+            name: "certificate".to_owned(),
+            state: tiercel_health::State::Failed,
+            reason: "it has expired".to_owned(),
+            since_ms: 0,
+        };
         for second in 0..240 {
-            fixture.record(second, "web-1", Presence::Refused("it has expired".into()));
+            fixture.record(second, "web-1", Presence::Refused(reason.clone()));
             changes.extend(fixture.check(second));
         }
         assert_eq!(changes, ["web-1 refused: agent refused"]);

@@ -9,7 +9,7 @@ use tiercel_aggregator_config::{Config, CurrentConfig, sync};
 use tiercel_api::{AgentCa, Api, Authenticator, FirstUser, StreamPermits, Token, add_first_user};
 use tiercel_history::{Backend, ClickHouse, History, Replica};
 use tiercel_raft::{Cluster, ClusterConfig, Member, SnapshotTriggers};
-use tiercel_tls::Credentials;
+use tiercel_tls::{Credentials, HttpsFiles};
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -79,6 +79,7 @@ pub(super) async fn start(
             credentials.clone(),
             renewal,
             agent_ca.clone(),
+            http_input_tls.clone(),
             core.stop.clone(),
         );
         core.start_background_tasks(config, file, agent_ca.clone())
@@ -100,7 +101,7 @@ pub(super) async fn start(
     let rejections = credentials.rejections();
     let http_input = http_input::serve(
         listeners.http_input.listener,
-        http_input_tls,
+        http_input_tls.map(HttpsFiles::into_shared_config),
         rejections.clone(),
         input,
     )
@@ -198,6 +199,7 @@ impl Core {
     ) -> anyhow::Result<JoinHandle<()>> {
         ingest::serve(
             self.submitter.clone(),
+            self.replica(),
             listener.listener,
             credentials,
             agent_ca,

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, anyhow, bail};
-use rustls::ServerConfig;
+use anyhow::{Context as _, bail};
 use tiercel_aggregator_config::{ApiToken, Config};
 use tiercel_api::{AgentCa, Authenticator, FirstUser, Token};
 use tiercel_health::State;
@@ -19,7 +18,7 @@ pub(super) struct Secrets {
     pub(super) agent_ca: Option<Arc<AgentCa>>,
     pub(super) auth: Arc<Authenticator>,
     pub(super) first_user: Option<FirstUser>,
-    pub(super) http_input_tls: Option<ServerConfig>,
+    pub(super) http_input_tls: Option<Arc<HttpsFiles>>,
     pub(super) http_input_token: Option<Token>,
     /// The files that cannot be used. Their parts admit nobody until the next start. A running node
     /// would survive that, so one that has run before starts nevertheless.
@@ -49,7 +48,7 @@ impl Secrets {
             agent_ca: agent_ca.map(Arc::new),
             auth: Arc::new(Authenticator::load(&config.api, &mut errors)),
             first_user: first_user.map_err(|error| errors.push(error)).ok(),
-            http_input_tls: load_http_input_tls(config, &mut errors),
+            http_input_tls: load_http_input_tls(config).map(Arc::new),
             http_input_token,
             errors,
         })
@@ -65,6 +64,9 @@ impl Secrets {
         }
         if let Some(error) = self.renewal.as_ref().and_then(OwnRenewal::error) {
             bail!("failed to load `tls.ca_key_file`: {error}");
+        }
+        if let Some(error) = self.http_input_tls.as_deref().and_then(HttpsFiles::error) {
+            bail!("failed to load `http_input.tls`: {error}");
         }
         Ok(())
     }
@@ -86,13 +88,10 @@ pub(super) fn address_for_members(config: &Config) -> Option<&str> {
 }
 
 /// Loads the certificate of the HTTP input, if it uses TLS.
-fn load_http_input_tls(config: &Config, errors: &mut Vec<anyhow::Error>) -> Option<ServerConfig> {
+fn load_http_input_tls(config: &Config) -> Option<HttpsFiles> {
     let tls = config.http_input_tls.as_ref()?;
-    let files = HttpsFiles::new(&tls.cert_file, &tls.key_file, tls.client_ca_file.as_deref());
-    if let Some(error) = files.error() {
-        errors.push(anyhow!("failed to load `http_input.tls`: {error}"));
-    }
-    Some(files.into_config())
+    let client_ca = tls.client_ca_file.as_deref();
+    Some(HttpsFiles::new(&tls.cert_file, &tls.key_file, client_ca))
 }
 
 /// Loads the token that senders to the HTTP input must present, if one is configured.

@@ -76,9 +76,9 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether the node has never run.
+/// Whether the node has never run. Even a new volume has files, such as `lost+found`.
 fn is_new(config: &Config) -> bool {
-    std::fs::read_dir(&config.data_dir).map_or(true, |mut files| files.next().is_none())
+    !tiercel_raft::has_log(&config.data_dir)
 }
 
 /// Raises the limit of open files to what the system permits. Each agent needs a file descriptor,

@@ -11,12 +11,11 @@ use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
 use tiercel_state::{Admission, AgentState, Batch, Command, Item, Numbering, Sender, UnixMillis};
-use tiercel_tls::Role;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use self::alerts::{Outages, Owner};
-use crate::ingest::Parser;
+use crate::ingest::{Parser, REVOCATION_COMPONENT};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -132,10 +131,11 @@ impl Monitor {
         let mut offline = 0;
         let mut refused = 0;
         self.cluster.read(|state| {
-            for (name, agent) in state.agents().iter() {
-                let is_revoked = || state.revocations().get(Role::Agent, name).is_some();
+            for (_, agent) in state.agents().iter() {
+                let mut components = agent.report.components.iter();
+                let is_revoked = components.any(|it| it.name == REVOCATION_COMPONENT);
                 offline += usize::from(agent.state == AgentState::Offline);
-                refused += usize::from(agent.state == AgentState::Refused && !is_revoked());
+                refused += usize::from(agent.state == AgentState::Refused && !is_revoked);
             }
         });
 

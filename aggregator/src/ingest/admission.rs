@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tiercel_api::AgentCa;
+use tiercel_health::{Component, State};
 use tiercel_raft::Cluster;
 use tiercel_state::{AgentReport, HeartbeatReport, Presence, UnixMillis, rfc3339};
 use tiercel_tls::Peer;
@@ -12,6 +13,9 @@ use tonic::Status;
 use tracing::warn;
 
 use super::submit::AlertSubmitter;
+
+/// The failed component of an agent that is refused because its certificate is revoked.
+pub(crate) const REVOCATION_COMPONENT: &str = "revocation";
 
 const JOIN_AGAIN: &str = AgentCa::JOIN_HINT;
 
@@ -81,11 +85,21 @@ impl Refusal {
             return self.into();
         }
 
+        let name = match self {
+            Self::Revoked => REVOCATION_COMPONENT,
+            Self::Expired(_) | Self::Lapsed(..) => "certificate",
+        };
+        let component = Component {
+            name: name.to_owned(),
+            state: State::Failed,
+            reason,
+            since_ms: submitter.cluster.now().0,
+        };
         let heartbeat = HeartbeatReport {
             agent: agent.into(),
             ago_ms: 0,
             report: AgentReport::default(),
-            presence: Presence::Refused(reason.into()),
+            presence: Presence::Refused(component),
             address: None,
         };
         submitter

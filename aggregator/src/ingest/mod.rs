@@ -7,6 +7,7 @@ mod batcher;
 mod bundles;
 mod certificate_use;
 mod custom;
+mod earlier_run;
 mod heartbeats;
 mod memory_spool;
 mod no_quorum_report;
@@ -18,8 +19,10 @@ mod session;
 mod stats;
 mod submit;
 
+pub(crate) use admission::REVOCATION_COMPONENT;
 pub(crate) use certificate_use::IDENTITY_COMPONENT;
 pub use custom::CustomData;
+pub use earlier_run::EarlierBatch;
 pub use heartbeats::HeartbeatBuffer;
 pub use memory_spool::MemorySpool;
 pub use no_quorum_report::report_no_quorum;

@@ -436,6 +436,7 @@ mod tests {
                     lane: 1,
                     first_sequence: 1,
                     previous_time_unix_nanos: None,
+                    last_sequence_of_run: None,
                     items,
                 },
             )

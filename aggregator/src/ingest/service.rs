@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::Stream;
 use tiercel_api::{AgentCa, IssueError, IssueTimes};
+use tiercel_history::Replica;
 use tiercel_http_server::{ConnectionEnd, Limits, Protocol, Server};
 use tiercel_proto::v1;
 use tiercel_proto::v1::ingest_server::{Ingest, IngestServer};
@@ -23,6 +24,7 @@ use tracing::info;
 use super::admission::Refusal;
 use super::session::Session;
 use super::submit::AlertSubmitter;
+use crate::history::Peers;
 
 /// Limit for messages of agents: a batch has at most 512 KiB plus one alert of 256 KiB, and the
 /// rest is for its skipped ranges.
@@ -54,6 +56,7 @@ const LIMITS: Limits = Limits {
 /// If the socket cannot be registered with the current tokio runtime.
 pub fn serve(
     submitter: AlertSubmitter,
+    history: Replica<Peers>,
     listener: TcpListener,
     credentials: &Credentials,
     agent_ca: Option<Arc<AgentCa>>,
@@ -61,6 +64,7 @@ pub fn serve(
 ) -> io::Result<JoinHandle<()>> {
     let service = IngestServer::new(Service {
         submitter,
+        history,
         agent_ca,
         stop: stop.clone(),
     })
@@ -77,6 +81,7 @@ pub fn serve(
 
 struct Service {
     submitter: AlertSubmitter,
+    history: Replica<Peers>,
     agent_ca: Option<Arc<AgentCa>>,
     stop: CancellationToken,
 }
@@ -98,7 +103,7 @@ impl Ingest for Service {
 
         let end = request.extensions().get::<ConnectionEnd>().cloned();
         let (sender, responses) = mpsc::channel(RESPONSES_WAITING_MAX);
-        let session = Session::new(self.submitter.clone(), agent, sender);
+        let session = Session::new(self.submitter.clone(), self.history.clone(), agent, sender);
         tokio::spawn(session.run(request.into_inner(), end, self.stop.clone()));
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }

@@ -6,6 +6,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt as _};
 use tiercel_alert::Text;
+use tiercel_history::Replica;
 use tiercel_http_server::ConnectionEnd;
 use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
 use tiercel_proto::error::Chain;
@@ -23,7 +24,8 @@ use super::admission::{Refusal, is_revoked};
 use super::bundles::BundleSync;
 use super::stats::add;
 use super::submit::AlertSubmitter;
-use super::{heartbeats, rules};
+use super::{EarlierBatch, heartbeats, rules};
+use crate::history::Peers;
 
 /// Limit for batches of one agent that wait for their response. Beyond it the stream is not read,
 /// which slows the agent down.
@@ -51,6 +53,7 @@ type Requests = Streaming<v1::ForwardRequest>;
 /// One connected agent.
 pub(super) struct Session {
     submitter: AlertSubmitter,
+    history: Replica<Peers>,
     peer: Peer,
     node: Text,
     responses: mpsc::Sender<Response>,
@@ -79,11 +82,13 @@ struct Address {
 impl Session {
     pub(super) fn new(
         submitter: AlertSubmitter,
+        history: Replica<Peers>,
         peer: Peer,
         responses: mpsc::Sender<Response>,
     ) -> Self {
         Self {
             submitter,
+            history,
             node: peer.identity.name().into(),
             peer,
             responses,
@@ -327,14 +332,21 @@ impl Session {
             generation: batch.generation,
             lane: batch.lane,
         };
+        let last_of_run = batch.last_sequence_of_run;
         let batch = self.submitter.parser.batch(&self.node, batch)?;
+        let earlier = EarlierBatch::new(&batch, last_of_run).map(|it| (it, self.history.clone()));
         let admitted = self.submitter.submit(vec![batch], false);
 
         let submitter = self.submitter.clone();
         let node = self.node.clone();
         self.unanswered.push_back(
             async move {
-                let response = address.response(&node, admitted.await);
+                let mut result = admitted.await;
+                if let (Ok(admitted), Some((batch, history))) = (&mut result, earlier) {
+                    batch.verify(admitted, &submitter.cluster, history).await;
+                }
+
+                let response = address.response(&node, result);
                 count(&submitter, &response);
                 response.response
             }

@@ -96,6 +96,7 @@ impl Agent {
             lane: 1,
             first_sequence,
             previous_time_unix_nanos: None,
+            last_sequence_of_run: None,
             items,
         };
         let request = v1::ForwardRequest {

@@ -261,8 +261,15 @@ impl Bench {
                 certificate,
                 DEFAULT_TRUST_DOMAIN,
             )));
+
+            // A node without a history finds no alert of an earlier run.
+            let searched = history.clone().unwrap_or_else(|| {
+                let empty = tempfile::tempdir_in(self.folder.path()).unwrap().keep();
+                Arc::new(History::open_idle(&empty, Default::default()).unwrap().0)
+            });
             ingest::serve(
                 submitter.clone(),
+                searched.replica(tiercel_aggregator::history::Peers(cluster.clone())),
                 listener(&member.ingest).into_std().unwrap(),
                 &credentials,
                 ca.clone(),
@@ -563,6 +570,23 @@ impl Bench {
     /// Returns the certificate with this name, which is issued on first use.
     pub(crate) fn credentials(&self, role: Role, name: &str) -> Credentials {
         Credentials::load(self.tls_files(role, name), role).unwrap()
+    }
+
+    /// Issues a further certificate for an agent, which has expired a week ago.
+    pub(crate) fn expired_credentials(&self, name: &str) -> Credentials {
+        let (folder, role) = (self.folder.path(), Role::Agent);
+        let mut request = request(role, name);
+        request.validity.not_after = request.validity.not_before - Duration::from_hours(7 * 24);
+        request.validity.not_before -= Duration::from_hours(14 * 24);
+
+        let issued = Ca::load(folder).unwrap().issue(&request).unwrap();
+        let pair = issued.save(folder, role, "expired").unwrap();
+        let files = TlsFiles {
+            ca: folder.join("ca.pem"),
+            certificate: pair.certificate,
+            key: pair.key,
+        };
+        Credentials::load(files, role).unwrap()
     }
 
     /// Issues a certificate for a user of the API.

@@ -111,6 +111,26 @@ fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
 }
 
 #[test]
+fn server_that_refuses_by_chance_gets_the_whole_notification() {
+    run(async {
+        let mut bench = Bench::new(1);
+        let receiver = Receiver::new([Behaviour::Reject]);
+        bench.start_with(1, receiver.receivers()).await;
+        bench.leader().await;
+        let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
+        assert_eq!(agent.send(1, &["first"]).await, Answer::Ack(1));
+        let counters = counters_when(&bench, 1, "the delivery", |sums| sums.delivered == 1).await;
+        assert_eq!(counters.failed_total(), 0);
+
+        // The server has accepted the minimal form, which does not prove that the text was the cause.
+        let seen = receiver.seen();
+        assert_eq!(seen.len(), 3);
+        assert_ne!(seen[1].content, seen[0].content);
+        assert_eq!(seen[2].content, seen[0].content);
+    });
+}
+
+#[test]
 fn notification_that_is_rejected_after_another_was_accepted_is_given_up() {
     run(async {
         let mut bench = Bench::new(1);

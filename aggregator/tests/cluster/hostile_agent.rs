@@ -176,3 +176,28 @@ fn renewed_certificate_has_the_name_of_the_previous_one() {
         assert!(description.contains("intruder") && !description.contains(VICTIM));
     });
 }
+
+#[test]
+fn expired_certificate_of_a_node_does_not_displace_its_connection() {
+    run(async {
+        let mut bench = Bench::new(1);
+        bench.start_all().await;
+        let id = bench.leader().await;
+        let mut victim = Agent::connect(&bench, id, VICTIM).await.unwrap();
+        assert_eq!(victim.send(1, &["Shell"]).await, Answer::Ack(1));
+
+        // One name may have 128 connections, and a further one displaces the oldest. The refusal
+        // shows that the member has accepted the connection.
+        let thief = ClientTls::new(&bench.expired_credentials(VICTIM));
+        let mut clients = Vec::new();
+        for _ in 0..140 {
+            let channel = thief.connect(bench.ingest_address(id), None).await.unwrap();
+            let mut client = IngestClient::new(channel);
+            let refusal = client.forward(tokio_stream::empty()).await.unwrap_err();
+            assert!(refusal.message().contains("has expired"), "{refusal}");
+            clients.push(client);
+        }
+
+        assert_eq!(victim.send(2, &["Miner"]).await, Answer::Ack(2));
+    });
+}

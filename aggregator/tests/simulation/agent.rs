@@ -16,20 +16,22 @@ use std::time::{Duration, Instant};
 use futures::stream::{FuturesOrdered, StreamExt as _};
 use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
-use tiercel_aggregator::ingest::Parser;
+use tiercel_aggregator::ingest::{EarlierBatch, Parser};
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
+use tiercel_history::Lookup;
 use tiercel_proto::{Lane, Sequence};
 use tiercel_raft::{Admitted, NodeId, PROPOSE_TIMEOUT, ProposalForwarding as _, ProposeError};
 use tiercel_state::{AgentChange, AgentReport, AgentUpdate, AgentUpdates, Batch, BatchReply};
 use tokio::sync::mpsc;
 
 use self::state_machine::{Command, Input, Jitter, StateMachine};
+use super::history::Others;
 use super::invariant_checker::InvariantChecker;
 use super::lan::{Host, Lan};
 use super::node::POLICY;
 use super::snapshots::{Machine, SnapshotKind, Snapshots};
 // The uplink's state machine imports `StreamId` from a module with the name `spool`.
-use super::spool::{self, Comparison, StreamId};
+use super::spool::{self, StreamId};
 use super::up_to;
 
 /// Longest duration of a connection, after which the network breaks it.
@@ -76,14 +78,28 @@ struct Process<'a> {
     uplink: StateMachine,
     machine: &'a mut Machine,
     attempt: u64,
-    requests: Option<mpsc::Sender<(StreamId, Batch)>>,
+    requests: Option<mpsc::Sender<Request>>,
     events: mpsc::Sender<(u64, ConnectionEvent)>,
 }
 
 enum ConnectionEvent {
     Connected,
     Disconnected,
-    Answer(StreamId, Result<Admitted, ProposeError>),
+    Answer(Answer),
+}
+
+struct Request {
+    stream: StreamId,
+    batch: Batch,
+    earlier: Option<EarlierBatch>,
+}
+
+#[derive(Debug)]
+struct Answer {
+    stream: StreamId,
+    result: Result<Admitted, ProposeError>,
+    /// What the history of the member has said about the batch, if it was asked.
+    lookup: Option<Lookup>,
 }
 
 impl Agent {
@@ -223,12 +239,10 @@ impl Process<'_> {
             ConnectionEvent::Disconnected => Input::Disconnected {
                 jitter: Jitter::from_bits(rand::random()),
             },
-            ConnectionEvent::Answer(stream, answer) => {
-                self.agent.checker.log(format!(
-                    "{} got for {:?}: {answer:?}",
-                    self.agent.name, stream.lane
-                ));
-                match self.handle_response(stream, answer) {
+            ConnectionEvent::Answer(answer) => {
+                let name = &self.agent.name;
+                self.agent.checker.log(format!("{name} got {answer:?}"));
+                match self.handle_response(answer) {
                     Ok(input) => input,
                     Err(violation) => {
                         return self
@@ -247,17 +261,28 @@ impl Process<'_> {
 
     /// Converts a response to an input of the uplink, as the real worker does. Returns an error for a
     /// response that a correct agent must never receive.
-    fn handle_response(
-        &mut self,
-        stream: StreamId,
-        answer: Result<Admitted, ProposeError>,
-    ) -> Result<Input, String> {
-        match answer.map(|admitted| admitted.replies.first().copied()) {
-            Ok(Some(BatchReply::Accepted { through })) => Ok(Input::Acked { stream, through }),
+    fn handle_response(&mut self, answer: Answer) -> Result<Input, String> {
+        let stream = answer.stream;
+        let checker = &self.agent.checker;
+        match answer.lookup {
+            Some(Lookup::Found) => checker.count("batch of an earlier run found in the history"),
+            Some(Lookup::Absent) => checker.count("batch of a twin not found in the history"),
+            Some(Lookup::Unknown) => return Ok(self.repeat_unconfirmed(stream)),
+            None => {}
+        }
+
+        match answer
+            .result
+            .map(|admitted| admitted.replies.first().copied())
+        {
+            Ok(Some(BatchReply::Accepted { through })) => self.verify(stream, through, None),
             Ok(Some(BatchReply::Unverified {
                 through,
                 time_nanos,
-            })) => self.verify(stream, through, Timestamp(time_nanos)),
+            })) => {
+                checker.count("unverified ack");
+                self.verify(stream, through, Some(Timestamp(time_nanos)))
+            }
             Ok(Some(BatchReply::Conflict)) => self.resolve_conflict(stream),
             Ok(Some(BatchReply::Gap { expected })) => Ok(rejected(stream, 0, Some(expected))),
             Ok(reply @ (Some(BatchReply::Full) | None)) => Err(format!("was answered {reply:?}")),
@@ -271,20 +296,23 @@ impl Process<'_> {
         &mut self,
         stream: StreamId,
         through: Sequence,
-        time: Timestamp,
+        time: Option<Timestamp>,
     ) -> Result<Input, String> {
-        let checker = &self.agent.checker;
-        checker.count("unverified ack");
-
-        match self.machine.spool.compare(stream, through, time) {
-            Comparison::Contradicts => return self.resolve_conflict(stream),
-            Comparison::BeyondEarlierRun if self.can_repeat_ids() => {
-                let unacked = self.machine.spool.unacked_in(stream);
-                checker.with_ledger(|ledger| ledger.trust(unacked));
-            }
-            Comparison::BeyondEarlierRun | Comparison::Agrees => {}
+        if self.machine.spool.contradicts(stream, through, time) {
+            return self.resolve_conflict(stream);
         }
         Ok(Input::Acked { stream, through })
+    }
+
+    /// Sends alerts under new IDs because the history of a member has a gap, and cannot confirm them.
+    fn repeat_unconfirmed(&mut self, stream: StreamId) -> Input {
+        let checker = &self.agent.checker;
+        checker.count("batch repeated because of a gap in the history");
+
+        let unacked = self.machine.spool.unacked_in(stream);
+        checker.with_ledger(|ledger| ledger.copy(unacked));
+        self.machine.spool.rename(stream);
+        rejected(stream, 0, None)
     }
 
     /// Gives a stream whose IDs belong to other alerts new IDs.
@@ -344,13 +372,19 @@ impl Process<'_> {
 
         // The simulated network carries parsed batches, so the aggregator's parser runs here.
         let parser = &self.agent.parser;
+        let last_of_run = next.message.last_sequence_of_run;
         let batch = parser.batch(&self.agent.name, next.message).unwrap();
+        let request = Request {
+            stream,
+            earlier: EarlierBatch::new(&batch, last_of_run),
+            batch,
+        };
 
         // If the connection is closed, its end is reported separately.
         drop(
             self.requests
                 .as_ref()
-                .map(|requests| requests.try_send((stream, batch))),
+                .map(|requests| requests.try_send(request)),
         );
     }
 
@@ -456,7 +490,7 @@ struct Connection {
 }
 
 impl Connection {
-    async fn run(self, mut requests: mpsc::Receiver<(StreamId, Batch)>) {
+    async fn run(self, mut requests: mpsc::Receiver<Request>) {
         tokio::time::sleep(up_to(10)).await;
         if let Some(host) = self.lan.host(self.node) {
             self.log(ConnectionEvent::Connected).await;
@@ -467,13 +501,12 @@ impl Connection {
                 tokio::select! {
                     () = &mut breaks => break,
                     () = host.power.cancelled() => break,
-                    Some((stream, answer)) = unanswered.next(), if !unanswered.is_empty() => {
-                        self.log(ConnectionEvent::Answer(stream, answer)).await;
+                    Some(answer) = unanswered.next(), if !unanswered.is_empty() => {
+                        self.log(ConnectionEvent::Answer(answer)).await;
                     }
                     request = requests.recv() => {
-                        let Some((stream, batch)) = request else { break };
-                        let (lan, host) = (self.lan.clone(), host.clone());
-                        unanswered.push_back(async move { (stream, submit(&lan, &host, batch).await) });
+                        let Some(request) = request else { break };
+                        unanswered.push_back(answer(self.lan.clone(), host.clone(), request));
                     }
                 }
             }
@@ -484,6 +517,27 @@ impl Connection {
     async fn log(&self, event: ConnectionEvent) {
         // After a kill, the channel is closed.
         drop(self.events.send((self.attempt, event)).await);
+    }
+}
+
+/// Answers a batch as the session of a member does.
+async fn answer(lan: Lan, host: Host, request: Request) -> Answer {
+    let mut result = submit(&lan, &host, request.batch).await;
+
+    let mut lookup = None;
+    if let (Ok(admitted), Some(earlier)) = (&mut result, request.earlier) {
+        let history = host.history.replica(Others {
+            lan,
+            run: host.run,
+            cluster: None,
+        });
+        lookup = earlier.verify(admitted, &host.cluster, history).await;
+    }
+
+    Answer {
+        stream: request.stream,
+        result,
+        lookup,
     }
 }
 

@@ -255,9 +255,6 @@ impl InvariantChecker {
             *stored.entry(record.alert.time_nanos).or_default() += 1;
         }
         violations.extend(memory.ledger.find_violations(&stored));
-        if memory.ledger.has_lost_trusted(&stored) {
-            memory.count("known loss after a revert with memory and a restart");
-        }
 
         violations
             .into_iter()

@@ -13,13 +13,12 @@ pub(super) struct Ledger {
 
 #[derive(Default)]
 struct Entry {
-    /// How often a snapshot with memory has brought the alert back while it had no ack. Each copy
-    /// may be stored under a new ID.
+    /// How often the alert may be stored again under a new ID: once for each snapshot with memory that
+    /// has brought it back without an ack, and for each time that a history with a gap could not
+    /// confirm it.
     copies: usize,
     /// Whether a revert has removed the alert from its spool before it had an ack.
     is_destroyed: bool,
-    /// Whether the agent had to trust an ack of the alert; see [`Ledger::trust`].
-    is_trusted: bool,
 }
 
 impl Ledger {
@@ -32,7 +31,7 @@ impl Ledger {
         self.alerts.insert(time.0, Entry::default());
     }
 
-    /// Records that a snapshot with memory has brought these unacked alerts back.
+    /// Records that these unacked alerts may be stored once more.
     pub(super) fn copy(&mut self, times: impl Iterator<Item = Timestamp>) {
         times.for_each(|time| self.entry(time).copies += 1);
     }
@@ -42,20 +41,13 @@ impl Ledger {
         times.for_each(|time| self.entry(time).is_destroyed = true);
     }
 
-    /// Records the one known gap of the protocol. A run that was restored with its memory has ended
-    /// before it could send these alerts, and the cluster has more and later alerts under the same
-    /// IDs. The next run cannot tell that from a reverted disk, so these alerts may be lost.
-    pub(super) fn trust(&mut self, times: impl Iterator<Item = Timestamp>) {
-        times.for_each(|time| self.entry(time).is_trusted = true);
-    }
-
     /// Describes each alert that is lost or stored too often. `stored` says for each time how many
     /// alerts the cluster has with it.
     pub(super) fn find_violations(&self, stored: &BTreeMap<u64, usize>) -> Vec<String> {
         let mut violations = Vec::new();
         for (time, entry) in &self.alerts {
             let count = stored.get(time).copied().unwrap_or(0);
-            if count == 0 && !entry.is_destroyed && !entry.is_trusted {
+            if count == 0 && !entry.is_destroyed {
                 violations.push(format!("the alert with the time {time} is lost"));
             }
             if count > 1 + entry.copies {
@@ -69,12 +61,6 @@ impl Ledger {
         violations
             .extend(unknown.map(|time| format!("no agent has an alert with the time {time}")));
         violations
-    }
-
-    /// Returns whether the [known gap](Self::trust) has cost an alert.
-    pub(super) fn has_lost_trusted(&self, stored: &BTreeMap<u64, usize>) -> bool {
-        let mut alerts = self.alerts.iter();
-        alerts.any(|(time, entry)| entry.is_trusted && !stored.contains_key(time))
     }
 
     fn entry(&mut self, time: Timestamp) -> &mut Entry {

@@ -94,7 +94,7 @@ const SNAPSHOT_KINDS: [Option<SnapshotKind>; 3] =
     [None, Some(SnapshotKind::Disk), Some(SnapshotKind::Memory)];
 
 /// What must happen in any `COVERING_SEEDS` consecutive seeds. Otherwise they show too little.
-const COVERED: [&str; 16] = [
+const COVERED: [&str; 18] = [
     "wrong clock",
     "wrong clock of the leader",
     "wrong clock probed by a single member",
@@ -104,6 +104,8 @@ const COVERED: [&str; 16] = [
     "cloned memory",
     "unverified ack",
     "renamed stream",
+    "batch of an earlier run found in the history",
+    "batch of a twin not found in the history",
     "hostile IDs",
     "hostile host name",
     "hostile recovery",
@@ -659,7 +661,8 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
 }
 
 /// Seed 61 found a reply that named only the last of two places. Seed 302 set the clock back
-/// between a failed attempt and its commit.
+/// between a failed attempt and its commit. Each change of the simulation gives a seed another
+/// story, so these seeds do not replay their bugs; only the mutants do that.
 #[test]
 fn seeds_that_have_found_bugs_pass() {
     for seed in [61, 302] {

@@ -46,16 +46,6 @@ pub(super) struct SpoolBatch {
     pub(super) message: v1::Batch,
 }
 
-/// How an alert that the cluster has stored compares with the alert in the spool.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Comparison {
-    Agrees,
-    Contradicts,
-    /// The cluster has more alerts of an earlier run than the spool. The agent takes that for the
-    /// effect of a power failure or a reverted disk, and trusts the ack.
-    BeyondEarlierRun,
-}
-
 impl Spool {
     /// Begins a run of the agent, with a new spool ID.
     pub(super) fn open(&mut self) {
@@ -128,11 +118,13 @@ impl Spool {
             stream.last_read = Some(stream.sent - 1);
         }
 
+        let has_ended = stream.id.generation.0 != self.generation;
         Some(SpoolBatch {
             stream: stream.id,
             end: sequence_at(stream.sent),
             message: v1::Batch {
                 previous_time_unix_nanos: previous_time.map(|time| time.0),
+                last_sequence_of_run: has_ended.then_some(stream.alerts.len() as u64),
                 ..message(stream.id, sequence_at(first), items)
             },
         })
@@ -154,18 +146,23 @@ impl Spool {
         }
     }
 
-    /// Compares the time of the cluster's alert with the sequence `through` with that in the spool.
-    pub(super) fn compare(&self, id: StreamId, through: Sequence, time: Timestamp) -> Comparison {
+    /// Returns whether an ack shows that the cluster has other alerts under the IDs of the stream.
+    /// `time` is that of the cluster's alert with the sequence `through`.
+    pub(super) fn contradicts(
+        &self,
+        id: StreamId,
+        through: Sequence,
+        time: Option<Timestamp>,
+    ) -> bool {
         let Some(stream) = self.stream(id) else {
-            return Comparison::Agrees;
+            return false;
         };
         let index = usize::try_from(through.0 - 1).unwrap();
 
         match stream.alerts.get(index) {
             // The real spool may have deleted an acked alert.
-            Some(own) if own.time == time || index < stream.acked => Comparison::Agrees,
-            None if id.generation.0 != self.generation => Comparison::BeyondEarlierRun,
-            Some(_) | None => Comparison::Contradicts,
+            Some(own) => index >= stream.acked && time.is_some_and(|time| time != own.time),
+            None => true,
         }
     }
 
@@ -219,6 +216,7 @@ pub(super) fn message(stream: StreamId, first: Sequence, items: Vec<v1::Item>) -
         lane: stream.lane.number(),
         first_sequence: first.0,
         previous_time_unix_nanos: None,
+        last_sequence_of_run: None,
         items,
     }
 }

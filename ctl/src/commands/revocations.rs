@@ -29,13 +29,9 @@ pub(crate) async fn revoke_agent(
     client: &Client,
     arguments: &RevokeArguments,
 ) -> anyhow::Result<()> {
-    revoke(
-        client,
-        "agents",
-        arguments,
-        "the node can join again with a new token; revoke those that it had, which still admit other names",
-    )
-    .await
+    let hint = "the node can join again with a new token, or in Kubernetes as a new node; revoke \
+                the tokens that it had, which still admit other names";
+    revoke(client, "agents", arguments, hint).await
 }
 
 pub(crate) async fn revoke_client(

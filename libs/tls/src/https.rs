@@ -52,12 +52,16 @@ impl HttpsFiles {
     }
 
     pub fn into_config(self) -> ServerConfig {
-        let files = Arc::new(self);
+        Arc::new(self).into_shared_config()
+    }
+
+    /// Like [`Self::into_config`], for a caller that goes on to watch [`Self::error`].
+    pub fn into_shared_config(self: Arc<Self>) -> ServerConfig {
         let mut config = ServerConfig::builder_with_provider(super::provider())
             .with_protocol_versions(&[&TLS13, &TLS12])
             .expect("the ring provider has cipher suites for TLS 1.2 and 1.3")
-            .with_client_cert_verifier(files.clone())
-            .with_cert_resolver(files);
+            .with_client_cert_verifier(self.clone())
+            .with_cert_resolver(self);
 
         // Probes and senders of alerts send one request at a time, so HTTP/2 would only cost memory.
         config.alpn_protocols = vec![b"http/1.1".to_vec()];

@@ -229,6 +229,7 @@ impl Agent {
             lane: Lane::Important.number(),
             first_sequence: self.acked + 1,
             previous_time_unix_nanos: None,
+            last_sequence_of_run: None,
             items,
         };
 

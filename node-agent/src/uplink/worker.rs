@@ -308,7 +308,7 @@ impl Worker {
                 };
                 let through = Sequence(ack.sequence);
                 let unverified = ack.unverified_time_unix_nanos.map(Timestamp);
-                if unverified.is_some_and(|time| self.spool.contradicts(stream, through, time)) {
+                if self.spool.contradicts(stream, through, unverified) {
                     return Some(self.resolve_conflict(stream));
                 }
 
@@ -502,6 +502,7 @@ impl Worker {
             lane: batch.stream.lane.number(),
             first_sequence: batch.first.0,
             previous_time_unix_nanos: batch.previous_time.map(|time| time.0),
+            last_sequence_of_run: batch.last_of_run.map(|sequence| sequence.0),
             items: batch.items,
         }));
     }

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use serde_json::Value;
 
-use super::site::{Site, marks};
+use super::site::{DAY, Site, marks};
 
 #[test]
 fn absent_host_returns_within_the_grace_period_and_is_listed_after_it() {
@@ -40,6 +40,64 @@ fn absent_host_returns_within_the_grace_period_and_is_listed_after_it() {
     site.expect(&Site::join_commands("forgotten"), "joined as");
     site.expect_agent("forgotten", "connected");
     site.expect_marks(&marks("late", 1));
+}
+
+#[test]
+fn refused_agent_is_a_warning_unless_it_is_still_revoked() {
+    let Some(mut site) = Site::start(1, Value::Null) else {
+        return;
+    };
+    site.add_agent("web");
+    site.run("tiercelctl agents revoke web --reason 'found a miner'");
+    site.expect_agent("web", "refused");
+    site.expect_no_warnings();
+
+    site.expect(&Site::join_commands("web"), "joined as");
+    site.expect_agent("web", "connected");
+    site.machine("web").shut_down();
+
+    site.pass_days(100);
+    site.machine("web").switch_on();
+    site.expect_warning("1 refused");
+}
+
+#[test]
+fn revoked_agent_that_is_removed_is_not_listed_again() {
+    let Some(mut site) = Site::start(1, Value::Null) else {
+        return;
+    };
+    for name in ["removed", "witness"] {
+        site.add_agent(name);
+    }
+    site.run("tiercelctl agents revoke removed");
+    site.expect_agent("removed", "refused");
+    site.run("tiercelctl agents remove removed");
+
+    // Both agents keep trying. The second one shows that there was time to list the first one again.
+    site.machine("removed").shut_down();
+    site.machine("removed").switch_on();
+    site.run("tiercelctl agents revoke witness");
+    site.expect_agent("witness", "refused");
+    site.run("! tiercelctl agents show removed");
+}
+
+#[test]
+fn agent_with_a_slow_clock_gets_a_certificate_that_it_can_use() {
+    let Some(mut site) = Site::prepare(1, Value::Null) else {
+        return;
+    };
+    site.move_clocks(DAY);
+    site.start_members();
+    site.add_agent("web");
+    site.run("cp web/agent.pem old.pem");
+
+    // The clock of the node is 20 hours behind when its certificate is due for renewal.
+    site.machine("web").shut_down();
+    site.pass_days(3);
+    site.machine("web").clock.set(4 * DAY - 20 * 3_600).unwrap();
+    site.machine("web").switch_on();
+    site.expect("! cmp old.pem web/agent.pem", "differ");
+    site.expect_agent("web", "connected");
 }
 
 #[test]

@@ -53,6 +53,60 @@ fn reverted_and_cloned_nodes_deliver_all_alerts() {
     });
 }
 
+/// Lets the agent `web` raise alerts while the only member is switched off, and copies its spool.
+fn copy_spool_with_unacked(site: &mut Site, unacked: &BTreeSet<String>) {
+    site.machine("m1").shut_down();
+    unacked.iter().for_each(|mark| site.raise("web", mark));
+    let last = unacked.last().unwrap();
+    site.expect(&format!("grep -l {last} web/spool/*.segment"), "");
+    site.run("cp -a web/spool snapshot");
+}
+
+#[test]
+fn alerts_without_an_ack_in_a_snapshot_of_the_disk_are_stored_once() {
+    let Some(mut site) = Site::start(1, Value::Null) else {
+        return;
+    };
+    site.add_agent("web");
+    let mut all = marks("unacked", 3);
+    copy_spool_with_unacked(&mut site, &all);
+    site.start_members();
+    raise_all(&site, "web", marks("before", 10), &mut all);
+
+    site.machine("web").cut_power();
+    site.run("rm -r web/spool; cp -a snapshot web/spool");
+    site.machine("web").switch_on();
+    raise_all(&site, "web", marks("reverted", 1), &mut all);
+}
+
+#[test]
+fn alerts_of_a_twin_that_was_killed_before_it_could_send_them_arrive() {
+    let Some(mut site) = Site::start(1, Value::Null) else {
+        return;
+    };
+    site.add_agent("web");
+    copy_spool_with_unacked(&mut site, &marks("twin", 3));
+    site.machine("web").cut_power();
+    site.run("rm -r web/spool");
+
+    site.start_members();
+    site.machine("web").switch_on();
+    let mut all = BTreeSet::new();
+    raise_all(&site, "web", marks("original", 10), &mut all);
+    site.machine("web").cut_power();
+
+    // A test cannot clone the memory of a process. So the first alerts get the file name, and with
+    // it the IDs, of the ten later ones: that is the disk which a twin leaves behind.
+    site.run(
+        "name=$(echo web/spool/*-0-*.segment)
+         rm web/spool/*.segment web/spool/checkpoint
+         cp snapshot/*-0-*.segment $name",
+    );
+    site.machine("web").switch_on();
+    all.extend(marks("twin", 3));
+    site.expect_marks(&all);
+}
+
 #[test]
 fn reverted_member_stops_and_is_replaced() {
     let Some(mut site) = Site::start(3, Value::Null) else {

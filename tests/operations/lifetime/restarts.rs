@@ -86,3 +86,29 @@ fn mistake_in_the_file_does_not_turn_authentication_off() {
     assert_eq!(status, 401);
     site.expect_warning("http_input");
 }
+
+#[test]
+fn only_a_member_that_has_run_starts_without_the_certificate_of_its_input() {
+    let Some(mut site) = Site::prepare(1, Value::Null) else {
+        return;
+    };
+    let tls = json!({"cert_file": site.path("input.pem"), "key_file": site.path("input.key")});
+    site.machine("m1").config["http_input"] = json!({"tls": tls});
+    let provide = "cp m1/aggregator-m1.pem input.pem; cp m1/aggregator-m1.key input.key";
+
+    // A new volume is not empty.
+    site.machine("m1").write_config();
+    site.run("mkdir -p m1/data/lost+found");
+    let run = "! timeout 30 tiercel-aggregator run --config m1/config.yaml";
+    assert!(site.run(run).contains("failed to load `http_input.tls`"));
+
+    site.run(provide);
+    site.start_members();
+    site.machine("m1").shut_down();
+    site.run("rm input.key");
+    site.start_members();
+    site.expect_warning("http_input.tls");
+
+    site.run(provide);
+    site.expect_no_warnings();
+}

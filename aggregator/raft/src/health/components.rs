@@ -275,6 +275,46 @@ mod tests {
     use super::*;
 
     #[test]
+    fn commits_fail_without_a_leader_without_progress_with_a_lag_and_during_the_shutdown() {
+        let healthy = ClusterStatus {
+            node: 2,
+            cluster_id: None,
+            role: Role::Follower,
+            term: 1,
+            leader: Some(1),
+            last_log_index: Some(5 + LAG_ENTRIES_MAX),
+            applied_index: Some(5),
+            snapshot_index: None,
+            purged_index: None,
+            last_quorum_contact_ms: None,
+            members: Vec::new(),
+            joining: Vec::new(),
+        };
+        assert_eq!(commits(&healthy, COMMIT_TIMEOUT / 2).0, State::Ok);
+        assert_eq!(commits(&healthy, COMMIT_TIMEOUT).0, State::Failed);
+
+        let failure = |change: fn(&mut ClusterStatus)| {
+            let mut status = healthy.clone();
+            change(&mut status);
+            let (state, reason) = commits(&status, Duration::ZERO);
+            assert_eq!(state, State::Failed, "{reason}");
+            reason
+        };
+        assert_eq!(
+            failure(|status| status.leader = None),
+            "this node knows no leader"
+        );
+        assert_eq!(
+            failure(|status| status.applied_index = Some(4)),
+            "10001 log entries are not applied yet"
+        );
+        assert_eq!(
+            failure(|status| status.role = Role::Stopping),
+            "the node is stopping"
+        );
+    }
+
+    #[test]
     fn disk_needs_both_a_low_percentage_and_a_low_size_for_a_warning() {
         for (free_bytes, total_bytes, expected) in [
             (1, 100, State::Failed),

@@ -36,13 +36,17 @@ pub enum JoinError {
     Unreachable(String),
 }
 
+/// Returns whether this data directory has a log, without opening the log.
+pub fn has_log(data: &Path) -> bool {
+    data.join(LOG_FILE).exists()
+}
+
 /// Returns the owner of the log in this data directory, or `None` if there is no log yet. Fails if
 /// the log is lost.
 pub fn owner_of(data: &Path) -> Result<Option<LogOwner>, LogError> {
     check_log_exists(data)?;
-    let path = data.join(LOG_FILE);
-    if path.exists() {
-        log_owner(&path).map(Some)
+    if has_log(data) {
+        log_owner(&data.join(LOG_FILE)).map(Some)
     } else {
         Ok(None)
     }

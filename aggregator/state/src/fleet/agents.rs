@@ -79,8 +79,9 @@ pub enum Presence {
     Stopping,
     /// After the heartbeat, not even the kernel of the node has responded any more.
     Vanished,
-    /// The member has refused the certificate, for this reason. The report is empty.
-    Refused(Text),
+    /// The member has refused the certificate, for the reason in this failed component. The report is
+    /// empty.
+    Refused(Component),
 }
 
 impl Presence {

@@ -219,7 +219,11 @@ impl Spool {
             .iter_mut()
             .find(|stream| stream.has_unsent());
         let stream = first.filter(|stream| stream.may_read(now))?;
-        let (batch, damaged) = stream.next_batch(limits, now);
+        let (mut batch, damaged) = stream.next_batch(limits, now);
+        if stream.id.generation != self.generation {
+            batch.last_of_run = Some(Sequence(stream.next.0 - 1));
+        }
+
         self.count_skipped(SkipReason::Damaged, damaged);
         (!batch.items.is_empty()).then_some(batch)
     }
@@ -236,19 +240,21 @@ impl Spool {
         self.has_changed = true;
     }
 
-    /// Returns whether the cluster has stored another alert under an ID of the stream than this
-    /// spool has. `time` is that of the cluster's alert with the sequence `through`.
-    pub fn contradicts(&mut self, stream: StreamId, through: Sequence, time: Timestamp) -> bool {
-        let is_current = self.generation == stream.generation;
+    /// Returns whether an ack shows that the cluster has other alerts under the IDs of the stream
+    /// than this spool. `time` is that of the cluster's alert with the sequence `through`, if the
+    /// cluster could not compare the alerts itself.
+    pub fn contradicts(
+        &mut self,
+        stream: StreamId,
+        through: Sequence,
+        time: Option<Timestamp>,
+    ) -> bool {
         let Some(found) = self.stream_mut(stream) else {
             return false;
         };
 
-        // An earlier run can have sent alerts that a power failure has then removed from the disk.
-        if through >= found.next {
-            return is_current;
-        }
-        found.time_at(through).is_some_and(|own| own != time)
+        let is_other_time = |time| found.time_at(through).is_some_and(|own| own != time);
+        through >= found.next || time.is_some_and(is_other_time)
     }
 
     /// Gives the unacked alerts of a stream, and its future ones, a new spool ID. They keep their

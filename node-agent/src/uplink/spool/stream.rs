@@ -29,6 +29,8 @@ pub struct Batch {
     pub first: Sequence,
     /// The time of the alert before the first item, if the previous batch has ended with it.
     pub previous_time: Option<Timestamp>,
+    /// The last sequence of the stream, if the stream belongs to an earlier run.
+    pub last_of_run: Option<Sequence>,
     /// The sequence after the last item.
     pub end: Sequence,
     /// Alerts and skipped ranges.
@@ -156,6 +158,7 @@ impl Stream {
             stream: self.id,
             first: self.unsent,
             previous_time: previous.map(|(_, time)| time),
+            last_of_run: None,
             end: self.unsent,
             items: Vec::new(),
             alerts: 0,

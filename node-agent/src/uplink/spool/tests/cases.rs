@@ -80,9 +80,9 @@ fn renamed_stream_keeps_its_unacked_alerts_across_a_restart() {
 
     // The alert with sequence 4 has the time 3. The stream has no sequence 5 yet.
     let spool = simulation.spool();
-    assert!(!spool.contradicts(old, Sequence(4), Timestamp(3)));
-    assert!(spool.contradicts(old, Sequence(4), Timestamp(77)));
-    assert!(spool.contradicts(old, Sequence(5), Timestamp(4)));
+    assert!(!spool.contradicts(old, Sequence(4), Some(Timestamp(3))));
+    assert!(spool.contradicts(old, Sequence(4), Some(Timestamp(77))));
+    assert!(spool.contradicts(old, Sequence(5), None));
 
     spool.rename(old);
     simulation.append(Priority::Critical, 1, 10);
