@@ -49,6 +49,7 @@ END
 }
 
 is_connected() { ctl agents list --state connected | grep -w "$1"; }
+is_disconnected() { ctl agents list >agents.txt && ! grep -w "$1" agents.txt | grep -w connected; }
 
 start_agent() {
   in_stand_in "tiercel-agent run --config /tmp/$1/agent.yaml >/tmp/log 2>&1 & echo \$! >/tmp/pid"
@@ -96,7 +97,7 @@ test_revoked_node() {
   # The running agent tries to join again by itself.
   compromised=node-3 follow kubernetes 'agents revoke'
   expect in_stand_in "grep 'node is not known to be newer' /tmp/log"
-  ! is_connected node-3 || exit 1
+  expect is_disconnected node-3
   kill_agent
   refused 'agent node-3 is revoked' join_as node-3 "$(agent_token node-3)"
 

@@ -159,8 +159,10 @@ lacks_metrics() { ! reads_metrics "$@"; }
 
 # Only members may connect to the port for Raft, so a stranger that can is not subject to policies.
 enforces_policies() {
+  local member
+  member=$(kubectl -n "$namespace" get pod tiercel-aggregator-1 -o 'jsonpath={.status.podIP}')
   kubectl -n "$namespace" exec stranger -- \
-    sh -c 'nc -w 3 tiercel-aggregator-1.tiercel-aggregator 5051 -e true || echo blocked' |
+    sh -c "nc -w 3 $member 5051 -e true || echo blocked" |
     grep -x blocked
 }
 

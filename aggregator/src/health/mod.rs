@@ -10,7 +10,10 @@ use std::time::{Duration, Instant};
 use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
-use tiercel_state::{Admission, AgentState, Batch, Command, Item, Numbering, Sender, UnixMillis};
+use tiercel_state::{
+    Admission, Agent, AgentState, Batch, Command, Item, Numbering, Sender, UnixMillis,
+};
+use tiercel_tls::Role;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -131,11 +134,11 @@ impl Monitor {
         let mut offline = 0;
         let mut refused = 0;
         self.cluster.read(|state| {
-            for (_, agent) in state.agents().iter() {
-                let mut components = agent.report.components.iter();
-                let is_revoked = components.any(|it| it.name == REVOCATION_COMPONENT);
+            for (name, agent) in state.agents().iter() {
                 offline += usize::from(agent.state == AgentState::Offline);
-                refused += usize::from(agent.state == AgentState::Refused && !is_revoked);
+                refused += usize::from(
+                    agent.state == AgentState::Refused && !is_revoked(state, name, agent),
+                );
             }
         });
 
@@ -285,6 +288,16 @@ impl Monitor {
         }
         proposed.is_ok()
     }
+}
+
+/// Returns whether a refused agent was refused because of a revocation, or was revoked afterwards. An
+/// older revocation says nothing, because it stays in the state when the agent joins again.
+fn is_revoked(state: &tiercel_state::State, name: &str, agent: &Agent) -> bool {
+    let mut components = agent.report.components.iter();
+    let revocation = state.revocations().get(Role::Agent, name);
+
+    components.any(|component| component.name == REVOCATION_COMPONENT)
+        || revocation.is_some_and(|revocation| revocation.at >= agent.last_heartbeat_at)
 }
 
 /// Says which senders have no room for further findings, or that incidents have expired for room.

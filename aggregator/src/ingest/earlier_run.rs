@@ -6,13 +6,20 @@
 //! only have the IDs of stored ones. The state keeps too little to tell these cases apart, so the
 //! history is asked.
 
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use tiercel_alert::Timestamp;
+use tiercel_alert::{Text, Timestamp};
 use tiercel_history::{Lookup, Members, Replica};
 use tiercel_proto::{AlertId, Sequence};
-use tiercel_raft::{Admitted, Cluster};
+use tiercel_raft::{Admitted, Cluster, ProposeError};
 use tiercel_state::{Batch, BatchReply, Item, Numbering};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{sleep, timeout};
+
+/// A member that has not applied the batch after this time asks the agent to try again.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The history must answer before the agent gives up the connection, after 20 s without an ack.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,7 +33,8 @@ pub struct EarlierBatch {
     last_of_run: Sequence,
     /// The sequence of the last item of the batch.
     through: Sequence,
-    /// If the last alert is stored, then so are the earlier ones, because twins never meet again.
+    /// The last alert up to there. If it is stored, then so are the earlier ones, because twins never
+    /// meet again.
     last_alert: Option<(AlertId, Timestamp)>,
 }
 
@@ -39,23 +47,26 @@ impl EarlierBatch {
             generation,
             lane,
             first,
+            previous_time_nanos,
             ..
         } = batch.numbering
         else {
             return None;
         };
 
+        let id = |sequence| AlertId {
+            spool,
+            generation,
+            lane,
+            sequence,
+        };
+        let previous = id(Sequence(first.0 - 1));
+
         let mut next = first;
-        let mut last_alert = None;
+        let mut last_alert = previous_time_nanos.map(|time| (previous, Timestamp(time)));
         for item in &batch.items {
             if let Item::Alert(alert) = item {
-                let id = AlertId {
-                    spool,
-                    generation,
-                    lane,
-                    sequence: next,
-                };
-                last_alert = Some((id, Timestamp(alert.time_nanos)));
+                last_alert = Some((id(next), Timestamp(alert.time_nanos)));
             }
             next = next.plus(item.sequences());
         }
@@ -72,10 +83,11 @@ impl EarlierBatch {
     /// rather than lost. Returns the answer of the history, if it was asked.
     pub async fn verify(
         self,
-        admitted: &mut Admitted,
+        result: &mut Result<Admitted, ProposeError>,
         cluster: &Cluster,
         history: Replica<impl Members>,
     ) -> Option<Lookup> {
+        let admitted = result.as_mut().ok()?;
         let reply = admitted.replies.first_mut()?;
         let (BatchReply::Accepted { through } | BatchReply::Unverified { through, .. }) = *reply
         else {
@@ -90,19 +102,69 @@ impl EarlierBatch {
         };
         let (id, time) = self.last_alert?;
 
-        let log_index = admitted.log_index;
-        let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, async move {
-            // A follower gets the reply from the leader before it has applied the batch itself.
-            while cluster.status().applied_index < Some(log_index) {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-            history.look_up(id, time).await
-        });
-        let lookup = lookup.await.unwrap_or(Lookup::Unknown);
+        // A follower gets the reply from the leader before it has applied the batch itself.
+        let applied = wait_until_applied(cluster, admitted.log_index);
+        if timeout(APPLY_TIMEOUT, applied).await.is_err() {
+            *result = Err(ProposeError::Unknown);
+            return None;
+        }
 
+        let lookup = timeout(LOOKUP_TIMEOUT, history.look_up(id, time)).await;
+        let lookup = lookup.unwrap_or(Lookup::Unknown);
         if lookup != Lookup::Found {
             *reply = BatchReply::Conflict;
         }
         Some(lookup)
+    }
+}
+
+async fn wait_until_applied(cluster: &Cluster, log_index: u64) {
+    while cluster.status().applied_index < Some(log_index) {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Lets the batches of each agent be verified one after the other. The history does one lookup at a
+/// time, so an agent with thousands of waiting lookups would make those of others time out.
+#[derive(Debug, Default)]
+pub(super) struct Turns(Mutex<HashMap<Text, Weak<tokio::sync::Mutex<()>>>>);
+
+impl Turns {
+    /// Waits until the earlier turns of this agent have been dropped.
+    pub(super) async fn take(&self, agent: &Text) -> OwnedMutexGuard<()> {
+        self.queue_of(agent).lock_owned().await
+    }
+
+    fn queue_of(&self, agent: &Text) -> Arc<tokio::sync::Mutex<()>> {
+        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(queue) = queues.get(agent).and_then(Weak::upgrade) {
+            return queue;
+        }
+
+        let queue = Arc::default();
+        queues.retain(|_, queue| queue.strong_count() > 0);
+        queues.insert(agent.clone(), Arc::downgrade(&queue));
+        queue
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn agent_waits_only_for_its_own_turns() {
+        let turns = Turns::default();
+        let try_take = |agent: &str| turns.take(&agent.into()).now_or_never();
+
+        let first = try_take("intruder").unwrap();
+        assert!(try_take("intruder").is_none());
+        assert!(try_take("web-1").is_some());
+
+        drop(first);
+        assert!(try_take("intruder").is_some());
+        assert_eq!(turns.0.lock().unwrap().len(), 1);
     }
 }

@@ -342,8 +342,9 @@ impl Session {
         self.unanswered.push_back(
             async move {
                 let mut result = admitted.await;
-                if let (Ok(admitted), Some((batch, history))) = (&mut result, earlier) {
-                    batch.verify(admitted, &submitter.cluster, history).await;
+                if let Some((batch, history)) = earlier {
+                    let _turn = submitter.verifications.take(&node).await;
+                    batch.verify(&mut result, &submitter.cluster, history).await;
                 }
 
                 let response = address.response(&node, result);

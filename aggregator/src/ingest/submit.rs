@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::actor::{BatcherActor, Drain, Submit};
 use super::bundles;
+use super::earlier_run::Turns;
 use super::heartbeats::HeartbeatBuffer;
 use super::parse::Parser;
 use super::proposer::{Proposer, ReplyHandle};
@@ -31,6 +32,7 @@ pub struct AlertSubmitter {
     heartbeats: Arc<HeartbeatBuffer>,
     pub(super) rule_requests: RuleRequests,
     pub(super) bundle_permits: Arc<Semaphore>,
+    pub(super) verifications: Arc<Turns>,
     pub(super) no_quorum: Arc<NoQuorumNotifier>,
 }
 
@@ -70,6 +72,7 @@ pub fn start_in(
         heartbeats,
         rule_requests: RuleRequests::default(),
         bundle_permits: Arc::new(Semaphore::new(bundles::CHANGES_MAX)),
+        verifications: Arc::default(),
         no_quorum,
     }
 }

@@ -525,13 +525,13 @@ async fn answer(lan: Lan, host: Host, request: Request) -> Answer {
     let mut result = submit(&lan, &host, request.batch).await;
 
     let mut lookup = None;
-    if let (Ok(admitted), Some(earlier)) = (&mut result, request.earlier) {
+    if let Some(earlier) = request.earlier {
         let history = host.history.replica(Others {
             lan,
             run: host.run,
             cluster: None,
         });
-        lookup = earlier.verify(admitted, &host.cluster, history).await;
+        lookup = earlier.verify(&mut result, &host.cluster, history).await;
     }
 
     Answer {

@@ -59,6 +59,10 @@ fn refused_agent_is_a_warning_unless_it_is_still_revoked() {
     site.pass_days(100);
     site.machine("web").switch_on();
     site.expect_warning("1 refused");
+
+    site.machine("web").shut_down();
+    site.run("tiercelctl agents revoke web");
+    site.expect_no_warnings();
 }
 
 #[test]
