@@ -2,7 +2,11 @@
 # nodes are only objects, and their agents run in the pod `stand-in`.
 
 in_stand_in() { kubectl -n "$namespace" exec stand-in -- sh -ec "$1"; }
-write_in_stand_in() { kubectl -n "$namespace" exec -i stand-in -- sh -ec "cat >$1"; }
+
+# The text is an argument, because `kubectl exec -i` can lose a short input.
+write_in_stand_in() {
+  kubectl -n "$namespace" exec stand-in -- sh -ec 'echo "$1" >"$2"' sh "$(cat)" "$1"
+}
 
 # create_node NODE: creates a node, and the pods agent-NODE and stranger-NODE on it, which never start
 create_node() {
@@ -30,10 +34,11 @@ pod_token() {
 }
 agent_token() { pod_token "agent-$1" tiercel-agent tiercel; }
 
-# join_as NAME TOKEN: asks for a new certificate, as an agent that has none yet
+# token=TOKEN join_as NAME: asks for a new certificate, as an agent that has none yet. The token is no
+# argument, because a step that fails prints its arguments.
 join_as() {
   local files=/tmp/$1 server=tiercel.$namespace.svc:2802
-  in_stand_in "rm -rf $files; mkdir $files; echo '$2' >$files/token"
+  in_stand_in "rm -rf $files; mkdir $files; echo '$token' >$files/token"
   write_in_stand_in "$files/agent.yaml" <<END
 node: {name: $1}
 capture: {source: none}
@@ -70,13 +75,13 @@ test_foreign_names() {
   of_real_node=$(kubectl -n "$namespace" exec daemonset/tiercel-agent -- \
     sh -c 'cat /etc/tiercel/identity/token')
 
-  refused "$reason node-2" join_as node-2 "$of_real_node"
-  refused "$reason node-1" join_as node-1 "$(agent_token node-2)"
-  refused "$reason node-2.x" join_as node-2.x "$(agent_token node-2)"
-  refused "$reason node-2" join_as node-2 "$(pod_token stranger-node-2 default tiercel)"
-  refused "$reason node-2" join_as node-2 \
-    "$(pod_token agent-node-2 tiercel-agent https://kubernetes.default.svc)"
-  join_as node-2 "$(agent_token node-2)"
+  token=$of_real_node refused "$reason node-2" join_as node-2
+  token=$(agent_token node-2) refused "$reason node-1" join_as node-1
+  token=$(agent_token node-2) refused "$reason node-2.x" join_as node-2.x
+  token=$(pod_token stranger-node-2 default tiercel) refused "$reason node-2" join_as node-2
+  token=$(pod_token agent-node-2 tiercel-agent https://kubernetes.default.svc) \
+    refused "$reason node-2" join_as node-2
+  token=$(agent_token node-2) join_as node-2
 }
 
 test_removed_node() {
@@ -91,7 +96,7 @@ test_removed_node() {
 
 test_revoked_node() {
   step 'refuse a revoked node, even with a new token, until it is installed anew'
-  join_as node-3 "$(agent_token node-3)"
+  token=$(agent_token node-3) join_as node-3
   start_agent node-3
 
   # The running agent tries to join again by itself.
@@ -99,11 +104,11 @@ test_revoked_node() {
   expect in_stand_in "grep 'node is not known to be newer' /tmp/log"
   expect is_disconnected node-3
   kill_agent
-  refused 'agent node-3 is revoked' join_as node-3 "$(agent_token node-3)"
+  token=$(agent_token node-3) refused 'agent node-3 is revoked' join_as node-3
 
   delete_node node-3
   create_node node-3
-  expect join_as node-3 "$(agent_token node-3)"
+  token=$(agent_token node-3) expect join_as node-3
   delete_node node-3
 }
 

@@ -129,6 +129,11 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
     );
     let alerts = test.run([("swap", &*script)]).unwrap();
 
+    assert!(
+        secret.exists(),
+        "another program has taken the inode, so the steps have stopped"
+    );
+
     // Reading `other` is no alert. Reading `moved`, which is the renamed `secret`, is one.
     let reads = alerts.iter().filter(|alert| alert["rule"] == "Read");
     assert_eq!(
