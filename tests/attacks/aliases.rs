@@ -97,6 +97,12 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
         return;
     }
 
+    // An agent in a pod finds the temporary directory only through the root directory of init.
+    let is_in_pod = std::env::var_os("TIERCEL_TEST_AGENT").is_some();
+    if is_in_pod && std::fs::metadata("/proc/1/root/tmp").is_err() {
+        return skip(TEST, "this host denies access to /proc/1/root");
+    }
+
     // With `chattr +T`, ext4 places the subdirectory `own` far from other directories, so that
     // other tests do not take the inode.
     let top = Scratch::new("inodes").unwrap();
