@@ -80,8 +80,8 @@ impl OwnRenewal {
     }
 }
 
-/// Keeps the components `renewal`, `agent_ca` and `http_input` up to date until `stop` is cancelled. Must be called
-/// inside a tokio runtime.
+/// Keeps the components `renewal`, `agent_ca` and `http_input` up to date until `stop` is cancelled.
+/// Must be called inside a tokio runtime.
 pub(crate) fn start(
     cluster: Cluster,
     credentials: Credentials,
