@@ -381,11 +381,9 @@ impl Process<'_> {
         };
 
         // If the connection is closed, its end is reported separately.
-        drop(
-            self.requests
-                .as_ref()
-                .map(|requests| requests.try_send(request)),
-        );
+        if let Some(requests) = &self.requests {
+            drop(requests.try_send(request));
+        }
     }
 
     /// Heartbeats end with the alerts, because the simulation waits for the log to stand still.
