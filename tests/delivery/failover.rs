@@ -16,6 +16,7 @@ use serde_json::Value;
 use tiercel_loadtest::storm::Counters;
 use tiercel_tests::harness::{
     Cluster, ClusterSetup, Daemon, Delivery, Pki, Scratch, WebhookReceiver, binary, wait_for,
+    wait_for_success,
 };
 use tiercel_tls::{Role, TlsFiles};
 
@@ -190,11 +191,14 @@ fn check_node(cluster: &Cluster, position: usize, sums: &Counters) {
 
     // `number` reads the number of an alert. With as many distinct numbers as alerts, and the right
     // highest one, each alert is there exactly once.
-    let history = wait_for("the history of a member", SETTLE_LIMIT, || {
-        let history = cluster.history(position).ok()?;
-        (history.len() as u64 >= sums.alerts).then_some(history)
+    let history = wait_for_success("the history of a member", SETTLE_LIMIT, || {
+        let history = cluster.history(position)?;
+        let length = history.len() as u64;
+        anyhow::ensure!(length >= sums.alerts, "it has {length} alerts");
+        Ok(history)
     });
-    let history = history.unwrap();
+    let history = history
+        .unwrap_or_else(|error| panic!("{error}{}", cluster.node(position).daemon().log_tail()));
     let numbers: BTreeSet<u64> = history.iter().filter_map(number).collect();
     assert_eq!(
         history.len() as u64,

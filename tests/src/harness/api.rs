@@ -16,11 +16,11 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// Timeout of a POST request.
 const CHANGE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Alerts per page.
-const PAGE_ALERTS: usize = 1_000;
+/// Alerts per page. A debug build on a busy machine needs two seconds for a thousand.
+const PAGE_ALERTS: usize = 400;
 
 /// Limit for pages, in case the cursor does not advance.
-const PAGES_MAX: usize = 100;
+const PAGES_MAX: usize = 250;
 
 /// HTTPS client.
 #[derive(Debug)]

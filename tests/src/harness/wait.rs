@@ -26,13 +26,13 @@ pub fn wait_for<T>(
     let deadline = Instant::now() + limit;
 
     loop {
+        // The last attempt begins after the deadline. An earlier one can take longer than the
+        // limit, and still report the state at its beginning.
+        let is_last = Instant::now() >= deadline;
         if let Some(value) = condition() {
             return Ok(value);
         }
-        anyhow::ensure!(
-            Instant::now() < deadline,
-            "timeout after {limit:?} waiting for {what}"
-        );
+        anyhow::ensure!(!is_last, "timeout after {limit:?} waiting for {what}");
         sleep(POLL_INTERVAL);
     }
 }
@@ -86,4 +86,22 @@ fn collect(mut child: Child, limit: Duration) -> anyhow::Result<Output> {
     child
         .wait_with_output()
         .context("failed to read its output")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attempt_that_outlasts_the_limit_is_not_the_last() {
+        let limit = Duration::from_millis(200);
+        let mut answers = [None, Some("complete")].into_iter();
+        let slow_attempt = || {
+            sleep(limit);
+            answers.next().flatten()
+        };
+
+        assert_eq!(wait_for("it", limit, slow_attempt).unwrap(), "complete");
+        assert!(wait_for("nothing", Duration::ZERO, || None::<()>).is_err());
+    }
 }
