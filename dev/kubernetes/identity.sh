@@ -3,7 +3,7 @@
 
 in_stand_in() { kubectl -n "$namespace" exec stand-in -- sh -ec "$1"; }
 
-# The text is an argument, because `kubectl exec -i` can lose a short input.
+# The text is an argument. As the input of `kubectl exec -i`, it once gave an empty file.
 write_in_stand_in() {
   kubectl -n "$namespace" exec stand-in -- sh -ec 'echo "$1" >"$2"' sh "$(cat)" "$1"
 }

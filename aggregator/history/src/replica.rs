@@ -382,8 +382,12 @@ impl<M: Members> Replica<M> {
 }
 
 fn look_up(store: &Store, id: AlertId, time: Timestamp) -> Lookup {
-    let Ok(mut found) = store.find(&[id], &Filter::default()) else {
-        return Lookup::Unknown;
+    let mut found = match store.find(&[id], &Filter::default()) {
+        Ok(found) => found,
+        Err(error) => {
+            tracing::warn!(%id, %error, "failed to look up alert in the history");
+            return Lookup::Unknown;
+        }
     };
 
     match found.pop().and_then(HistoryAlert::into_archive_alert) {

@@ -18,8 +18,8 @@ use tiercel_state::{Batch, BatchReply, Item, Numbering};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout};
 
-/// A member that has not applied the batch after this time asks the agent to try again.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member that cannot begin the lookup within this time asks the agent to try again.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The history must answer before the agent gives up the connection, after 20 s without an ack.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -81,11 +81,14 @@ impl EarlierBatch {
     /// Replaces a reply that reaches beyond the agent's disk: by an ack of this batch alone if the
     /// history has its alerts, and otherwise by a conflict. So in doubt, alerts are stored twice
     /// rather than lost. Returns the answer of the history, if it was asked.
+    ///
+    /// `turn` is awaited only if the history is asked, and its output is kept until the answer.
     pub async fn verify(
         self,
         result: &mut Result<Admitted, ProposeError>,
         cluster: &Cluster,
         history: Replica<impl Members>,
+        turn: impl Future,
     ) -> Option<Lookup> {
         let admitted = result.as_mut().ok()?;
         let reply = admitted.replies.first_mut()?;
@@ -103,11 +106,15 @@ impl EarlierBatch {
         let (id, time) = self.last_alert?;
 
         // A follower gets the reply from the leader before it has applied the batch itself.
-        let applied = wait_until_applied(cluster, admitted.log_index);
-        if timeout(APPLY_TIMEOUT, applied).await.is_err() {
+        let log_index = admitted.log_index;
+        let start = async {
+            wait_until_applied(cluster, log_index).await;
+            turn.await
+        };
+        let Ok(_turn) = timeout(START_TIMEOUT, start).await else {
             *result = Err(ProposeError::Unknown);
             return None;
-        }
+        };
 
         let lookup = timeout(LOOKUP_TIMEOUT, history.look_up(id, time)).await;
         let lookup = lookup.unwrap_or(Lookup::Unknown);

@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt as _};
 use tiercel_alert::Text;
-use tiercel_history::Replica;
+use tiercel_history::{Lookup, Replica};
 use tiercel_http_server::ConnectionEnd;
 use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
 use tiercel_proto::error::Chain;
@@ -46,6 +46,12 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A connection that has failed ends together with its streams.
 const CONNECTION_END_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The following constants say why an agent must send alerts under new IDs. Both programs log them.
+const OTHER_ALERTS: &str = "the IDs of the batch belong to other alerts; \
+    the machine was probably reverted, cloned or renamed";
+const UNCONFIRMED: &str = "the history cannot tell whether alerts of an earlier run are stored, \
+    because it has a gap, cannot be read or is too slow; they may be stored twice";
 
 type Response = Result<v1::ForwardResponse, Status>;
 type Requests = Streaming<v1::ForwardRequest>;
@@ -342,12 +348,14 @@ impl Session {
         self.unanswered.push_back(
             async move {
                 let mut result = admitted.await;
+                let mut lookup = None;
                 if let Some((batch, history)) = earlier {
-                    let _turn = submitter.verifications.take(&node).await;
-                    batch.verify(&mut result, &submitter.cluster, history).await;
+                    let cluster = &submitter.cluster;
+                    let turn = submitter.verifications.take(&node);
+                    lookup = batch.verify(&mut result, cluster, history, turn).await;
                 }
 
-                let response = address.response(&node, result);
+                let response = address.response(&node, result, lookup);
                 count(&submitter, &response);
                 response.response
             }
@@ -362,6 +370,7 @@ struct Answer {
     response: v1::ForwardResponse,
     busy: bool,
     unknown: bool,
+    unconfirmed: bool,
 }
 
 fn count(submitter: &AlertSubmitter, answer: &Answer) {
@@ -378,13 +387,23 @@ fn count(submitter: &AlertSubmitter, answer: &Answer) {
     }
     add(&counts.busy, usize::from(answer.busy));
     add(&counts.unknown, usize::from(answer.unknown));
+    add(&counts.unconfirmed, usize::from(answer.unconfirmed));
 }
 
 impl Address {
-    fn response(&self, node: &str, result: Result<Admitted, ProposeError>) -> Answer {
+    /// `lookup` is the answer of the history, if the batch is of an earlier run.
+    fn response(
+        &self,
+        node: &str,
+        result: Result<Admitted, ProposeError>,
+        lookup: Option<Lookup>,
+    ) -> Answer {
         let busy = matches!(result, Err(ProposeError::Busy));
         let unknown = matches!(result, Err(ProposeError::Unknown));
+        let unconfirmed = lookup == Some(Lookup::Unknown);
+
         let kind = match result {
+            Ok(_) if unconfirmed => self.conflict(node, UNCONFIRMED),
             Ok(admitted) => self.admitted(node, &admitted),
             Err(error) => self.deferred(&error),
         };
@@ -392,6 +411,7 @@ impl Address {
             response: v1::ForwardResponse { kind: Some(kind) },
             busy,
             unknown,
+            unconfirmed,
         }
     }
 
@@ -414,14 +434,7 @@ impl Address {
                     ..retry
                 })
             }
-            Some(BatchReply::Conflict) => {
-                let reason = "the IDs of the batch belong to other alerts";
-                warn!(agent = node, "rejected batch: {reason}");
-                v1::forward_response::Kind::Retry(v1::Retry {
-                    is_conflict: true,
-                    ..self.retry(AT_ONCE, reason.to_owned())
-                })
-            }
+            Some(BatchReply::Conflict) => self.conflict(node, OTHER_ALERTS),
             Some(BatchReply::Full) => {
                 warn!(agent = node, "rejected batch: limit for spools reached");
                 v1::forward_response::Kind::Retry(
@@ -446,6 +459,15 @@ impl Address {
             sequence: through.0,
             log_index: admitted.log_index,
             unverified_time_unix_nanos,
+        })
+    }
+
+    /// Asks the agent to send the unacked alerts of the lane under new IDs.
+    fn conflict(&self, node: &str, reason: &str) -> v1::forward_response::Kind {
+        warn!(agent = node, "rejected batch: {reason}");
+        v1::forward_response::Kind::Retry(v1::Retry {
+            is_conflict: true,
+            ..self.retry(AT_ONCE, reason.to_owned())
         })
     }
 

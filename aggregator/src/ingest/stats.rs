@@ -12,6 +12,7 @@ pub(super) struct Counts {
     pub(super) deferred: AtomicU64,
     pub(super) busy: AtomicU64,
     pub(super) unknown: AtomicU64,
+    pub(super) unconfirmed: AtomicU64,
     pub(super) pending_bytes: AtomicU64,
 }
 
@@ -34,6 +35,9 @@ pub struct IngestStats {
     pub busy: u64,
     /// Batches deferred because it is unknown whether they were committed.
     pub unknown: u64,
+    /// Batches of an earlier run that are sent again under new IDs, because the history could not
+    /// tell whether their alerts are stored.
+    pub unconfirmed: u64,
     /// Size of the alerts that wait for a proposal.
     pub pending_bytes: u64,
     /// Heartbeats dropped because too many waited for the leader.
@@ -56,6 +60,7 @@ impl Counts {
             deferred: get(&self.deferred),
             busy: get(&self.busy),
             unknown: get(&self.unknown),
+            unconfirmed: get(&self.unconfirmed),
             pending_bytes: get(&self.pending_bytes),
             heartbeats_dropped: 0,
             replaced_hostnames: 0,

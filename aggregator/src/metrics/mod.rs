@@ -487,6 +487,7 @@ fn write_ingest(exposition: &mut Exposition, stats: &IngestStats) {
         (names::INGEST_PROPOSALS, stats.proposals),
         (names::INGEST_PROPOSED, stats.proposed_items),
         (names::INGEST_ACKED, stats.acked),
+        (names::INGEST_UNCONFIRMED, stats.unconfirmed),
         (names::INGEST_PENDING_BYTES, stats.pending_bytes),
         (names::INGEST_HEARTBEATS_DROPPED, stats.heartbeats_dropped),
         (names::INGEST_REPLACED_HOSTNAMES, stats.replaced_hostnames),

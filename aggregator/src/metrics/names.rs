@@ -249,6 +249,10 @@ pub(super) const INGEST_DEFERRED: Family = counter(
     "tiercel_aggregator_ingest_batches_deferred_total",
     "Batches deferred by this node. The agent retries them.",
 );
+pub(super) const INGEST_UNCONFIRMED: Family = counter(
+    "tiercel_aggregator_ingest_batches_unconfirmed_total",
+    "Batches of an earlier run of an agent that the history of this node could not confirm. Their alerts may be stored twice.",
+);
 pub(super) const INGEST_HEARTBEATS_DROPPED: Family = counter(
     "tiercel_aggregator_ingest_heartbeats_dropped_total",
     "Heartbeats dropped by this node because too many waited for the leader.",

@@ -17,6 +17,8 @@ pub(crate) struct Agent {
     requests: mpsc::Sender<v1::ForwardRequest>,
     responses: Streaming<v1::ForwardResponse>,
     spool: [u8; 16],
+    /// Makes the batches those of an earlier run, which has ended with this sequence.
+    pub(crate) last_sequence_of_run: Option<u64>,
     /// The members of the cluster, as last received.
     pub(crate) members: v1::Members,
 }
@@ -69,6 +71,7 @@ impl Agent {
             requests,
             responses,
             spool,
+            last_sequence_of_run: None,
             members: v1::Members::default(),
         })
     }
@@ -96,7 +99,7 @@ impl Agent {
             lane: 1,
             first_sequence,
             previous_time_unix_nanos: None,
-            last_sequence_of_run: None,
+            last_sequence_of_run: self.last_sequence_of_run,
             items,
         };
         let request = v1::ForwardRequest {

@@ -10,6 +10,7 @@ mod backups;
 mod bench;
 mod config;
 mod delivery;
+mod earlier_run;
 mod elections;
 mod hostile_agent;
 mod membership;

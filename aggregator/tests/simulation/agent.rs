@@ -529,7 +529,10 @@ async fn answer(lan: Lan, host: Host, request: Request) -> Answer {
             run: host.run,
             cluster: None,
         });
-        lookup = earlier.verify(&mut result, &host.cluster, history).await;
+        let turn = std::future::ready(());
+        lookup = earlier
+            .verify(&mut result, &host.cluster, history, turn)
+            .await;
     }
 
     Answer {

@@ -309,7 +309,9 @@ impl Worker {
                 let through = Sequence(ack.sequence);
                 let unverified = ack.unverified_time_unix_nanos.map(Timestamp);
                 if self.spool.contradicts(stream, through, unverified) {
-                    return Some(self.resolve_conflict(stream));
+                    let reason = "the cluster has other alerts with the same IDs; \
+                        this machine was probably reverted, cloned or renamed";
+                    return Some(self.resolve_conflict(stream, reason));
                 }
 
                 self.logged_rejection = None;
@@ -317,7 +319,7 @@ impl Worker {
             }
             forward_response::Kind::Retry(retry) if retry.is_conflict => {
                 let stream = stream_id(&retry.spool_id, retry.generation, retry.lane)?;
-                Some(self.resolve_conflict(stream))
+                Some(self.resolve_conflict(stream, &retry.reason))
             }
             forward_response::Kind::Retry(retry) => {
                 self.counters.rejected += 1;
@@ -357,9 +359,10 @@ impl Worker {
         }
     }
 
-    /// Gives a stream whose IDs belong to other alerts new IDs. Returns the input that makes the
+    /// Gives a stream whose IDs may belong to other alerts new IDs. Returns the input that makes the
     /// state machine send its alerts again.
-    fn resolve_conflict(&mut self, stream: StreamId) -> Input {
+    fn resolve_conflict(&mut self, stream: StreamId, reason: &str) -> Input {
+        tracing::warn!(%stream, reason, "sending the unacked alerts under new IDs");
         self.counters.rejected += 1;
         self.spool.rename(stream);
         Input::Rejected {

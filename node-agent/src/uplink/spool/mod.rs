@@ -267,10 +267,7 @@ impl Spool {
 
         found.id.spool = SpoolId::random();
         found.restart_at(Sequence::FIRST, SkipReason::AckedUnderPreviousId);
-        tracing::warn!(
-            old = %stream, new = %found.id,
-            "the cluster has other alerts with the same IDs, so this machine was reverted, cloned or renamed; using new IDs"
-        );
+        tracing::info!(old = %stream, new = %found.id, "unacked alerts got a new spool ID");
 
         for segment in &mut found.segments {
             if let Err(error) = segment.rename(&directory, found.id) {

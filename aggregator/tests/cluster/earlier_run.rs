@@ -1,0 +1,62 @@
+//! An agent returns from a power failure with fewer alerts of its earlier run than the cluster has.
+
+use tiercel_raft::SnapshotTriggers;
+
+use crate::agent::{Agent, Answer};
+use crate::bench::{Bench, run, wait_until};
+
+/// Stores twenty alerts, and then sends the first one again, as the only one that is left of its run.
+/// `had_history` says whether the member had its history when it stored them. Returns the answer,
+/// and the number of unconfirmed batches.
+async fn repeat_first_alert(had_history: bool) -> (Answer, u64) {
+    let mut bench = Bench::new(1).with_triggers(SnapshotTriggers {
+        entries: 8,
+        bytes: u64::MAX,
+        bytes_kept: 0,
+    });
+    bench.has_history = had_history;
+    bench.start_all().await;
+
+    let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
+    for number in 1..=20 {
+        assert_eq!(agent.send(number, &["Shell"]).await, Answer::Ack(number));
+    }
+    wait_until("a snapshot with alerts", || {
+        let index = bench.node(1).cluster.status().snapshot_index;
+        index.filter(|index| *index > 10)
+    })
+    .await;
+
+    // The log no longer has the first alerts, so a history that begins now has a gap.
+    if !had_history {
+        bench.stop(1).await;
+        bench.has_history = true;
+        bench.start(1).await;
+        bench.leader().await;
+    }
+
+    let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
+    agent.last_sequence_of_run = Some(1);
+    let answer = agent.send(1, &["Shell"]).await;
+    (answer, bench.node(1).submitter.stats().unconfirmed)
+}
+
+#[test]
+fn alert_that_the_history_has_is_acked_without_the_later_ones() {
+    run(async {
+        assert_eq!(repeat_first_alert(true).await, (Answer::Ack(1), 0));
+    });
+}
+
+#[test]
+fn alert_in_a_gap_of_the_history_is_sent_again_and_counted() {
+    run(async {
+        let (answer, unconfirmed) = repeat_first_alert(false).await;
+
+        let Answer::Retry { reason, .. } = answer else {
+            panic!("an alert that may be missing was acked: {answer:?}");
+        };
+        assert!(reason.contains("may be stored twice"), "{reason}");
+        assert_eq!(unconfirmed, 1);
+    });
+}
