@@ -233,8 +233,13 @@ pub fn is_complete(alerts: &[Value]) -> bool {
 
 /// Returns the alerts of a step: those between the previous marker and the step's own marker.
 pub fn alerts_of<'a>(step: &str, alerts: &'a [Value]) -> Vec<&'a Value> {
+    // Of each batch of events, an agent writes the alerts of correlations last. So on a busy machine
+    // such an alert can follow the marker of its step.
+    let mut in_order = Vec::from_iter(alerts.iter().filter(|alert| alert["source"] == "syscall"));
+    in_order.sort_by_key(|alert| alert["time"].as_str());
+
     let mut own = Vec::new();
-    for alert in alerts.iter().filter(|alert| alert["source"] == "syscall") {
+    for alert in in_order {
         match mark(alert) {
             Some(name) if name == step => return own,
             Some(_) => own.clear(),
@@ -297,5 +302,14 @@ mod tests {
             ["A1", "A2", "end", "absent"].map(|step| rules_of(step, &stream)),
             [vec!["a", "b"], vec![], vec![], vec![]]
         );
+    }
+
+    #[test]
+    fn alert_that_is_written_late_belongs_to_the_step_of_its_event() {
+        let stream = [
+            json!({ "rule": "Mark", "source": "syscall", "time": "2", "output_fields": { "fd.filename": "A1" } }),
+            json!({ "rule": "late", "source": "syscall", "time": "1" }),
+        ];
+        assert_eq!(rules_of("A1", &stream), ["late"]);
     }
 }
