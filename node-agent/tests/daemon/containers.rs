@@ -78,7 +78,7 @@ fn containers_that_have_already_exited_have_their_own_names() {
         let mut shell = Shell::start();
         let output = "<%container.full_id %user.name %group.name %user.homedir>";
         // An agent in a pod must find the root directories of the containers below `HOST_ROOT`.
-        let agent = launch(place, &shell, output, "MORE_MOUNTS=$PWD");
+        let agent = launch(place, &shell, output, "export MORE_MOUNTS=$PWD");
         shell.run(&format!("cd {}{RUN_CONTAINER}", agent.path("").display()));
 
         // The agent is stopped, so it handles the events only after all containers are gone.
