@@ -47,6 +47,11 @@ containers:
     # token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
     # node: node-7                  # name of the node in Kubernetes; default: node.name
 
+# Passwords and tokens in alerts are masked, see docs/redaction.md.
+redaction:
+  enabled: true
+  patterns: []                      # regular expressions for further secrets, such as ['--pin[ =](\d+)']
+
 uplink:
   aggregators: ["aggregator-1.example.org:5050", "aggregator-2.example.org:5050", "aggregator-3.example.org:5050"]
   # server_name: aggregator         # name in the certificates of the aggregators; default: the host in the address

@@ -5,3 +5,4 @@ mod counted_load;
 mod falco_alerts;
 mod incidents;
 mod process_tree;
+mod redaction;

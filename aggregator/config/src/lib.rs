@@ -69,6 +69,8 @@ pub struct Config {
     /// Replaces brackets in the names of output fields.
     pub bracket_replacer: Option<String>,
     pub http_input_token_file: Option<PathBuf>,
+    /// Masks the secrets in the alerts of the HTTP input; `None` if redaction is disabled.
+    pub http_input_redactor: Option<tiercel_alert::Redactor>,
     pub tls: TlsFiles,
     /// Key of a CA in `tls.ca`, with which this node renews its own certificate.
     pub ca_key_file: Option<PathBuf>,

@@ -124,6 +124,8 @@ pub(super) struct RawHttpInput {
     /// token.
     pub(super) token_file: Option<PathBuf>,
     pub(super) tls: Option<RawHttpInputTls>,
+    #[serde(default)]
+    pub(super) redaction: tiercel_config::Redaction,
 }
 
 /// Certificate of the HTTP input. Default: plain HTTP.

@@ -126,6 +126,11 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         templated_fields: templated_fields(raw.http_input.templated_fields, document),
         bracket_replacer: raw.http_input.bracket_replacer,
         http_input_token_file: raw.http_input.token_file,
+        http_input_redactor: raw
+            .http_input
+            .redaction
+            .compile_patterns(tiercel_alert::SecretPattern::new, document)
+            .map(|patterns| tiercel_alert::Redactor { patterns }),
         tls: TlsFiles {
             ca: raw.tls.ca_file,
             certificate: raw.tls.cert_file,

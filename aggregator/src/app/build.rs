@@ -94,7 +94,7 @@ pub(super) async fn start(
     let archives = within(&runtimes.ingest, || core.start_archives());
 
     let spool = MemorySpool::start(core.submitter.clone());
-    let input = core.http_input(&spool, &credentials, http_input_token);
+    let input = core.http_input(config, &spool, &credentials, http_input_token);
     let api = core.api(config, &name, &input, auth, agent_ca);
     let streams = api.streams.clone();
 
@@ -275,6 +275,7 @@ impl Core {
 
     fn http_input(
         &self,
+        config: &Config,
         spool: &MemorySpool,
         credentials: &Credentials,
         token: Option<Token>,
@@ -293,6 +294,7 @@ impl Core {
         HttpInput {
             spool: Arc::new(spool.clone()),
             parser: self.parser(),
+            redactor: config.http_input_redactor.clone(),
             token,
             metrics,
         }

@@ -228,6 +228,10 @@ fn convert(
     let mut alert = Alert::from_falco_value(&document)
         .map_err(|error| rejection(RejectionReason::Alert, &error.to_string(), &document))?;
 
+    if let Some(redactor) = &input.redactor {
+        redactor.redact(&mut alert);
+    }
+
     // The parser adds this field if it had to store values that were not valid JSON as text.
     if alert.field(INVALID_JSON_FIELD).is_some() {
         input.metrics.inputs.count_corrected();

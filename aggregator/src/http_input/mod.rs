@@ -59,6 +59,8 @@ pub struct HttpInput {
     pub spool: Arc<dyn StoreAlerts>,
     /// Applies the routes of this node to alerts.
     pub parser: Parser,
+    /// Masks the secrets in alerts, unless redaction is disabled.
+    pub redactor: Option<tiercel_alert::Redactor>,
     /// The token that senders must present, if one is configured.
     pub token: Option<Token>,
     /// Source of `/metrics`. Requests are counted in its `inputs`.

@@ -49,6 +49,7 @@ impl TestServer {
         let input = HttpInput {
             spool: cluster.clone(),
             parser,
+            redactor: Some(tiercel_alert::Redactor::default()),
             token,
             metrics,
         };
@@ -94,6 +95,17 @@ async fn falco_alert_is_accepted_unchanged() {
         server.cluster.taken.lock().unwrap()[0].to_falco_json(),
         body
     );
+}
+
+#[tokio::test]
+async fn password_in_an_alert_is_not_stored() {
+    let server = TestServer::open();
+    let alert = r#"{"rule": "r", "priority": "Error", "time": "2026-01-02T03:04:05Z",
+        "output": "command=curl -u ci:hunter2 x", "output_fields": {"proc.cmdline": "curl -u ci:hunter2 x"}}"#;
+    assert_eq!(server.post(alert).await.status(), StatusCode::OK);
+
+    let stored = server.cluster.taken.lock().unwrap()[0].to_falco_json();
+    assert_eq!(stored.matches("curl -u ci:*** x").count(), 2, "{stored}");
 }
 
 /// Configures fixed fields, fields from templates, and tags, and posts one alert. The alert has no

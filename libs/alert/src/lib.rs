@@ -5,7 +5,7 @@
 //!
 //! The rest of the crate decides which alerts belong together. [`Alert::identity`] computes the
 //! [`Origin`] that all alerts of an incident share, and the [`Fingerprint`] that all alerts of a
-//! finding share.
+//! finding share. A [`Redactor`] masks the secrets in an alert.
 
 mod activity;
 mod field_name;
@@ -15,6 +15,7 @@ pub mod lenient_json;
 mod normalise;
 mod origin;
 mod parts;
+mod redaction;
 mod resource;
 mod tactics;
 mod token_bucket;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use fingerprint::{Fingerprint, Identity, RowKey, SpreadKey};
 pub use json::{AlertParseError, JsonKeys, LIST_DEPTH_MAX};
 pub use origin::{Origin, OriginKey, OriginKind};
+pub use redaction::{Redactor, SecretPattern};
 pub use tactics::Tactics;
 pub use token_bucket::TokenBucket;
 

@@ -84,6 +84,7 @@ mod environment;
 mod error;
 mod key_hashes;
 mod reader;
+mod redaction;
 mod scalar;
 pub mod sigma;
 mod units;
@@ -94,6 +95,7 @@ pub use environment::environment;
 pub use error::{ConfigErrors, ConfigWarning};
 pub use key_hashes::KeyHashes;
 pub use reader::Located;
+pub use redaction::Redaction;
 pub use units::{ByteSize, TimeSpan};
 
 /// Returns the known name that is most like `name`, if one is similar.

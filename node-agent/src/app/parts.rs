@@ -97,6 +97,7 @@ impl Parts {
 
         let dependencies = Dependencies {
             context: context.clone(),
+            redactor: config.redactor.clone(),
             outputs,
             forwarder: uplink
                 .clone()

@@ -54,6 +54,8 @@ pub struct Config {
     pub uplink: Option<UplinkConfig>,
     /// Local outputs.
     pub outputs: OutputsConfig,
+    /// Masks the secrets in alerts; `None` if redaction is disabled.
+    pub redactor: Option<tiercel_alert::Redactor>,
     /// Detection of access to the agent.
     pub self_protection: SelfProtectionConfig,
     /// Address of the web server, if there is one.

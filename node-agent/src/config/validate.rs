@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tiercel_alert::{Redactor, SecretPattern};
 use tiercel_config::{ByteSize, Document, Located, TimeSpan};
 use tiercel_detection::TimeFormat;
 use tiercel_http_client::Url;
@@ -88,6 +89,10 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
         containers: containers(raw.containers, api, document),
         uplink,
         outputs: outputs(raw.outputs, document),
+        redactor: raw
+            .redaction
+            .compile_patterns(SecretPattern::new, document)
+            .map(|patterns| Redactor { patterns }),
         self_protection: SelfProtectionConfig {
             syscalls: raw.self_protection.syscalls.unwrap_or(true),
             enforce: raw.self_protection.enforce.unwrap_or(false),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use actix::prelude::*;
-use tiercel_alert::Alert;
+use tiercel_alert::{Alert, Redactor};
 use tiercel_detection::OutputContext;
 use tiercel_health::LOSS_SHOWN;
 use tokio::sync::mpsc;
@@ -82,6 +82,8 @@ impl AlertForwarder {
 pub struct Dependencies {
     /// The context of internal alerts.
     pub context: OutputContext,
+    /// Masks the secrets in alerts, unless redaction is disabled.
+    pub redactor: Option<Redactor>,
     /// The local outputs.
     pub outputs: Outputs,
     /// The uplink, if aggregators are configured.
@@ -99,6 +101,7 @@ pub struct Dependencies {
 pub struct DetectActor {
     detector: Detector,
     context: OutputContext,
+    redactor: Option<Redactor>,
     outputs: Outputs,
     forwarder: Option<AlertForwarder>,
     drop_log: DropLog,
@@ -122,6 +125,7 @@ impl DetectActor {
     pub fn new(detector: Detector, dependencies: Dependencies) -> Self {
         let Dependencies {
             context,
+            redactor,
             outputs,
             forwarder,
             drop_policy,
@@ -136,6 +140,7 @@ impl DetectActor {
         Self {
             detector,
             context,
+            redactor,
             outputs,
             forwarder,
             drop_log: DropLog::new(drop_policy, now()),
@@ -159,10 +164,14 @@ impl DetectActor {
         self.express.clone()
     }
 
-    /// Counts the alerts, and passes them to the local outputs and the uplink.
-    fn send(&mut self, alerts: Vec<Alert>, ctx: &mut Context<Self>) {
+    /// Masks and counts the alerts, and passes them to the local outputs and the uplink. Every alert
+    /// of the agent takes this way.
+    fn send(&mut self, mut alerts: Vec<Alert>, ctx: &mut Context<Self>) {
         if alerts.is_empty() {
             return;
+        }
+        if let Some(redactor) = &self.redactor {
+            alerts.iter_mut().for_each(|alert| redactor.redact(alert));
         }
 
         self.metrics.count(&alerts);

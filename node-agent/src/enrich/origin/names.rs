@@ -17,8 +17,12 @@ const SERIAL_MINOR_MIN: u32 = 64;
 
 /// Returns the text, or its start and a hash of the whole text if it is too long. The hash is a
 /// cryptographic one, so that nobody can write a second command with the name of a silenced job.
+///
+/// The start ends between two words, because redaction cannot recognise a part of a URL's password.
 pub(super) fn bounded(text: &str) -> Text {
-    shorten(text, |start| start.len())
+    shorten(text, |start| {
+        start.rfind(' ').map_or(start.len(), |at| at + 1)
+    })
 }
 
 /// Joins addresses by commas. A list that is too long is [`bounded`], but only between two addresses.

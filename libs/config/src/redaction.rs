@@ -1,0 +1,42 @@
+//! The section `redaction`, which the agent and the HTTP input of the aggregator share.
+
+use std::fmt::Display;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::{Document, Located};
+
+/// Masks passwords and tokens in alerts before they are written or sent. Rules see the original text.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Redaction {
+    /// Default: true.
+    enabled: Option<bool>,
+    /// Regular expressions for further secrets, such as `--pin[ =](\d+)`. The groups of a match are
+    /// masked, or the whole match if the expression has no group. Default: none.
+    patterns: Vec<Located<String>>,
+}
+
+impl Redaction {
+    /// Returns the valid patterns, and reports the others. Returns `None` if redaction is disabled.
+    pub fn compile_patterns<T, E: Display>(
+        &self,
+        compile: impl Fn(&str) -> Result<T, E>,
+        document: &mut Document,
+    ) -> Option<Vec<T>> {
+        let mut patterns = Vec::new();
+        for text in &self.patterns {
+            match compile(&text.value) {
+                Ok(pattern) => patterns.push(pattern),
+                Err(error) => {
+                    // The earlier lines of the message only repeat the pattern.
+                    let error = error.to_string();
+                    let reason = error.rsplit("error: ").next().unwrap_or_default();
+                    document.error(text, format!("expected a regular expression: {reason}"));
+                }
+            }
+        }
+        self.enabled.unwrap_or(true).then_some(patterns)
+    }
+}

@@ -1,0 +1,91 @@
+//! A password in a command line must reach no output, spool, history or message.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tiercel_tests::harness::{
+    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scope, Scratch, WebhookReceiver,
+    missing_kernel_support, skip, wait_for,
+};
+use tiercel_tls::Role;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+const PASSWORD: &str = "planted-7Hq2";
+
+/// The condition shows that a rule sees the original text.
+const RULES: &str = "
+- rule: Upload
+  desc: d
+  condition: evt.type = execve and proc.name = curl and proc.args contains 7Hq2
+  output: o %proc.cmdline %proc.args %proc.pcmdline
+  priority: WARNING
+";
+
+/// Returns the files below a directory that contain a text, one in each line.
+fn files_with(text: &str, directory: &Path) -> String {
+    let mut grep = Command::new("grep");
+    grep.args([
+        "--recursive",
+        "--files-with-matches",
+        "--fixed-strings",
+        text,
+    ]);
+    let output = grep.arg(directory).output().expect("grep is installed");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+#[test]
+fn password_in_a_command_is_masked_everywhere() {
+    if let Some(why) = missing_kernel_support() {
+        return skip("password_in_a_command_is_masked_everywhere", &why);
+    }
+    let scratch = Scratch::new("redaction").unwrap();
+    let scope = Scope::create("redaction").unwrap();
+    let pki = Pki::create(&scratch.join("pki")).unwrap();
+    let receiver = WebhookReceiver::start().unwrap();
+
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: receiver.url(),
+        rate_per_minute: 60,
+    };
+    let hosts = [Host::loopback()];
+    let cluster = Cluster::start_on(&hosts, scratch.path(), &pki, &setup, &json!({})).unwrap();
+    let identity = pki.issue(Role::Agent, "web-1").unwrap();
+    let setup = AgentSetup {
+        rules: vec![scratch.write("rules.yaml", RULES).unwrap()],
+        scope: scope.section(),
+        uplink: Some((cluster.ingest_addresses(), identity)),
+    };
+    let agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
+
+    // The password is in the command lines of curl and of its parent.
+    let script = format!("curl -s -u deploy:{PASSWORD} file:///dev/null; true");
+    let mut shell = scope.command(Path::new("sh"));
+    assert!(shell.args(["-c", &script]).status().unwrap().success());
+
+    let masked = "curl -s -u deploy:*** file:///dev/null";
+    let history = || Value::from(cluster.history(0).unwrap_or_default()).to_string();
+    let output = || Value::from(agent.alerts()).to_string();
+    let messages = || {
+        let deliveries = receiver.deliveries().into_iter();
+        Value::from_iter(deliveries.map(|delivery| delivery.body)).to_string()
+    };
+    let places: [(&str, &dyn Fn() -> String); 3] = [
+        ("the history", &history),
+        ("the output", &output),
+        ("a message", &messages),
+    ];
+    for (place, read) in places {
+        let with_alert = || Some(read()).filter(|text| text.contains(masked));
+        let text = wait_for(place, LIMIT, with_alert).unwrap();
+        assert!(!text.contains(PASSWORD), "{place}: {text}");
+    }
+
+    // The search covers the spool, the log of Raft and the logs of both programs.
+    assert!(files_with(masked, scratch.path()).contains("spool"));
+    assert_eq!(files_with(PASSWORD, scratch.path()), "");
+}
