@@ -127,9 +127,11 @@ fn field_cost(field: &FieldRef) -> f64 {
         | FieldId::ContainerImage
         | FieldId::ContainerMounts => 60.0,
         FieldId::ProcSname | FieldId::ProcVpgidName | FieldId::ProcPgidName => 10.0,
-        FieldId::ProcAname | FieldId::ProcAexe | FieldId::ProcAexepath | FieldId::ProcAcmdline => {
-            15.0
-        }
+        FieldId::ProcAname
+        | FieldId::ProcAexe
+        | FieldId::ProcAexepath
+        | FieldId::ProcAprogram
+        | FieldId::ProcAcmdline => 15.0,
         _ => 3.0,
     }
 }

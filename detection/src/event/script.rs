@@ -84,7 +84,28 @@ const LONG_WITH_VALUE: [&str; 7] = [
 ];
 const STANDARD_INPUT: [&str; 4] = ["-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0"];
 
+/// The directories in which only root installs interpreters.
+const SYSTEM_DIRECTORIES: [&str; 5] = ["/usr/", "/bin/", "/sbin/", "/opt/", "/nix/store/"];
+
 impl Process {
+    /// Returns the path of what the process runs: its script, or else its executable.
+    ///
+    /// The script is found in the arguments, which any program can imitate. So it counts only if the
+    /// executable is an installed interpreter.
+    pub fn program(&self) -> &str {
+        let is_interpreted = || {
+            let is_installed = SYSTEM_DIRECTORIES
+                .iter()
+                .any(|directory| self.exe_path.starts_with(directory));
+            let name = file_name(&self.exe_path);
+            is_installed && (name == "busybox" || Interpreter::named(name).is_some())
+        };
+        self.script
+            .as_deref()
+            .filter(|_| is_interpreted())
+            .unwrap_or(&self.exe_path)
+    }
+
     /// Returns the absolute path of the script, right after an exec. `executed` is the path that
     /// was passed to that call, or empty if it is unknown.
     pub fn find_script(&self, executed: &str) -> Option<Text> {

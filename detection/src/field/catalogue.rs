@@ -28,7 +28,7 @@ impl FieldId {
 
     /// Returns whether the field describes the standard streams of the process.
     pub fn is_about_streams(self) -> bool {
-        matches!(self, Self::FdTypes | Self::ProcScript)
+        matches!(self, Self::FdTypes | Self::ProcScript | Self::ProcProgram)
             || self.field().name.starts_with("proc.std")
     }
 
@@ -436,6 +436,7 @@ fields! {
     ProcAkey "proc.akey": Process Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "only in `by` of a correlation: proc.key of the process and of each ancestor, also of those that have exited";
     ProcAname "proc.aname": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "name of an ancestor: [0] is the process itself, [1] the parent; without an index any ancestor";
     ProcApid "proc.apid": Process Signed "INT64" Optional [NO_RIGHT NO_TRANSFORM] "PID of an ancestor: [1] is the parent; without an index any ancestor";
+    ProcAprogram "proc.aprogram": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "proc.program of an ancestor: [1] is the parent; without an index any ancestor";
     ProcArgs "proc.args": Process Text "CHARBUF" Optional [] "arguments without the first, or one by index";
     ProcCmdlenargs "proc.cmdlenargs": Process Unsigned "UINT64" None [] "total length of the arguments without the first, in bytes";
     ProcCmdline "proc.cmdline": Process Text "CHARBUF" None [] "name and arguments";
@@ -491,6 +492,7 @@ fields! {
     ProcPpid "proc.ppid": Process Signed "INT64" None [] "PID of the parent on the host";
     ProcPpidDuration "proc.ppid.duration": Process RelativeTime "RELTIME" None [] "nanoseconds since the start of the parent";
     ProcPpidTs "proc.ppid.ts": Process RelativeTime "RELTIME" None [] "start time of the parent, nanoseconds since the epoch";
+    ProcProgram "proc.program": Process Text "CHARBUF" None [] "proc.script if an installed shell or interpreter runs it, otherwise proc.exepath; the environment can make a shell run other code before its script";
     ProcPvpid "proc.pvpid": Process Signed "INT64" None [] "PID of the parent in its PID namespace";
     ProcScript "proc.script": Process Text "CHARBUF" None [] "absolute path of the script that the process runs: by #!, as argument of a shell or interpreter, or as its standard input; not scripts that are piped, sourced or imported";
     ProcSid "proc.sid": Process Signed "INT64" None [] "session ID in the PID namespace of the process";

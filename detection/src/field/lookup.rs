@@ -33,10 +33,11 @@ const DOTTED: [(&str, FieldId); 14] = [
 ];
 
 /// Fields whose bracketed argument is an index.
-const INDEXED: [FieldId; 9] = [
+const INDEXED: [FieldId; 10] = [
     FieldId::ProcAname,
     FieldId::ProcAexe,
     FieldId::ProcAexepath,
+    FieldId::ProcAprogram,
     FieldId::ProcAcmdline,
     FieldId::ProcAargs,
     FieldId::ProcApid,

@@ -163,7 +163,11 @@ fn has_one_text(field: &FieldRef) -> bool {
     let several = matches!(
         (field.id, &field.argument),
         (
-            FieldId::ProcAname | FieldId::ProcAexe | FieldId::ProcAexepath | FieldId::ProcAcmdline,
+            FieldId::ProcAname
+                | FieldId::ProcAexe
+                | FieldId::ProcAexepath
+                | FieldId::ProcAprogram
+                | FieldId::ProcAcmdline,
             Argument::None
         )
     );

@@ -129,6 +129,7 @@ impl<'a> EventView<'a> {
                 FieldId::ProcAname
                 | FieldId::ProcAexe
                 | FieldId::ProcAexepath
+                | FieldId::ProcAprogram
                 | FieldId::ProcAcmdline
                 | FieldId::ProcApid,
                 Argument::None,

@@ -130,7 +130,18 @@ fn path_parameter(kind: EventKind) -> Option<&'static str> {
         | kinds::RMDIR
         | kinds::UNLINK
         | kinds::CHOWN
-        | kinds::LCHOWN => "path",
+        | kinds::LCHOWN
+        | kinds::SETXATTR
+        | kinds::LSETXATTR
+        | kinds::FSETXATTR
+        | kinds::SETXATTRAT
+        | kinds::REMOVEXATTR
+        | kinds::LREMOVEXATTR
+        | kinds::FREMOVEXATTR
+        | kinds::UTIME
+        | kinds::UTIMES
+        | kinds::FUTIMESAT
+        | kinds::UTIMENSAT => "path",
         kinds::UNLINKAT
         | kinds::UMOUNT
         | kinds::UMOUNT2

@@ -39,6 +39,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcAname
         | FieldId::ProcAexe
         | FieldId::ProcAexepath
+        | FieldId::ProcAprogram
         | FieldId::ProcAcmdline
         | FieldId::ProcAargs
         | FieldId::ProcApid => return ancestor(view, field),
@@ -69,6 +70,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcTree => key(view.event.tree()),
         FieldId::ProcEnv => environment(process, &field.argument)?,
         FieldId::ProcScript => Value::text(process.script.as_deref()?),
+        FieldId::ProcProgram => Value::text(process.program()),
         FieldId::ProcExecCount => Value::Unsigned(process.exec_count.into()),
         FieldId::ProcCwd => Value::text(&process.cwd),
         // The login shell is the oldest of the process and its ancestors whose name ends in `sh`.
@@ -244,6 +246,7 @@ pub(super) fn of_ancestor(process: &Process, id: FieldId) -> Option<Value<'_>> {
         FieldId::ProcAname => Value::text(&process.name),
         FieldId::ProcAexe => Value::text(&process.exe),
         FieldId::ProcAexepath => Value::text(&process.exe_path),
+        FieldId::ProcAprogram => Value::text(process.program()),
         FieldId::ProcAcmdline => Value::text(&process.command_line),
         FieldId::ProcAargs => Value::text(&process.arguments_text),
         FieldId::ProcApid => Value::Signed(process.pid),

@@ -545,6 +545,12 @@ pub(super) static CALLS: &[Call] = &[
         scalar(),
     ),
     call(
+        [132, ABSENT],
+        kinds::UTIME,
+        [&[30], &[]],
+        path().first(CURRENT, 0),
+    ),
+    call(
         [133, ABSENT],
         kinds::MKNOD,
         [&[14], &[14]],
@@ -658,6 +664,12 @@ pub(super) static CALLS: &[Call] = &[
     ),
     call([200, 130], kinds::TKILL, [&[238], &[238]], scalar()),
     call([234, 131], kinds::TGKILL, [&[270], &[268]], scalar()),
+    call(
+        [235, ABSENT],
+        kinds::UTIMES,
+        [&[271], &[269]],
+        path().first(CURRENT, 0),
+    ),
     call([246, 104], kinds::KEXEC_LOAD, [&[283], &[347]], critical()),
     call(
         [248, 217],
@@ -696,6 +708,12 @@ pub(super) static CALLS: &[Call] = &[
         [260, 54],
         kinds::FCHOWNAT,
         [&[298], &[325]],
+        path().first(0, 1),
+    ),
+    call(
+        [261, ABSENT],
+        kinds::FUTIMESAT,
+        [&[299], &[326]],
         path().first(0, 1),
     ),
     call(
@@ -739,6 +757,13 @@ pub(super) static CALLS: &[Call] = &[
         Shape::new(abi::HANDLER_SCALAR, CLASS_BULK).fd(2),
     )
     .ring(&[30]),
+    // Without a path, the call changes the file of its descriptor, which is recorded as the directory.
+    call(
+        [280, 88],
+        kinds::UTIMENSAT,
+        [&[320, 412], &[348, 412]],
+        path().first(0, 1),
+    ),
     call(
         [288, 242],
         kinds::ACCEPT4,
@@ -917,6 +942,12 @@ pub(super) static CALLS: &[Call] = &[
         kinds::FCHMODAT2,
         [&[452], &[452]],
         path().first(0, 1),
+    ),
+    call(
+        [463, 463],
+        kinds::SETXATTRAT,
+        [&[463], &[463]],
+        path().first(0, 1).text(3),
     ),
 ];
 

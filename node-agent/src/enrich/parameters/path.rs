@@ -47,7 +47,12 @@ fn descriptor(
     context: &mut ParameterContext<'_>,
 ) -> Option<FileDescriptor> {
     match kind {
-        kinds::FCHMOD | kinds::FCHOWN | kinds::FCHDIR => {
+        kinds::FCHMOD
+        | kinds::FCHOWN
+        | kinds::FCHDIR
+        | kinds::FTRUNCATE
+        | kinds::FSETXATTR
+        | kinds::FREMOVEXATTR => {
             let number = i64::from(int(call.arguments[0]));
             Some(match &call.file {
                 Some(file) => files::descriptor(number, file, context),
@@ -90,7 +95,19 @@ fn parameters(
         kinds::CHOWN | kinds::LCHOWN | kinds::FCHOWN | kinds::FCHOWNAT => {
             ownership(kind, call, fd, context)
         }
-        kinds::MOUNT | kinds::UMOUNT | kinds::UMOUNT2 => mounting(kind, call, context),
+        kinds::MOUNT | kinds::UMOUNT | kinds::UMOUNT2 | kinds::OPEN_TREE | kinds::MOVE_MOUNT => {
+            mounting(kind, call, context)
+        }
+        kinds::SETXATTR
+        | kinds::LSETXATTR
+        | kinds::FSETXATTR
+        | kinds::SETXATTRAT
+        | kinds::REMOVEXATTR
+        | kinds::LREMOVEXATTR
+        | kinds::FREMOVEXATTR => extended_attribute(call, fd, context),
+        kinds::UTIME | kinds::UTIMES | kinds::FUTIMESAT | kinds::UTIMENSAT => {
+            file_times(kind, call, context)
+        }
         _ => Parameters::new(),
     }
 }
@@ -252,7 +269,37 @@ fn ownership(
     }
 }
 
-/// Builds the parameters of mount, umount and umount2.
+/// Builds the parameters of a call that sets or removes an extended attribute. Falco has none.
+fn extended_attribute(
+    call: &PathCall,
+    fd: Option<&FileDescriptor>,
+    context: &ParameterContext<'_>,
+) -> Parameters {
+    let file = match fd {
+        Some(fd) => super::plain_path("path", &fd.name),
+        None => normalised_path("path", &call.first, context),
+    };
+    vec![
+        errno("res", call.result),
+        file,
+        text("name", call.text.clone()),
+    ]
+}
+
+/// Builds the parameters of a call that sets the times of a file. Falco has none. `times` is `now`,
+/// or `given` if the program has passed times.
+fn file_times(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
+    let has_directory = matches!(kind, kinds::FUTIMESAT | kinds::UTIMENSAT);
+    let pointer = call.arguments[if has_directory { 2 } else { 1 }];
+    vec![
+        errno("res", call.result),
+        normalised_path("path", &call.first, context),
+        text("times", if pointer == 0 { "now" } else { "given" }),
+    ]
+}
+
+/// Builds the parameters of mount, umount and umount2, and of the calls with which newer tools mount:
+/// open_tree names the source of a bind mount, and move_mount its target.
 fn mounting(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
     let res = errno("res", call.result);
     match kind {
@@ -266,6 +313,14 @@ fn mounting(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) ->
                 text("type", call.text.clone()),
                 same_flags("flags", call, 3, MOUNT_FLAGS),
             ]
+        }
+        // Without this flag, the call only opens the path.
+        kinds::OPEN_TREE if argument(call, 2) & libc::OPEN_TREE_CLONE == 0 => vec![res],
+        kinds::OPEN_TREE => vec![res, normalised_path("dev", &call.first, context)],
+        kinds::MOVE_MOUNT => {
+            let point = call.second.iter();
+            let point = point.map(|point| normalised_path("dir", point, context));
+            std::iter::once(res).chain(point).collect()
         }
         kinds::UMOUNT2 => {
             vec![
@@ -284,6 +339,16 @@ fn path_parameter(
     context: &ParameterContext<'_>,
 ) -> Parameter {
     path(name, &given.given, || files::absolute(given, context))
+}
+
+/// Creates a parameter whose path is absolute and without `..`, however the program has passed it.
+/// An empty path stands for the file of the directory descriptor.
+fn normalised_path(
+    name: &'static str,
+    given: &UserPath,
+    context: &ParameterContext<'_>,
+) -> Parameter {
+    super::plain_path(name, &files::absolute(given, context))
 }
 
 fn argument(call: &PathCall, index: usize) -> u32 {
