@@ -18,7 +18,7 @@ use crate::field::{AuditEventView, EventView, Fields};
 use crate::output_context::OutputContext;
 use crate::rule::index::Place;
 use crate::rule::rules_by_event::{Group, RulesByEvent};
-use crate::rule::{ExampleFailure, Matching, RuleSet};
+use crate::rule::{ExampleFailure, Matching, Rule, RuleSet};
 
 /// Number of events after which tests are reordered for the first time. The limit then doubles up
 /// to REORDER_EVENTS_MAX.
@@ -400,10 +400,12 @@ impl<'a> Round<'a> {
 
         // With `Matching::First`, the first matching rule hides all later ones. Independent entries
         // (correlations and Sigma rules) neither hide others nor are hidden.
-        let mut is_decided = false;
+        let mut decided_by: Option<&Rule> = None;
         for entry in self.group.candidates(fields, candidates) {
             let is_already_tested = name > 0 && !entry.reads_name;
-            let is_hidden = is_decided && !entry.is_independent;
+            let is_hidden = decided_by.is_some_and(|earlier| {
+                !entry.is_independent && earlier.hides(&self.rules.rules()[entry.rule])
+            });
             let is_skipped = is_already_tested || is_hidden;
             if is_skipped || !self.program.holds(entry.condition, fields, memo) {
                 continue;
@@ -426,7 +428,9 @@ impl<'a> Round<'a> {
                 ));
             }
 
-            is_decided |= !entry.is_independent && self.rules.matching() == Matching::First;
+            if !entry.is_independent && self.rules.matching() == Matching::First {
+                decided_by = Some(&self.rules.rules()[rule]);
+            }
         }
     }
 }

@@ -6,13 +6,15 @@ use std::sync::Arc;
 use rustc_hash::{FxHashMap, FxHashSet};
 use tiercel_alert::{FieldValue, Text};
 
+use super::COMMON_MACROS_FILE;
 use super::builder::{Builder, MacroState, Problem};
 use super::file::item::RuleItem;
 use super::file::merge::MergedItems;
 use super::file::source::{Scalar, SourceText};
-use super::options::{AddedField, Addition, LoadOptions, is_enabled};
+use super::options::{AddedField, Addition, LoadOptions};
 use super::report::{Code, Location};
 use super::set::{CompiledCondition, Rule};
+use super::twins::Twins;
 use super::written::{Definitions, WrittenException, WrittenList, WrittenMacro, WrittenRule};
 use crate::condition::ast::{Expression, Literal, Right, Test};
 use crate::condition::{
@@ -62,6 +64,7 @@ impl Builder {
             used_macros: FxHashSet::default(),
             written_macros: Vec::new(),
             plan: Plan::default(),
+            twins: Twins::default(),
             literal_paths: BTreeSet::new(),
             host_names: BTreeSet::new(),
             warned_places: FxHashSet::default(),
@@ -72,17 +75,13 @@ impl Builder {
         builder
     }
 
-    /// Returns the valid rules in order of definition.
+    /// Returns the valid rules in order of definition, but the built-in ones last.
     pub(crate) fn build_rules(&mut self, options: &LoadOptions) -> Vec<Rule> {
         let mut items = std::mem::take(&mut self.merged.rules);
         for item in &mut items {
-            item.enabled = is_enabled(
-                &options.switches,
-                item.name.value(),
-                &item.tags,
-                item.enabled,
-            );
+            item.enabled = item.is_enabled_with(options);
         }
+        items.sort_by_key(RuleItem::is_builtin);
 
         let mut rules = Vec::new();
         for item in &items {
@@ -232,7 +231,13 @@ impl Builder {
             .map_err(|error| self.explain(&error))?;
         reject_unavailable_fields(&expression, source)?;
         let kinds = required_kinds(&expression)?.intersection(source.kinds());
-        let root = compile(&expression, &mut self.plan)?;
+        let root = match self.twins.overlap_with(item) {
+            Some(overlap) => {
+                let parts = vec![expression.clone(), Expression::Not(overlap.into())];
+                compile(&Expression::And(parts), &mut self.plan)?
+            }
+            None => compile(&expression, &mut self.plan)?,
+        };
 
         // If the condition reads a field with the name of a file, it is later tested again with
         // each other name of that file.
@@ -315,6 +320,13 @@ impl Builder {
             .iter()
             .map(|(condition, _)| condition.compiled)
             .collect();
+
+        // A twin may have taken over the events that the examples expect this rule to report.
+        let mut examples = item.examples.clone();
+        if self.twins.overlap_with(item).is_some() {
+            examples.fires.clear();
+        }
+
         Ok(Rule {
             name: item.name.value().into(),
             description: item.description.clone(),
@@ -333,11 +345,12 @@ impl Builder {
             kinds: conditions.iter().fold(KindSet::EMPTY, |kinds, condition| {
                 kinds.union(condition.kinds)
             }),
-            examples: item.examples.clone(),
+            examples,
             position: item.name.position(),
             // An independent rule fires even if an earlier rule has matched, and hides no later
             // rule.
             is_independent: correlation.is_some() || item.sigma.is_some(),
+            is_builtin: item.is_builtin(),
             correlation: correlation.map(Arc::new),
             conditions,
             constants: constants(item),
@@ -470,6 +483,10 @@ impl Builder {
     }
 
     fn report_unused(&mut self, code: Code, kind: &'static str, name: &Scalar) {
+        if name.file.name.ends_with(COMMON_MACROS_FILE) {
+            return;
+        }
+
         let title = if kind == "macro" { "Macro" } else { "List" };
         let message = format!("{title} not referred to by any other rule/macro/list");
         let position = name.position();

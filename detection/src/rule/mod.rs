@@ -16,6 +16,7 @@ mod report;
 mod resolve;
 pub(crate) mod rules_by_event;
 mod set;
+mod twins;
 mod unreachable_rules;
 mod value_filters;
 mod written;
@@ -29,6 +30,13 @@ pub use set::{ExampleFailure, Rule, RuleFile, RuleSet};
 
 use crate::condition::with_deep_stack;
 pub use crate::example::Examples;
+
+/// What the names of the files with the built-in rules begin with. These files are loaded first, so
+/// that others can change them, but their rules are evaluated last.
+pub const BUILTIN_DIRECTORY: &str = "built-in/";
+
+/// The file of the default rules whose macros exist only for the rules of users.
+const COMMON_MACROS_FILE: &str = "05-common-macros.yaml";
 
 /// The result of loading rule files.
 struct Loaded {
@@ -86,6 +94,7 @@ impl RuleSet {
         merged.resolve_sigma_correlations();
 
         let mut builder = builder::Builder::new(merged, lint);
+        builder.twins = twins::Twins::find(files, &mut builder, options);
         let rules = builder.build_rules(options);
         let definitions = Arc::new(builder.definitions());
 
@@ -119,3 +128,5 @@ mod lint_tests;
 mod source_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod twin_tests;

@@ -59,6 +59,7 @@ pub(crate) struct Entry {
     pub(crate) condition: Link,
     pub(crate) reads_name: bool,
     pub(crate) is_independent: bool,
+    pub(crate) is_builtin: bool,
 }
 
 impl RulesByEvent {
@@ -176,6 +177,7 @@ impl Group {
                         condition,
                         reads_name: written.reads_name,
                         is_independent: rule.is_independent,
+                        is_builtin: rule.is_builtin,
                     });
                 }
             }

@@ -51,6 +51,8 @@ pub struct Rule {
     /// Whether the rule is exempt from [`Matching::First`]: an earlier match does not hide it, and
     /// it hides no later rule. This is true for correlations and Sigma rules.
     pub(crate) is_independent: bool,
+    /// Whether the rule is one of the built-in ones, which are harder to hide: see [`Self::hides`].
+    pub(crate) is_builtin: bool,
     /// Fields that have the same value in every alert of the rule, such as `sigma.author`.
     pub(crate) constants: Vec<(Text, FieldValue)>,
     /// All fields in the condition and the output.
@@ -72,6 +74,15 @@ pub(crate) struct CompiledCondition {
 }
 
 impl Rule {
+    /// Returns whether a match of this rule hides a later rule, with [`Matching::First`]. A less
+    /// severe rule hides a built-in one only if it is built-in too, and only up to a warning: "Scheduled
+    /// job changed" replaces "File below /etc written", but no notice replaces a reverse shell.
+    pub(crate) fn hides(&self, later: &Self) -> bool {
+        let replaces_a_general_rule =
+            self.is_builtin && !later.priority.is_at_least(Priority::Error);
+        !later.is_builtin || self.priority.is_at_least(later.priority) || replaces_a_general_rule
+    }
+
     /// Returns the output format.
     pub(crate) fn format(&self) -> &Format {
         &self.format
@@ -143,7 +154,7 @@ impl RuleSet {
         &self.plan
     }
 
-    /// Returns the rules in order of definition, including disabled ones.
+    /// Returns the rules in order of evaluation, including disabled ones.
     pub fn rules(&self) -> &[Rule] {
         &self.rules
     }

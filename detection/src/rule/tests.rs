@@ -204,7 +204,7 @@ fn errors_in_overrides_have_the_messages_of_falco() {
         ("- macro: m\n  condition: x\n  append: true\n".into(), "Macro uses 'append' or 'override.condition: append' but no macro by that name already exists"),
         ("- list: l\n  items: [x]\n  override: {items: append}\n".into(), "List uses 'append' or 'override.items: append' but no list by that name already exists"),
         ("- required_engine_version: seven\n".into(), "Unable to parse engine version 'seven' as a semver string. Expected \"x.y.z\" semver format."),
-        ("- required_engine_version: 0.99.0\n".into(), "Rules require engine version 0.99.0, but engine version is 0.62.0"),
+        ("- required_engine_version: 0.99.0\n".into(), "Rules require engine version 0.99.0, but engine version is 0.63.0"),
         ("- required_plugin_versions:\n    - {name: okta, version: 0.3.0, alternatives: [{name: json, version: 1.0.0}]}\n".into(), "Plugin requirement not satisfied, must load one of: okta (>= 0.3.0), json (>= 1.0.0)"),
         (rule("evt.type = close").replace("  desc: test\n", ""), "Item has no mapping for key 'desc'"),
         (rule("not_a_macro and evt.type = close"), "Undefined macro 'not_a_macro' used in filter."),

@@ -58,9 +58,11 @@ pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
 
 /// Returns the rules of a group, each with an earlier rule that shadows it, if there is one.
 fn shadows_in(program: &Program, group: &Group) -> Vec<(usize, Option<usize>)> {
-    let mut earlier = Earlier::default();
+    // Another rule does not always hide a built-in rule, so each is compared only with its own kind.
+    let mut earlier_by_kind = [Earlier::default(), Earlier::default()];
     let mut found = Vec::new();
     for entry in &group.entries {
+        let earlier = &mut earlier_by_kind[usize::from(entry.is_builtin)];
         if entry.is_independent {
             found.push((entry.rule, None));
         } else {

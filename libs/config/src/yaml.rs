@@ -4,6 +4,7 @@
 //! Falco rules file, and 10 where a number is expected. The parser resolves types itself, so the
 //! text of a scalar that it has read as a number or a truth value is taken from the file again.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
@@ -53,7 +54,33 @@ impl SyntaxError {
 
 /// Parses all documents of a text. Empty documents are left out, duplicate keys are an error.
 pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
-    parse_with(text, DuplicateKeyPolicy::Error)
+    let mut text = Cow::Borrowed(text);
+    for _ in 0..ATTACHED_COMMENTS_MAX {
+        match parse_with(&text, DuplicateKeyPolicy::Error) {
+            Err(error) if is_attached_comment(&text, error.offset) => {
+                blank_comment(text.to_mut(), error.offset);
+            }
+            result => return result,
+        }
+    }
+    parse_with(&text, DuplicateKeyPolicy::Error)
+}
+
+/// Limit for the comments of one text that [`blank_comment`] repairs. Each costs another parse.
+const ATTACHED_COMMENTS_MAX: usize = 64;
+
+/// Returns whether a comment begins at this offset, directly after a bracket or a quote. YAML demands
+/// white space between them, but yaml-cpp, the parser of Falco, does not.
+fn is_attached_comment(text: &str, offset: usize) -> bool {
+    let (before, rest) = text.split_at_checked(offset).unwrap_or_default();
+    rest.starts_with('#') && before.ends_with([']', '}', '"', '\''])
+}
+
+/// Replaces the comment at this offset by as many spaces, so that all positions stay the same.
+fn blank_comment(text: &mut String, offset: usize) {
+    let length = text[offset..].find(['\r', '\n']);
+    let length = length.unwrap_or(text.len() - offset);
+    text.replace_range(offset..offset + length, &" ".repeat(length));
 }
 
 /// Parses all YAML documents of a text into nodes that know their position.
@@ -290,6 +317,16 @@ mod tests {
             items[1].get("macro").unwrap().scalar(),
             Some("folded text\n")
         );
+    }
+
+    #[test]
+    fn comment_may_follow_a_bracket_or_a_quote_directly() {
+        let text = "a: [x]# größer\nb: 'y'#\nc: z]#kept\n";
+        let document = &parse(text).unwrap()[0];
+
+        let value = document.get("c").unwrap();
+        assert_eq!(value.scalar(), Some("z]#kept"));
+        assert_eq!(Some(value.offset), text.find("z]"));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The default rules, which are part of the binary.
 
 use tiercel_detection::RuleFile;
+use tiercel_detection::rule::BUILTIN_DIRECTORY;
 
 /// File names and texts, in the order of loading.
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/builtin_rules.rs"));
@@ -24,7 +25,7 @@ pub fn with_audit() -> Vec<RuleFile> {
 
 fn file((name, text): &(&str, &str)) -> RuleFile {
     RuleFile {
-        name: format!("built-in/{name}"),
+        name: format!("{BUILTIN_DIRECTORY}{name}"),
         text: (*text).to_owned(),
     }
 }

@@ -18,7 +18,7 @@ use crate::example::{Example, Examples, RepeatedEvent};
 use crate::rule::report::Code;
 use tiercel_config::yaml::Node;
 
-const RULE_KEYS: [&str; 16] = [
+const RULE_KEYS: [&str; 17] = [
     "rule",
     "desc",
     "condition",
@@ -35,6 +35,7 @@ const RULE_KEYS: [&str; 16] = [
     "append",
     "override",
     "examples",
+    "twins",
 ];
 const RULE_APPENDABLE: [&str; 5] = ["condition", "output", "desc", "tags", "exceptions"];
 const RULE_REPLACEABLE: [&str; 11] = [
@@ -52,7 +53,14 @@ const RULE_REPLACEABLE: [&str; 11] = [
 ];
 
 /// Keys of rules that correlations do not have.
-const ONLY_OF_RULES: [&str; 5] = ["rule", "condition", "append", "capture", "capture_duration"];
+const ONLY_OF_RULES: [&str; 6] = [
+    "rule",
+    "condition",
+    "append",
+    "capture",
+    "capture_duration",
+    "twins",
+];
 
 /// Limit for `repeat` in an example.
 const REPEAT_MAX: u64 = 10_000;
@@ -117,6 +125,7 @@ impl MergedItems {
             .map_err(|error| with_override_hint(error, item, existing_index.is_some()))?;
         match existing_index {
             None => {
+                self.first_files.insert(name.clone(), subject.file.number);
                 self.names.rules.insert(name, self.rules.len());
                 self.rules.push(rule);
             }
@@ -203,6 +212,10 @@ impl MergedItems {
                 .transpose()?
                 .unwrap_or_default(),
             examples: self.examples(subject, correlation.is_some()),
+            twins: optional(item, "twins")
+                .map(texts_of)
+                .transpose()?
+                .unwrap_or_default(),
             correlation,
             sigma: None,
         })

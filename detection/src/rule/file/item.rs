@@ -11,6 +11,8 @@ use super::exception::Exception;
 use super::list::Items;
 use super::source::{Scalar, SourceText};
 use crate::example::Examples;
+use crate::rule::BUILTIN_DIRECTORY;
+use crate::rule::options::{LoadOptions, is_enabled};
 use crate::rule::report::Code;
 use tiercel_config::yaml::Node;
 
@@ -59,6 +61,8 @@ pub(crate) struct RuleItem {
     pub(crate) capture: bool,
     pub(crate) capture_duration_ms: u64,
     pub(crate) examples: Examples,
+    /// The rules of Falco that report the same thing: see the module `twins`.
+    pub(crate) twins: Vec<String>,
     pub(crate) correlation: Option<CorrelationItem>,
     pub(crate) sigma: Option<SigmaItem>,
 }
@@ -76,6 +80,20 @@ pub(crate) struct SigmaItem {
 }
 
 impl RuleItem {
+    /// Returns whether the rule is enabled after the switches of the configuration.
+    pub(crate) fn is_enabled_with(&self, options: &LoadOptions) -> bool {
+        is_enabled(
+            &options.switches,
+            self.name.value(),
+            &self.tags,
+            self.enabled,
+        )
+    }
+
+    pub(crate) fn is_builtin(&self) -> bool {
+        self.name.file.name.starts_with(BUILTIN_DIRECTORY)
+    }
+
     /// Enables or disables the rule for an override. The override wins over a Sigma correlation,
     /// which otherwise disables the rules that it refers to.
     pub(super) fn set_enabled(&mut self, enabled: bool) {

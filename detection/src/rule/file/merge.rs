@@ -33,6 +33,8 @@ pub(crate) struct MergedItems {
     pub(crate) macros: Vec<MacroItem>,
     pub(crate) rules: Vec<RuleItem>,
     pub(crate) names: Names,
+    /// For each rule of Falco's format, the index of the file that has defined it first.
+    pub(crate) first_files: FxHashMap<String, usize>,
     pub(crate) sigma: SigmaItems,
     /// The last `required_engine_version`.
     pub(crate) engine_version: Option<String>,

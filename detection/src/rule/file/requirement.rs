@@ -4,12 +4,12 @@ use super::decode::{ItemError, scalar_of, sequence_of};
 use crate::rule::report::Code;
 use tiercel_config::yaml::Node;
 
-/// The version that `required_engine_version` is compared with. Falco 0.44 has the same one.
-pub const ENGINE_VERSION: &str = "0.62.0";
+/// The version that `required_engine_version` is compared with. Falco 0.45 has the same one.
+pub const ENGINE_VERSION: &str = "0.63.0";
 
 /// Falco plugins whose functions are built in, with the versions whose fields are supported.
 const PLUGINS: [(&str, &str); 4] = [
-    ("container", "0.7.1"),
+    ("container", "0.7.4"),
     ("json", "0.7.4"),
     ("k8saudit", "0.18.0"),
     ("k8smeta", "0.4.1"),

@@ -150,8 +150,8 @@ impl MergedItems {
         let name = self.unused_name(title, &id);
         let name = Scalar::new(subject.file, required(document, "title")?).with_value(&name);
         let level = optional(document, "level").map_or(Ok(Priority::Warning), level)?;
-        let false_positives = list_or_text(document, "falsepositives")?;
-        let authors = list_or_text(document, "author")?;
+        let false_positives = remarks(document, "falsepositives");
+        let authors = remarks(document, "author");
         let order = self.next_order();
 
         let mut description = optional_text(document, "description")?.to_owned();
@@ -183,6 +183,7 @@ impl MergedItems {
             capture: false,
             capture_duration_ms: 0,
             examples: Examples::default(),
+            twins: Vec::new(),
             correlation: None,
             sigma: Some(SigmaItem {
                 id,
@@ -529,9 +530,24 @@ fn optional_list(document: &Node, key: &str) -> Result<Vec<String>, ItemError> {
     optional(document, key).map_or(Ok(Vec::new()), texts_of)
 }
 
-/// Returns the texts of a key that can be written as a list or as a single text.
-fn list_or_text(document: &Node, key: &str) -> Result<Vec<String>, ItemError> {
-    optional_list(document, key).or_else(|_| Ok(vec![optional_text(document, key)?.to_owned()]))
+/// Returns the texts of a key that does not affect detection, and so may have any form.
+fn remarks(document: &Node, key: &str) -> Vec<String> {
+    let Some(node) = optional(document, key) else {
+        return Vec::new();
+    };
+    let items = node.sequence().unwrap_or(std::slice::from_ref(node));
+    items.iter().map(remark).collect()
+}
+
+/// Returns the text of a remark. YAML reads a remark with a colon, such as `Note: rare`, as a mapping.
+fn remark(node: &Node) -> String {
+    if let Some(text) = node.scalar() {
+        return text.to_owned();
+    }
+    let entries = node.entries().iter();
+    let entries = entries.map(|(key, value)| format!("{}: {}", remark(key), remark(value)));
+    let items = node.sequence().unwrap_or_default().iter().map(remark);
+    Vec::from_iter(entries.chain(items)).join(", ")
 }
 
 fn level(node: &Node) -> Result<Priority, ItemError> {

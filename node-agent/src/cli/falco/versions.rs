@@ -24,7 +24,7 @@ const DRIVER_VERSION: &str = "10.2.0+driver";
 const CONTAINER: &str = "container";
 
 /// The plugin version with which the built-in fields are compatible.
-const CONTAINER_VERSION: &str = "0.7.1";
+const CONTAINER_VERSION: &str = "0.7.4";
 
 /// Prints the versions.
 pub(super) fn print(out: &mut impl Write, as_json: bool) -> io::Result<()> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use include_dir::{Dir, include_dir};
 use jiff::tz::TimeZone;
 use similar::TextDiff;
+use tiercel_detection::rule::BUILTIN_DIRECTORY;
 use tiercel_detection::{Engine, LoadOptions, OutputContext, RuleFile, RuleSet};
 use tiercel_proto::v1::Bundle;
 use tiercel_rest::RuleBundleAdded;
@@ -71,7 +72,7 @@ fn builtin() -> Vec<RuleFile> {
     files
         .into_iter()
         .map(|(path, text)| RuleFile {
-            name: format!("built-in/{}", path.display()),
+            name: format!("{BUILTIN_DIRECTORY}{}", path.display()),
             text: text.to_owned(),
         })
         .collect()

@@ -1,0 +1,116 @@
+//! Keeps a built-in rule from repeating a rule of Falco that is loaded beside it.
+//!
+//! A built-in rule names the rules of Falco that report the same thing: its *twins*. It stays silent
+//! for the events that an operator has exempted from a twin. It also stays silent for those that a
+//! twin reports, unless that twin is less severe. It still reports what its twins cannot see.
+
+use rustc_hash::FxHashMap;
+use tiercel_alert::Priority;
+
+use super::builder::Builder;
+use super::file::item::RuleItem;
+use super::file::merge::MergedItems;
+use super::options::LoadOptions;
+use super::set::RuleFile;
+use crate::condition::ast::Expression;
+use crate::condition::{DEPTH_MAX, compile, parse};
+
+/// The loaded twins, by the name of the rule.
+#[derive(Debug, Default)]
+pub(super) struct Twins(FxHashMap<String, Twin>);
+
+#[derive(Debug)]
+struct Twin {
+    /// The priority and the condition that Falco has published, without the changes of later files.
+    priority: Priority,
+    published: Expression,
+    /// The condition after those changes; `None` if the operator has disabled the rule.
+    current: Option<Expression>,
+}
+
+impl Twins {
+    /// Finds the twins among the rules of `files`, which `builder` has merged.
+    pub(super) fn find(files: &[RuleFile], builder: &mut Builder, options: &LoadOptions) -> Self {
+        let mut twins = Self::default();
+        for (number, file) in files.iter().enumerate() {
+            let merged = &builder.merged;
+            let named = merged.rules.iter().flat_map(|rule| &rule.twins);
+            let in_file = named.filter(|name| merged.first_files.get(*name) == Some(&number));
+            let in_file = Vec::from_iter(in_file.cloned());
+            if in_file.is_empty() {
+                continue;
+            }
+
+            // Each official file has all macros and lists that it needs.
+            let mut alone = MergedItems::new(options.lacks_plugins);
+            alone.add_file(&file.name, &file.text);
+            let mut alone = Builder::new(alone, false);
+
+            for name in in_file {
+                if let Some(twin) = Twin::new(&name, &mut alone, builder, options) {
+                    twins.0.insert(name, twin);
+                }
+            }
+        }
+        twins
+    }
+
+    /// Returns the condition under which a rule stays silent, if one of its twins is loaded.
+    pub(super) fn overlap_with(&self, rule: &RuleItem) -> Option<Expression> {
+        let twins = rule.twins.iter().filter_map(|name| self.0.get(name));
+        let conditions = Vec::from_iter(twins.map(|twin| twin.silences(rule.priority)));
+        (!conditions.is_empty()).then_some(Expression::Or(conditions))
+    }
+}
+
+impl Twin {
+    /// Returns `None` if the rule is invalid, or is inactive although the operator has not switched
+    /// it off. `alone` has only the file that defines the rule.
+    fn new(
+        name: &str,
+        alone: &mut Builder,
+        all: &mut Builder,
+        options: &LoadOptions,
+    ) -> Option<Self> {
+        let is_enabled = all.rule_named(name)?.is_enabled_with(options);
+        let published = alone.rule_named(name)?;
+        let is_loaded = published.priority.is_at_least(options.minimum_priority);
+        if !(is_enabled || published.enabled) || !is_loaded {
+            return None;
+        }
+
+        Some(Self {
+            priority: published.priority,
+            published: alone.condition_of(name)?,
+            current: all.condition_of(name).filter(|_| is_enabled),
+        })
+    }
+
+    /// Returns the condition under which a built-in rule with this priority stays silent.
+    fn silences(&self, priority: Priority) -> Expression {
+        let published = self.published.clone();
+        match &self.current {
+            Some(current) if !self.priority.is_at_least(priority) => {
+                Expression::And(vec![published, Expression::Not(current.clone().into())])
+            }
+            _ => published,
+        }
+    }
+}
+
+impl Builder {
+    fn rule_named(&self, name: &str) -> Option<&RuleItem> {
+        self.merged.rules.get(*self.merged.names.rules.get(name)?)
+    }
+
+    /// Returns the condition of a rule with its exceptions, or `None` if it is invalid.
+    fn condition_of(&mut self, name: &str) -> Option<Expression> {
+        let rule = self.rule_named(name)?;
+        let text = self.substitute_lists(rule.with_exceptions(&rule.condition));
+        let expression = parse(text.text(), DEPTH_MAX).ok()?;
+        let all_macros_visible = usize::MAX;
+        let expression = self.resolve(expression, all_macros_visible).ok()?;
+        compile(&expression, &mut self.plan).ok()?;
+        Some(expression)
+    }
+}
