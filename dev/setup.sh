@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing dependencies for a purpose. It prints what it installs and never prompts.
 #
-#   setup.sh build|cross|test|test-all|benign|lab|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench
+#   setup.sh build|cross|test|test-all|benign|lab|detection|docs|packages|release|test-packages|cluster|kernels|fuzz|check|bench
 set -euo pipefail
 
 readonly purpose=${1:-build}
@@ -93,7 +93,7 @@ need_packages() {
     need nginx nginx-light
     need javac default-jdk-headless
   fi
-  if [ "$purpose" = lab ] || [ "$purpose" = test-all ]; then
+  if [ "$purpose" = lab ] || [ "$purpose" = detection ] || [ "$purpose" = test-all ]; then
     need mmdebstrap mmdebstrap
     need ssh openssh-client
   fi
@@ -103,6 +103,14 @@ need_packages() {
     need pgrep procps
     need python3 python3
     need socat socat
+  fi
+  if [ "$purpose" = detection ]; then
+    need systemd-nspawn systemd-container
+    need ip iproute2
+    need pgrep procps
+    need git git
+    need openssl openssl
+    /usr/bin/python3 -c 'import yaml' 2>/dev/null || missing+=(python3-yaml)
   fi
   if [ "$purpose" = kernels ]; then
     need mmdebstrap mmdebstrap
@@ -145,6 +153,7 @@ need_packages() {
     need bindfs bindfs
     need systemd-nspawn systemd-container
     need busybox busybox-static
+    need strace strace
     [ -d /var/lib/extrausers ] || missing+=(libnss-extrausers)
     need nc netcat-openbsd
     need socat socat
@@ -371,6 +380,20 @@ need_lab_image() {
   echo "$packages" | as_root tee "$tools/lab/installed" >/dev/null
 }
 
+# The Debian 13 in which public tests and the workloads of real tools run. It boots only a few
+# services; a workload starts the others that it needs.
+need_detection_image() {
+  local packages
+  packages=$(grep -v '^#' "$(dirname "$0")/detection/packages.txt" | xargs | tr ' ' ,)
+  ! is_installed "$tools/detection" "$packages" || return 0
+  say "installing: Debian 13 with many tools to $tools/detection"
+  as_root rm -rf "$tools/detection"
+  as_root mmdebstrap --quiet --variant=minbase --include="$packages" \
+    --chrooted-customize-hook='rm -rf /etc/systemd/system/*.wants /etc/cron.d/*; systemctl enable ssh cron rsyslog' \
+    trixie "$tools/detection"
+  echo "$packages" | as_root tee "$tools/detection/installed" >/dev/null
+}
+
 need_mdbook() { command -v mdbook >/dev/null || need_conda_packages mdbook mdbook=0.5; }
 
 # Packages for the tests of the web UI.
@@ -434,6 +457,7 @@ case $purpose in
   cross) need_rust_for_arm64 ;;
   benign) need_debian_image ;;
   lab) need_lab_image ;;
+  detection) need_detection_image ;;
   kernels)
     need_qemu qemu-system-x86 qemu-system-x86_64
     if boots_arm64; then need_qemu qemu-system-arm qemu-system-aarch64; fi
@@ -487,5 +511,5 @@ case $purpose in
       say "actionlint is not available; the workflow will not be checked"
     install_web_packages
     ;;
-  *) fail "unknown purpose '$purpose': expected build, cross, test, test-all, benign, lab, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
+  *) fail "unknown purpose '$purpose': expected build, cross, test, test-all, benign, lab, detection, docs, packages, release, test-packages, cluster, kernels, fuzz, check or bench" ;;
 esac

@@ -12,6 +12,8 @@
 #     condition: (proc.name = backup-agent and proc.exepath = /opt/backup/bin/backup-agent)
 #     override: {condition: replace}
 #
+# 03-declarations.yaml has the lists for your automation, backups and audits.
+#
 # Macros named allowed_* and expected_* match no event by default. Replace them to define exceptions. Process names are
 # cut after 15 bytes, as in the kernel.
 
@@ -36,20 +38,24 @@
     rpm, dnf, dnf5, yum, microdnf, packagekitd, rpm-ostree, zypper, apk, pacman, emerge, snapd, flatpak, flatpak-system-
     ]
 
-# Paths of package managers that are executables. All their child processes are allowed.
+# Paths of package managers. Their child processes may change the system.
 - list: package_manager_programs
   items: [
     /usr/bin/apt, /usr/bin/apt-get, /usr/bin/aptitude, /usr/bin/dpkg, /usr/bin/rpm, /bin/rpm, /usr/bin/dnf5, /usr/bin/microdnf, /usr/libexec/packagekitd, /usr/bin/rpm-ostree, /usr/bin/zypper,
-    /sbin/apk, /usr/bin/apk, /usr/bin/pacman, /usr/lib/snapd/snapd, /usr/libexec/snapd/snapd, /usr/bin/flatpak, /usr/libexec/flatpak-system-helper
+    /sbin/apk, /usr/bin/apk, /usr/bin/pacman, /usr/lib/snapd/snapd, /usr/libexec/snapd/snapd, /usr/bin/flatpak, /usr/libexec/flatpak-system-helper,
+    /usr/bin/unattended-upgrade, /usr/bin/dnf, /usr/bin/dnf-3, /usr/bin/dnf4, /usr/bin/dnf-automatic, /usr/bin/yum, /usr/bin/emerge,
+    /bin/dnf, /bin/dnf-3, /bin/dnf4, /bin/yum
     ]
-
-# Package managers that are scripts. Their child processes can be recognised only by the process name, which an attacker
-# can imitate. Remove the names that your site does not use.
-- list: package_manager_scripts
-  items: [dnf, yum, emerge]
 
 - list: configuration_managers
   items: [ansible, ansible-playboo, puppet, puppet-agent, chef-client, cinc-client, salt-minion, salt-call, cf-agent, cloud-init]
+
+# Paths and directories of configuration managers that run on the host which they configure.
+- list: configuration_manager_programs
+  items: [
+    /usr/bin/ansible-playbook, /usr/bin/ansible-pull, /usr/local/bin/ansible-playbook, /usr/local/bin/ansible-pull, /usr/bin/puppet, /opt/puppetlabs,
+    /usr/bin/chef-client, /opt/chef, /opt/cinc, /usr/bin/salt-minion, /usr/bin/salt-call, /opt/saltstack, /usr/sbin/cf-agent, /var/cfengine/bin, /usr/bin/cloud-init
+    ]
 
 # runc renames its process twice while it enters a container. The names with brackets belong to these stages.
 - list: container_runtimes
@@ -83,6 +89,15 @@
 
 - list: network_reconnaissance_tools
   items: [nmap, zmap, masscan, rustscan, hping3, arp-scan, netdiscover, fping, tcpdump, tshark, dumpcap, ngrep, ettercap, bettercap, responder, dsniff, arpspoof, netsniff-ng]
+
+- list: discovery_commands
+  items: [
+    id, whoami, groups, who, w, last, lastlog, getent, uname, hostname, hostnamectl, lsb_release, uptime, lscpu, lsblk, lsmod, dmidecode, ps, pstree, lsof,
+    ip, ifconfig, route, arp, netstat, ss, dpkg-query, getcap, capsh, sestatus, aa-status, docker, crictl, kubectl, findmnt
+    ]
+
+- list: download_tools
+  items: [curl, wget, wget2, ftp, lftp, tftp, aria2c, axel]
 
 # Further servers that read the private keys of certificates when they start.
 - list: key_readers
@@ -126,6 +141,9 @@
 # ---------------------------------------------------------------------------------------------------------------------
 # Directories and files
 
+- list: library_directories
+  items: [/lib, /lib32, /lib64, /usr/lib, /usr/lib32, /usr/lib64, /usr/libexec]
+
 - list: binary_directories
   items: [/bin, /sbin, /usr/bin, /usr/sbin, /usr/local/bin, /usr/local/sbin]
 
@@ -160,7 +178,8 @@
 - list: login_and_audit_logs
   items: [
     /var/log/auth.log, /var/log/secure, /var/log/syslog, /var/log/messages, /var/log/kern.log, /var/log/daemon.log, /var/log/cron, /var/log/cron.log,
-    /var/log/maillog, /var/log/faillog, /var/log/lastlog, /var/log/wtmp, /var/log/btmp, /var/log/wtmp.db, /var/log/lastlog2.db, /run/utmp, /var/run/utmp, /var/log/audit,
+    /var/log/maillog, /var/log/mail.log, /var/log/user.log, /var/log/ufw.log, /var/log/dpkg.log, /var/log/dnf.log, /var/log/yum.log,
+    /var/log/faillog, /var/log/lastlog, /var/log/wtmp, /var/log/btmp, /var/log/wtmp.db, /var/log/lastlog2.db, /run/utmp, /var/run/utmp, /var/log/audit,
     /var/log/journal, /run/log/journal, /var/log/sudo.log, /var/log/sudo-io
     ]
 
@@ -170,7 +189,8 @@
 - list: unit_directories
   items: [
     /etc/systemd/system, /etc/systemd/user, /lib/systemd/system, /usr/lib/systemd/system, /usr/lib/systemd/user, /usr/local/lib/systemd, /run/systemd/system, /run/systemd/transient,
-    /etc/init.d, /etc/rc.local, /etc/rc.d, /lib/systemd/system-generators, /usr/lib/systemd/system-generators, /etc/systemd/system-generators
+    /etc/init.d, /etc/rc.local, /etc/rc.common, /etc/rc.d, /etc/update-motd.d, /etc/udev/rules.d, /lib/udev/rules.d, /usr/lib/udev/rules.d,
+    /lib/systemd/system-generators, /usr/lib/systemd/system-generators, /etc/systemd/system-generators
     ]
 
 - list: global_shell_configuration
@@ -287,14 +307,25 @@
 - macro: is_genuine
   condition: (run_from_system_directory and (proc.exepath contains val(proc.name) or basename(proc.exepath) in (multi_call_programs) or is_system_script))
 
+# A shell or an interpreter that reads its commands from its input, and not from a script or an argument.
+- macro: runs_its_input
+  condition: >
+    (((is_shell or basename(proc.exepath) in (shells)) and proc.args regex '([a-z]*sh( |$))?(([-+][a-bd-z]*|--[a-z]+|pipefail|/dev/stdin)( |$))*(-[a-z]*s( .*)?)?')
+     or (is_interpreter and proc.args regex '(-[EIiu]+( |$))*((-|/dev/stdin)( .*)?)?'))
+
+# The pager that a package manager starts can run any command for the user. Any user can make a shell run other code
+# before a script, for example with BASH_ENV, so rules trust the path of a script only in processes of root.
 - macro: run_by_package_manager
-  condition: ((proc.name in (package_managers) and is_genuine) or proc.aexepath in (package_manager_programs) or proc.aname in (package_manager_scripts))
+  condition: >
+    ((proc.name in (package_managers) and is_genuine)
+     or ((proc.aexepath in (package_manager_programs) or (user.uid = 0 and proc.aprogram in (package_manager_programs)))
+         and not proc.aname in (less, more, pager)))
 
+# A configuration manager runs whatever it is told to. So it is trusted as a service or a job, but not in a login.
 - macro: run_by_configuration_manager
-  condition: ((proc.name in (configuration_managers) and is_genuine) or proc.aname in (configuration_managers))
-
-- macro: run_by_administration
-  condition: (run_by_package_manager or run_by_configuration_manager)
+  condition: >
+    ((proc.program pmatch (configuration_manager_programs) or proc.aprogram pmatch (configuration_manager_programs))
+     and user.uid = 0 and not origin.kind = login)
 
 # Runtimes are installed in many directories, and runc starts a copy of itself, so is_genuine does not apply.
 - macro: is_container_runtime
@@ -326,11 +357,9 @@
 - macro: run_by_web_server
   condition: (proc.pname in (web_servers) or proc.pname startswith php-fpm)
 
-# The parent is a script or a program in a directory for CGI programs, and a web server has started it.
-- macro: run_by_cgi_program
-  condition: >
-    (proc.aname[2] in (web_servers)
-     and (proc.pcmdline contains /cgi-bin/ or proc.pexepath contains /cgi-bin/ or proc.pname endswith .cgi))
+# A web server is an ancestor, for example through a CGI program.
+- macro: is_below_web_server
+  condition: (proc.aname in (web_servers) or proc.aname startswith php-fpm or proc.aname in (fcgiwrap, php-cgi))
 
 - macro: run_by_database_server
   condition: (proc.pname in (database_servers))

@@ -3,11 +3,12 @@
 - macro: allowed_sensitive_file_reader
   condition: (never_true)
 
+# Debian's tools for PostgreSQL are written in Perl, which reads /etc/shadow whenever root looks up an account.
 - macro: is_account_reader
   condition: >
-    (is_service_launcher or is_genuine
+    (is_service_launcher or (proc.program glob '/usr/bin/pg_*cluster*' and fd.name = /etc/shadow) or is_genuine
      and (proc.name in (account_tools) or proc.name in (login_programs) or proc.name in (package_managers)
-          or proc.name in (systemd-tmpfile, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, aide, osqueryd, unhide, lynis, in.proftpd, proftpd, cockpit-session)))
+          or proc.name in (systemd-tmpfile, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, osqueryd, unhide, in.proftpd, proftpd, cockpit-session)))
 
 - macro: is_key_reader
   condition: >
@@ -19,20 +20,23 @@
     Password hashes, sudo policy or private keys were read by a program that neither checks logins nor manages accounts.
     Attackers do this to gain further access. Process names are accepted only for programs in directories that only root
     can write to.
-    False positives: backup and compliance agents. Add them to allowed_sensitive_file_reader.
+    False positives: backups and audits. Declare them as docs/automation.md describes, or add them to
+    allowed_sensitive_file_reader.
     What to do: check the parent processes and the login user. If a person or a script has read /etc/shadow, treat all
     its password hashes as compromised.
   condition: >
     file_opened_to_read
-    and (fd.name in (secret_files) or fd.name pmatch (secret_directories) or (fd.name glob '/etc/tiercel/*.key' and not proc.name startswith tiercel))
+    and (fd.name in (secret_files) or fd.name pmatch (secret_directories) or (fd.name glob '/etc/tiercel/*.key' and not proc.name startswith tiercel)
+         or (fd.name glob '/etc/ssh/ssh_host_*_key' and not (proc.name in (ssh-keygen, ssh-keysign) and is_genuine)))
     and not is_account_reader
     and not is_key_reader
-    and not run_by_administration
+    and not run_by_administration and not is_backup_or_audit
     and not is_container_runtime
     and not allowed_sensitive_file_reader
   output: Sensitive file read by unexpected program | file=%fd.name asked=%fd.nameraw user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.008, T1552.004]
+  twins: [Read sensitive file untrusted, Read sensitive file trusted after startup, Directory traversal monitored file read]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: cat, proc.exepath: /usr/bin/cat, proc.cmdline: cat /etc/shadow, user.name: root}
@@ -64,12 +68,13 @@
   condition: >
     (fd.name glob '*/.ssh/id_*' or fd.name glob '*/.aws/credentials' or fd.name glob '*/.config/gcloud/*credentials*' or fd.name glob '*/.azure/*Token*'
      or fd.name glob '*/.kube/config' or fd.name glob '*/.docker/config.json' or fd.name glob '*/.git-credentials' or fd.name glob '*/.gnupg/private-keys*'
-     or fd.name glob '*/.pgpass' or fd.name glob '*/.my.cnf' or fd.name glob '*/.netrc' or fd.name = /etc/kubernetes/admin.conf or fd.name = /etc/rancher/k3s/k3s.yaml)
+     or fd.name glob '*/.pgpass' or fd.name glob '*/.my.cnf' or fd.name glob '*/.netrc' or fd.name glob '*/.oci/*' or fd.name glob '*/.vault-token'
+     or fd.name glob '*/.mozilla/*/logins.json' or fd.name glob '*/.mozilla/*/key4.db' or fd.name glob '*/Login Data' or fd.name = /etc/kubernetes/admin.conf or fd.name = /etc/rancher/k3s/k3s.yaml)
 
 - rule: Personal keys or cloud credentials read by unexpected program
   desc: >
-    A private key, a cloud credential or a cluster configuration in a home directory was read by a shell tool, an
-    interpreter or a program in a temporary directory, and not by the client that normally uses it. Credential stealers
+    A private key, a cloud credential or a cluster configuration in a home directory was read by a shell tool or
+    a program in a temporary directory, and not by the client that normally uses it. Credential stealers
     collect these files.
     False positives: users who copy their own keys, and deployment scripts. Add them to allowed_personal_secret_reader.
     What to do: check whether the same process tree created an archive or uploaded data. If in doubt, rotate the
@@ -78,11 +83,13 @@
     file_opened_to_read and personal_secret
     and (proc.name in (offline_programs) or proc.name in (shells) or proc.name in (file_transfer_tools) or proc.name in (relay_tools) or proc.exepath pmatch (scratch_directories))
     and not fd.name endswith .pub
-    and not run_by_administration
+    and not (fd.nameraw endswith /.netrc and proc.name in (download_tools) and is_genuine and not proc.args contains anyof (.netrc, '.{', '.['))
+    and not run_by_administration and not is_backup_or_audit
     and not allowed_personal_secret_reader
   output: Personal keys or cloud credentials read by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1552.001, T1552.004]
+  twins: [Read ssh information]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.ssh/id_ed25519, proc.name: cat, proc.exepath: /usr/bin/cat}
@@ -92,28 +99,36 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.ssh/id_ed25519.pub, proc.name: cat, proc.exepath: /usr/bin/cat}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.kube/config, proc.name: kubectl, proc.exepath: /usr/bin/kubectl}
 
+- list: names_of_secrets
+  items: [
+    id_rsa, id_dsa, id_ecdsa, id_ed25519, authorized_keys, .pem, .kdbx, .pgpass, .netrc, .git-credentials, .vault-token, wallet.dat,
+    /.ssh, /.gnupg, /.aws, /.azure, /.oci, /.kube, /.docker, /gcloud, 'name credentials', 'name *credentials', "*.key", "*.p12", "*.pfx", "*password"
+    ]
+
 - macro: allowed_secret_search
   condition: (never_true)
 
 - rule: Search for keys or passwords
   desc: >
-    A search tool was started with the name of a key or credential file, or with the header of a private key. Attackers
-    typically do this shortly after they gain access.
+    A search tool was started with the name of a key or credential file, with the header of a private key, or with
+    a word such as "password" for a whole directory of the system. Attackers typically do this shortly after they gain
+    access.
     False positives: secret scanners in build pipelines, and administrators. Add them to allowed_secret_search.
     What to do: check the full command line, the parent processes and which files it could have found.
   condition: >
     program_started
-    and ((proc.name in (find, fd, fdfind, locate, plocate, mlocate)
-          and (proc.args contains id_rsa or proc.args contains id_ed25519 or proc.args contains id_ecdsa or proc.args contains .pem or proc.args contains .kdbx
-               or proc.args contains .aws/credentials or proc.args contains .kube/config or proc.args contains authorized_keys or proc.args contains .pgpass or proc.args contains .netrc))
+    and ((proc.name in (find, fd, fdfind, locate, plocate, mlocate) and proc.args contains anyof (names_of_secrets)
+          and not proc.args contains anyof ('-exec chmod', '-exec chown'))
          or (proc.name in (grep, egrep, fgrep, rg, ag, ack)
              and (proc.args contains 'BEGIN RSA PRIVATE' or proc.args contains 'BEGIN OPENSSH PRIVATE' or proc.args contains 'BEGIN PRIVATE' or proc.args contains 'BEGIN EC PRIVATE'
-                  or proc.args contains aws_secret_access_key)))
-    and not run_by_administration
+                  or proc.args contains aws_secret_access_key
+                  or (proc.args regex '(.* )?(-[a-zA-Z]*[rR]|--recursive).* /((etc|home|root|var|opt|srv)/?)?( .*)?' and proc.args icontains anyof (passw, secret, token)))))
+    and not run_by_administration and not is_backup_or_audit
     and not allowed_secret_search
   output: Search for keys or passwords | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_credential_access, mitre_discovery, T1552.001, T1552.004, T1083]
+  twins: [Search Private Keys or Passwords, Find AWS Credentials]
   examples:
     fires:
       - {evt.type: execve, proc.name: find, proc.args: / -name id_rsa, proc.cmdline: find / -name id_rsa}
@@ -136,12 +151,15 @@
     (hard_link_created or symbolic_link_created)
     and (fs.path.linked in (secret_files) or fs.path.linked pmatch (secret_directories) or fs.path.linked in (/, /etc, /root, binary_directories, schedule_directories) or fs.path.linked endswith /.ssh)
     and not run_by_administration
-    and not proc.name in (systemd-tmpfile, passwd, vipw, vigr)
+    and not (proc.name in (account_tools) and is_genuine and fs.path.written startswith /etc/)
+    and not (proc.name = systemd-tmpfile and is_genuine)
+    and not (proc.program glob '/*/certbot' and is_genuine and fs.path.written pmatch (/etc/letsencrypt))
     and not is_container_runtime
     and not allowed_sensitive_link
   output: Link to a sensitive file created | target=%fs.path.linked link=%fs.path.written call=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_defense_evasion, T1003.008, T1036]
+  twins: [Create Symlink Over Sensitive Files, Create Hardlink Over Sensitive Files]
   examples:
     fires:
       - {evt.type: linkat, fs.path.linked: /etc/shadow, fs.path.written: /tmp/a, proc.name: ln}
@@ -156,20 +174,22 @@
 
 - rule: Memory or environment of another process read
   desc: >
-    A shell tool or interpreter opened the memory, the memory map or the environment of another process in /proc.
+    A shell tool, an interpreter or a program outside the system directories read the memory or the environment of
+    another process.
     Attackers do this to obtain credentials that are not stored on disk.
     False positives: debuggers and profilers written in scripting languages. Add them to allowed_process_memory_reader.
     What to do: find the process with the PID in the file name, and treat its secrets as compromised.
   condition: >
-    file_opened_to_read
-    and (fd.name glob '/proc/[0-9]*/mem' or fd.name glob '/proc/[0-9]*/environ')
-    and (proc.name in (offline_programs) or is_shell or is_interpreter or proc.exepath pmatch (scratch_directories))
-    and not run_by_administration
+    ((file_opened_to_read and ((fd.name glob '/proc/[0-9]*/mem' and not evt.is_open_write = true) or fd.name glob '/proc/[0-9]*/environ'))
+     or (evt.type = process_vm_readv and succeeded and not in_container))
+    and (proc.name in (offline_programs) or is_shell or is_interpreter or proc.exepath pmatch (scratch_directories) or (fd.name endswith /mem and not run_from_system_directory))
+    and not run_by_administration and not is_backup_or_audit and not (proc.program = /usr/sbin/needrestart and user.uid = 0)
     and not proc.name in (ps, top)
     and not allowed_process_memory_reader
   output: Memory or environment of another process read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.007, T1552.007]
+  twins: [Read environment variable from /proc files]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/1/environ, proc.name: cat, proc.exepath: /usr/bin/cat}
@@ -177,6 +197,29 @@
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/4242/mem, proc.name: gdb, proc.exepath: /usr/bin/gdb}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /proc/4242/status, proc.name: cat, proc.exepath: /usr/bin/cat}
+
+- macro: allowed_history_reader
+  condition: (never_true)
+
+- rule: Shell history read
+  desc: >
+    A search tool or another shell tool read the history of a shell. Histories contain passwords that were typed as
+    arguments, and the names of other hosts.
+    False positives: people who search their own history. Add them to allowed_history_reader.
+    What to do: check whose history it is, and where the output of the program went.
+  condition: >
+    file_opened_to_read and (fd.name glob '*/.bash_history' or fd.name glob '*/.zsh_history' or fd.name glob '*/.sh_history')
+    and (proc.name in (offline_programs, file_transfer_tools, relay_tools, logger, rg) or proc.exepath pmatch (scratch_directories))
+    and not run_by_administration and not is_backup_or_audit
+    and not allowed_history_reader
+  output: Shell history read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_credential_access, T1552.003]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bash_history, proc.name: grep}
+    quiet:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bash_history, proc.name: bash}
 
 - macro: allowed_file_monitor
   condition: (never_true)

@@ -13,6 +13,7 @@
   output: Shell with a terminal in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, T1059.004, T1609]
+  twins: [Terminal shell in container]
   examples:
     fires:
       - {evt.type: execve, proc.name: bash, proc.tty: 34816, container.id: 0123456789ab}
@@ -21,7 +22,7 @@
       - {evt.type: execve, proc.name: bash, proc.tty: 34816, container.id: host}
 
 # An entrypoint often replaces itself with the next program. Only the first one counts.
-- macro: container_started
+- macro: first_program_of_container
   condition: (program_started and in_container and proc.vpid = 1 and not proc.exec_count > 1)
 
 - macro: allowed_privileged_container
@@ -41,10 +42,11 @@
     process are sufficient.
     False positives: storage, network and monitoring agents. Add their images to allowed_privileged_container.
     What to do: find the manifest or the command that started the container, and the user who applied it.
-  condition: container_started and is_privileged and not is_container_runtime and not allowed_privileged_container
+  condition: first_program_of_container and is_privileged and not is_container_runtime and not allowed_privileged_container
   output: Privileged container started | privileged=%container.privileged capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_privilege_escalation, mitre_execution, T1610, T1611]
+  twins: [Launch Privileged Container, Launch Excessively Capable Container]
   examples:
     fires:
       - {evt.type: execve, proc.vpid: 1, proc.name: sleep, container.id: 0123456789ab, container.privileged: true}
@@ -64,7 +66,7 @@
     False positives: node agents, including this one. Add their images to allowed_host_path_mount.
     What to do: check container.mounts in the alert, and whether a smaller or read-only mount is sufficient.
   condition: >
-    container_started
+    first_program_of_container
     and (container.mounts startswith '/:' or container.mounts contains ',/:' or container.mounts startswith '/etc:' or container.mounts contains ',/etc:'
          or container.mounts startswith '/root:' or container.mounts contains ',/root:' or container.mounts startswith '/proc:' or container.mounts contains ',/proc:'
          or container.mounts startswith '/var/lib/kubelet:' or container.mounts contains ',/var/lib/kubelet:' or container.mounts contains docker.sock or container.mounts contains containerd.sock
@@ -73,6 +75,7 @@
   output: Container started with a sensitive host path | mounts=%container.mounts user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, filesystem, mitre_privilege_escalation, T1610, T1611]
+  twins: [Launch Sensitive Mount Container]
   examples:
     fires:
       - {evt.type: execve, proc.vpid: 1, proc.name: sh, container.id: 0123456789ab, container.mounts: '/srv:/srv::true:rprivate,/:/host::true:rslave'}
@@ -116,12 +119,12 @@
 - rule: Sensitive path mounted or covered by a mount
   desc: >
     A mount made a file of the account database, the sudo policy, the dynamic loader or the agent available at another
-    path, or replaced it with another file. Programs that rely on the path are deceived.
+    path, replaced it with another file, or hid a process in /proc. Programs that rely on the path are deceived.
     False positives: chroot builders and rescue systems. Add them to allowed_sensitive_bind_mount.
     What to do: list the mounts in the mount namespace of the process, unmount it and check the original file.
   condition: >
-    evt.type = mount and succeeded
-    and (evt.arg.dev in (secret_files) or evt.arg.dir in (secret_files) or evt.arg.dev in (account_files) or evt.arg.dir in (account_files)
+    evt.type in (mount, open_tree, move_mount) and succeeded
+    and (evt.arg.dir glob '/proc/[0-9]*' or evt.arg.dev in (secret_files) or evt.arg.dir in (secret_files) or evt.arg.dev in (account_files) or evt.arg.dir in (account_files)
          or evt.arg.dir in (/etc/ld.so.preload, /etc/ld.so.cache, /etc/pam.d) or evt.arg.dir pmatch (/etc/tiercel, /var/lib/tiercel))
     and not is_container_runtime
     and not (proc.name in (systemd, snap-confine, bwrap) and is_genuine) and not is_service_launcher
@@ -156,6 +159,7 @@
   output: Disk or memory of the host opened in a container | device=%fd.name flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [container, filesystem, mitre_privilege_escalation, T1611, T1006]
+  twins: [Privileged Container Device Access]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /dev/nvme0n1p1, proc.name: debugfs, container.id: 0123456789ab}
@@ -228,6 +232,7 @@
   output: Kernel helper file written from a container | file=%fd.name capabilities=%thread.cap_effective user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [container, filesystem, mitre_privilege_escalation, T1611]
+  twins: [Detect release_agent File Container Escapes]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /tmp/cg/release_agent, proc.name: sh, container.id: 0123456789ab}
@@ -250,6 +255,7 @@
   output: Packet socket opened in a container | domain=%evt.arg.domain type=%evt.arg.type protocol=%evt.arg.proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, network, mitre_credential_access, mitre_discovery, T1040, T1557]
+  twins: [Packet socket created in container]
   examples:
     fires:
       - {evt.type: socket, evt.arg.domain: AF_PACKET, proc.name: tcpdump, container.id: 0123456789ab}
@@ -269,8 +275,9 @@
     What to do: copy the file before the container is removed.
   condition: program_started and in_container and proc.is_exe_upper_layer = true and not run_by_package_manager and not run_by_image_builder and not allowed_new_program_in_container
   output: Program started that is not in the image | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
-  priority: CRITICAL
+  priority: ERROR
   tags: [container, process, mitre_execution, mitre_persistence, T1105, T1204]
+  twins: [Drop and execute new binary in container]
   examples:
     fires:
       - {evt.type: execve, proc.name: x, proc.exepath: /tmp/x, proc.is_exe_upper_layer: true, container.id: 0123456789ab}
@@ -291,6 +298,7 @@
   output: Package manager run in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, mitre_persistence, T1105]
+  twins: [Launch Package Management Process in Container]
   examples:
     fires:
       - {evt.type: execve, proc.name: apk, proc.cmdline: apk add gcc, proc.pname: sh, container.id: 0123456789ab}
@@ -318,6 +326,7 @@
   output: Payload decoded in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_defense_evasion, T1140]
+  twins: [Decoding Payload in Container]
   examples:
     fires:
       - {evt.type: execve, proc.name: base64, proc.args: -d, container.id: 0123456789ab}
@@ -350,6 +359,7 @@
   output: Namespace entered by unexpected program | type=%evt.arg.nstype result=%evt.res user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1611]
+  twins: [Change thread namespace]
   examples:
     fires:
       - {evt.type: setns, proc.name: nsenter, proc.exepath: /usr/bin/nsenter, container.id: 0123456789ab}
@@ -372,12 +382,13 @@
     that run as root.
   condition: >
     evt.type = unshare and succeeded and evt.arg.flags contains CLONE_NEWUSER
-    and not is_container_runtime
+    and not is_container_runtime and not is_service_launcher
     and not (proc.name in (namespace_programs) and is_genuine and not in_container and not proc.name = unshare)
     and not allowed_namespace_creation
   output: User namespace created by unexpected program | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1068, T1611]
+  twins: [Change namespace privileges via unshare]
   examples:
     fires:
       - {evt.type: unshare, evt.arg.flags: CLONE_NEWUSER|CLONE_NEWNS, proc.name: unshare, proc.exepath: /usr/bin/unshare, container.id: 0123456789ab}

@@ -13,11 +13,12 @@
     ((put_into_place and (fs.path.written glob '*/.ssh/authorized_keys*' or fs.path.written pmatch (/etc/ssh/authorized_keys, /etc/ssh/authorized_keys.d)))
      or (moved_into_place and fs.path.written endswith /.ssh))
     and not run_by_administration
-    and not proc.name in (google_guest_ag, waagent, amazon-ssm-agen, cloud-init)
+    and not (proc.name in (google_guest_ag, waagent, amazon-ssm-agen, cloud-init) and is_genuine)
     and not allowed_authorized_keys_writer
   output: SSH login key added | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1098.004]
+  twins: [Adding ssh keys to authorized_keys]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.ssh/authorized_keys, proc.name: tee}
@@ -37,20 +38,22 @@
 
 - rule: Scheduled job changed
   desc: >
-    A crontab or a file in a cron directory was changed or replaced. Attackers use scheduled jobs to restart their
-    programs after a cleanup or a reboot.
+    A crontab or a file in a cron directory was changed, or a timer was created with systemd-run. Attackers use
+    scheduled jobs to restart their programs after a cleanup or a reboot.
     False positives: users who run crontab -e. Packages and configuration management are not reported. Add others to
     allowed_schedule_writer.
     What to do: check the new job and the program that it starts.
   condition: >
     ((put_into_place and fs.path.written pmatch (schedule_directories))
-     or (moved_into_place and fs.path.written = /var/spool))
+     or (moved_into_place and fs.path.written = /var/spool)
+     or (program_started and proc.name = systemd-run and proc.args contains anyof (--on-calendar, --on-boot, --on-unit-)))
     and not run_by_administration
-    and not proc.name in (cron, crond, anacron, atd)
+    and not (proc.name in (cron, crond, anacron, atd) and is_genuine)
     and not allowed_schedule_writer
   output: Scheduled job changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
-  tags: [host, container, filesystem, mitre_persistence, mitre_execution, T1053.003]
+  tags: [host, container, filesystem, mitre_persistence, mitre_execution, T1053.002, T1053.003, T1053.006]
+  twins: [Schedule Cron Jobs]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/update, proc.name: tee}
@@ -62,7 +65,7 @@
       - {evt.type: truncate, fs.path.written: /etc/cron.d/update, proc.name: python3}
       - {evt.type: renameat2, fs.path.written: /var/spool, proc.name: mv}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/spool/anacron/cron.daily, proc.name: anacron}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/spool/anacron/cron.daily, proc.name: anacron, proc.exepath: /usr/sbin/anacron}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/php.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/cron.d/php, proc.name: cat}
 
@@ -168,8 +171,8 @@
 
 - rule: Service unit or start script changed
   desc: >
-    A systemd unit, a generator or an init script was changed, replaced or linked. It is started at boot, usually as
-    root.
+    A systemd unit, a generator, an init script, a rule of udev or a script for the message of the day was changed,
+    replaced or linked. It runs without anybody starting it, usually as root.
     False positives: administrators who use an editor. systemctl, packages and configuration management are not
     reported. Add others to allowed_unit_writer.
     What to do: check ExecStart of the unit and when it was last started.
@@ -177,11 +180,11 @@
     ((put_into_place and (fs.path.written pmatch (unit_directories) or fs.path.written glob '*/.config/systemd/user/*'))
      or (moved_into_place and (fs.path.written in (/etc/systemd, /lib/systemd, /usr/lib/systemd) or fs.path.written endswith /.config/systemd or fs.path.written endswith /.config/systemd/user)))
     and not run_by_administration
-    and not (proc.name in (systemd, systemctl, snapd, netplan, '(sd-executor)', deb-systemd-hel) and is_genuine)
+    and not (proc.name in (systemd, systemctl, snapd, netplan, '(sd-executor)', deb-systemd-hel) and is_genuine and not fs.path.linked pmatch (scratch_directories, /home))
     and not allowed_unit_writer
   output: Service unit or start script changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
-  tags: [host, container, filesystem, mitre_persistence, T1543.002, T1037.004]
+  tags: [host, container, filesystem, mitre_persistence, T1543.002, T1037.004, T1546.017]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/systemd/system/kworker.service, proc.name: bash, proc.exepath: /usr/bin/bash}
@@ -234,15 +237,16 @@
     What to do: compare the file with the last backup. Check for aliases of sudo and ssh, changes of PATH and background
     commands.
   condition: >
-    ((put_into_place and (basename(fs.path.written) in (personal_shell_configuration) or fs.path.written pmatch (global_shell_configuration)))
+    ((put_into_place and (basename(fs.path.written) in (personal_shell_configuration) or fs.path.written pmatch (global_shell_configuration) or fs.path.written endswith /.ssh/rc))
      or (moved_into_place and fs.path.written endswith /.config/fish))
     and not run_by_administration
     and not is_container_runtime
-    and not proc.name in (account_tools)
+    and not (proc.name in (account_tools, mkhomedir_helpe) and is_genuine)
     and not allowed_shell_configuration_writer
   output: Shell start-up file changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_persistence, T1546.004]
+  twins: [Modify Shell Configuration File]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.bashrc, proc.name: tee}
@@ -255,7 +259,57 @@
       - {evt.type: renameat2, fs.path.written: /home/ann/.config/fish, proc.name: mv}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bashrc, proc.name: bash}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ben/.bashrc, proc.name: useradd}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ben/.bashrc, proc.name: useradd, proc.exepath: /usr/sbin/useradd}
+
+- macro: allowed_python_hook_writer
+  condition: (never_true)
+
+- rule: Start-up file of Python changed
+  desc: >
+    A file was written that Python runs at every start: sitecustomize.py, usercustomize.py, or a .pth file among its
+    packages.
+    False positives: tools that measure test coverage. Add them to allowed_python_hook_writer.
+    What to do: read the file. In a .pth file, the lines that begin with "import" are code.
+  condition: >
+    put_into_place
+    and (basename(fs.path.written) in (sitecustomize.py, usercustomize.py)
+         or (fs.path.written glob '*-packages/*.pth' and not is_interpreter and not proc.name in (pip, pip3, uv, conda, mamba, micromamba, tar, rsync)))
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not allowed_python_hook_writer
+  output: Start-up file of Python changed | file=%fs.path.written call=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, filesystem, mitre_persistence, T1546.018]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /root/.local/lib/python3.11/site-packages/usercustomize.py, proc.name: bash}
+    quiet:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /srv/venv/lib/python3.11/site-packages/a.pth, proc.name: pip}
+
+- macro: allowed_library_writer
+  condition: (never_true)
+
+- rule: System library changed
+  desc: >
+    A shared library of the system, such as a PAM module, was changed or replaced by a program that is not a package
+    manager. Its code runs inside every program that loads it.
+    False positives: installers of drivers. Add them to allowed_library_writer.
+    What to do: verify the package that contains the file (debsums, rpm -V) before the next login, and copy the new
+    file.
+  condition: >
+    put_into_place and fs.path.written pmatch (library_directories) and (fs.path.written endswith .so or fs.path.written contains .so.)
+    and not fs.path.written contains anyof (-packages/, /node_modules/, /gems/, /php/)
+    and not (proc.name startswith ldconfig and is_genuine)
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not allowed_library_writer
+  output: System library changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: ERROR
+  tags: [host, container, filesystem, mitre_persistence, mitre_credential_access, T1554, T1574, T1556.003]
+  examples:
+    fires:
+      - {evt.type: renameat2, fs.path.written: /usr/lib/x86_64-linux-gnu/liblzma.so.5.4.1, proc.name: mv}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/lib/x86_64-linux-gnu/security/pam_unix.so, proc.name: cp}
+    quiet:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/lib/python3/dist-packages/a.pyc, proc.name: python3}
 
 - macro: allowed_binary_directory_writer
   condition: (never_true)
@@ -273,8 +327,9 @@
     and not run_by_image_builder
     and not allowed_binary_directory_writer
   output: Program directory written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
-  priority: ERROR
+  priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1554, T1543, T1036.005]
+  twins: [Write below binary dir, Modify binary dirs, Mkdir binary dirs]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/bin/ssh, proc.name: cp, proc.exepath: /usr/bin/cp}
@@ -304,8 +359,9 @@
     and not run_by_image_builder
     and not allowed_binary_directory_writer
   output: Program removed or renamed | file=%fs.path.removed renamed_to=%fs.path.written user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
-  priority: ERROR
+  priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1036.003, T1070.004]
+  twins: [Modify binary dirs]
   examples:
     fires:
       - {evt.type: unlinkat, fs.path.removed: /usr/bin/chattr, proc.name: rm, proc.exepath: /usr/bin/rm}
@@ -317,26 +373,25 @@
 - macro: allowed_login_policy_writer
   condition: (never_true)
 
-- rule: Login policy or PAM module changed
+- rule: Login policy changed
   desc: >
-    The PAM configuration, a PAM module or the configuration of the SSH server was changed or replaced. A single line or
-    library can accept any password, or record all passwords.
+    The configuration of PAM or of the SSH server was changed or replaced. A single line can accept any password, or
+    record all passwords.
     False positives: authentication packages that were installed manually. Add them to allowed_login_policy_writer.
     What to do: verify the package that contains the file before the next login.
   condition: >
-    ((put_into_place and (fs.path.written pmatch (/etc/pam.d, /etc/pam.conf, /etc/security, /etc/ssh/sshd_config, /etc/ssh/sshd_config.d, /etc/nsswitch.conf) or fs.path.written glob '/*lib*/security/pam_*.so'))
+    ((put_into_place and (fs.path.written pmatch (/etc/pam.d, /etc/pam.conf, /etc/security, /etc/ssh/sshd_config, /etc/ssh/sshd_config.d, /etc/nsswitch.conf)))
      or (moved_into_place and fs.path.written = /etc/ssh))
     and not run_by_administration
-    and not proc.name in (pam-auth-update, authselect, authconfig)
+    and not (proc.name in (pam-auth-update, authselect, authconfig) and is_genuine)
     and not is_container_runtime
     and not allowed_login_policy_writer
-  output: Login policy or PAM module changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
-  priority: ERROR
+  output: Login policy changed | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_credential_access, mitre_defense_evasion, T1556.003, T1098]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/pam.d/sshd, proc.name: sed}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/lib/x86_64-linux-gnu/security/pam_unix.so, proc.name: cp}
       - {evt.type: renameat2, fs.path.written: /etc/pam.d/sshd, proc.name: mv}
       - {evt.type: linkat, fs.path.written: /etc/pam.d/sshd, proc.name: ln}
       - {evt.type: symlinkat, fs.path.written: /etc/pam.d/sshd, proc.name: ln}
@@ -347,33 +402,129 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/pam.d/sshd, proc.name: sshd}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/pam.d/sshd.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
 
+- macro: allowed_sudo_policy_writer
+  condition: (never_true)
+
+- rule: Sudo policy changed
+  desc: >
+    The rules of sudo or doas were changed, with any program. One line can give an account all rights without a
+    password.
+    False positives: administrators who grant rights by hand. Add them to allowed_sudo_policy_writer.
+    What to do: look for lines with NOPASSWD, and for changed defaults such as timestamp_timeout.
+  condition: >
+    put_into_place and (fs.path.written in (/etc/sudoers, /etc/doas.conf) or fs.path.written pmatch (/etc/sudoers.d))
+    and not (proc.name = visudo and (proc.args startswith -c or proc.args startswith --check))
+    and not run_by_administration and not is_container_runtime
+    and not allowed_sudo_policy_writer
+  output: Sudo policy changed | file=%fs.path.written call=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, filesystem, mitre_persistence, mitre_privilege_escalation, T1548.003]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/sudoers.d/x, proc.name: tee}
+      - {evt.type: rename, fs.path.written: /etc/sudoers, proc.name: visudo}
+    quiet:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/sudoers.d/README.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
+
+- macro: account_tool_started
+  condition: (program_started and proc.name in (useradd, usermod, newusers, gpasswd, chsh, passwd) and user.uid = 0)
+
+- macro: allowed_account_change
+  condition: (never_true)
+
+- rule: Second account of root created
+  desc: >
+    An account was given the user ID 0. It has all rights of root, under a name that nobody watches.
+    False positives: sites that give each administrator such an account. Add them to allowed_account_change.
+    What to do: lock the account, and check its logins. List all such accounts with: awk -F: '$3 == 0' /etc/passwd
+  condition: >
+    account_tool_started and proc.name in (useradd, usermod) and proc.args regex '(.* )?(-[a-zA-Z]*u ?|--uid[ =])0+ .*'
+    and not run_by_image_builder
+    and not allowed_account_change
+  output: Second account of root created | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: ERROR
+  tags: [host, container, users, mitre_persistence, mitre_privilege_escalation, T1136.001, T1078.003]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: useradd, user.uid: 0, proc.args: -o -u 0 -g 0 second}
+    quiet:
+      - {evt.type: execve, proc.name: useradd, user.uid: 0, proc.args: -u 1000 ann}
+
+- rule: Account given a login or rights
+  desc: >
+    An account was added to a group whose members can become root, or the account of a service got a shell or a
+    password. Attackers return through an account that exists anyway.
+    False positives: administrators who grant rights by hand. Add them to allowed_account_change.
+    What to do: check the groups, the shell and the logins of the account.
+  condition: >
+    account_tool_started
+    and (proc.args regex '(.* )?(-[a-zA-Z]*[gG] ?|--(gid|groups)[ =])([^ ]*,)?(0|root|sudo|wheel|admin|docker|lxd|disk|shadow)[, ].*'
+         or (proc.name = gpasswd and proc.args regex '(-[aM]|--add) .* (root|sudo|wheel|admin|docker|lxd|disk|shadow)')
+         or (proc.name in (usermod, chsh, passwd) and proc.args regex '(.* )?(daemon|bin|sys|games|mail|news|www-data|nginx|apache|tomcat|mysql|postgres|redis|sshd|nobody|ftp)'
+             and (proc.args regex '(.* )?(-[sp]|--shell|--password).*' or proc.name = passwd) and not proc.args regex '.*(nologin|/false|^-[lS]|--lock|--status).*'))
+    and not run_by_administration and not run_by_image_builder and not container_is_starting
+    and not allowed_account_change
+  output: Account given a login or rights | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, users, mitre_persistence, mitre_privilege_escalation, T1098, T1078.003]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: usermod, user.uid: 0, proc.args: -aG sudo ann}
+      - {evt.type: execve, proc.name: chsh, user.uid: 0, proc.args: --shell /bin/bash nobody}
+    quiet:
+      - {evt.type: execve, proc.name: usermod, user.uid: 0, proc.args: -aG audio ann}
+      - {evt.type: execve, proc.name: usermod, user.uid: 0, proc.args: -s /usr/sbin/nologin www-data}
+      - {evt.type: execve, proc.name: passwd, user.uid: 0, proc.args: -S www-data}
+
+- rule: Account created
+  desc: >
+    An account that can log in was created outside of a package installation.
+    False positives: administrators who add a colleague. Add them to allowed_account_change.
+    What to do: check with the login user that the account is wanted.
+  condition: >
+    account_tool_started and proc.name in (useradd, newusers)
+    and not proc.args regex '(.* )?(-D|--defaults|--help)( .*)?|.*(nologin|/false).*'
+    and not (proc.args regex '(.* )?(-r|--system) .*' and not proc.args regex '.*/[a-z]*sh( .*)?')
+    and not run_by_administration and not run_by_image_builder and not container_is_starting
+    and not allowed_account_change
+  output: Account created | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, users, mitre_persistence, T1136.001]
+  twins: [User mgmt binaries]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: useradd, user.uid: 0, proc.args: -m ann}
+      - {evt.type: execve, proc.name: useradd, user.uid: 0, proc.args: -r -s /bin/bash x}
+    quiet:
+      - {evt.type: execve, proc.name: useradd, user.uid: 0, proc.args: --system shop}
+
 - macro: allowed_account_writer
   condition: (never_true)
 
 - rule: Account database changed by unexpected program
   desc: >
-    The list of accounts, groups, passwords or sudo permissions was changed or replaced by a program that does not
-    manage accounts. Attackers add a second root account or a sudo rule to keep their access.
+    The list of accounts, groups or passwords was changed or replaced by a program that does not
+    manage accounts. Attackers add a second root account to keep their access.
     False positives: image builders and custom provisioning scripts. Add them to allowed_account_writer.
-    What to do: check for accounts with user ID 0 and for lines with NOPASSWD.
+    What to do: check for accounts with user ID 0, and for new passwords.
   condition: >
-    put_into_place and (fs.path.written in (account_files) or fs.path.written pmatch (/etc/sudoers.d))
+    put_into_place and fs.path.written in (account_files) and not fs.path.written = /etc/sudoers
     and not ((proc.name in (account_tools) or proc.name in (systemd-sysuser, systemd-firstbo, sssd, sudo, cloud-init)) and is_genuine)
     and not run_by_administration
     and not is_container_runtime
     and not allowed_account_writer
   output: Account database changed by unexpected program | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
-  tags: [host, container, filesystem, mitre_persistence, mitre_privilege_escalation, T1136.001, T1548.003]
+  tags: [host, container, filesystem, mitre_persistence, mitre_privilege_escalation, T1136.001]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/passwd, proc.name: bash, proc.exepath: /usr/bin/bash}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/sudoers.d/x, proc.name: tee, proc.exepath: /usr/bin/tee}
-      - {evt.type: renameat2, fs.path.written: /etc/sudoers.d/x, proc.name: mv}
-      - {evt.type: linkat, fs.path.written: /etc/sudoers.d/x, proc.name: ln}
-      - {evt.type: symlinkat, fs.path.written: /etc/sudoers.d/x, proc.name: ln}
-      - {evt.type: mknodat, fs.path.written: /etc/sudoers.d/x, proc.name: mkfifo}
-      - {evt.type: truncate, fs.path.written: /etc/sudoers.d/x, proc.name: python3}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/shadow, proc.name: tee, proc.exepath: /usr/bin/tee}
+      - {evt.type: renameat2, fs.path.written: /etc/shadow, proc.name: mv}
+      - {evt.type: linkat, fs.path.written: /etc/shadow, proc.name: ln}
+      - {evt.type: symlinkat, fs.path.written: /etc/shadow, proc.name: ln}
+      - {evt.type: mknodat, fs.path.written: /etc/shadow, proc.name: mkfifo}
+      - {evt.type: truncate, fs.path.written: /etc/shadow, proc.name: python3}
     quiet:
       - {evt.type: rename, fs.path.removed: /etc/passwd+, fs.path.written: /etc/passwd, proc.name: usermod, proc.exepath: /usr/sbin/usermod}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/passwd, proc.name: id, proc.exepath: /usr/bin/id}
@@ -403,6 +554,7 @@
     and not (proc.name in (expected_etc_writers) and is_genuine)
     and not (moved_into_place and proc.name in (ln, mv, sed, openssl) and proc.pname in (expected_etc_writers))
     and not (proc.name in (account_tools) and is_genuine)
+    and not (is_backup_or_audit and (fs.path.written pmatch (/etc/.git) or fs.path.written startswith /etc/.etckeeper or fs.path.written = /etc/.gitignore))
     and not run_by_administration
     and not is_container_runtime
     and not is_agent
@@ -413,6 +565,7 @@
   output: File below /etc written | file=%fs.path.written call=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1098, T1565.001]
+  twins: [Write below etc]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}

@@ -20,6 +20,7 @@
   output: Became root through an unexpected program | to=%evt.arg.uid effective=%evt.arg.euid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, users, mitre_privilege_escalation, T1548.001, T1068]
+  twins: [Non sudo setuid]
   examples:
     fires:
       - {evt.type: setuid, user.uid: 0, user.loginuid: 1000, proc.name: python3, proc.exepath: /usr/bin/python3.11, evt.arg.uid: root}
@@ -48,6 +49,7 @@
   output: Setuid bit set on a file | file=%evt.arg.filename created=%fs.path.written descriptor=%fd.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
+  twins: [Set Setuid or Setgid bit]
   examples:
     fires:
       - {evt.type: fchmodat, evt.arg.filename: /tmp/sh, evt.arg.mode: S_IXOTH|S_IROTH|S_IXUSR|S_ISUID, proc.name: chmod}
@@ -58,6 +60,74 @@
       - {evt.type: fchmodat, evt.arg.filename: /tmp/sh, evt.arg.mode: S_IXOTH|S_IROTH|S_IXUSR, proc.name: chmod}
       - {evt.type: fchmod, evt.arg.mode: S_ISUID|S_IXUSR, proc.name: dpkg, proc.exepath: /usr/bin/dpkg}
       - {evt.type: openat, evt.is_open_create: true, evt.arg.mode: '0755', proc.name: x}
+
+- rule: Setgid bit set on a file
+  desc: >
+    The setgid bit was set: a program then runs with the group of its file, such as shadow. The call does not show
+    whether the path is a directory, where the bit is harmless.
+    False positives: directories that a team shares. Add them to allowed_setuid_bit.
+    What to do: if the path is a program, remove the bit and find out who has started it.
+  condition: >
+    evt.type in (chmod, fchmod, fchmodat, fchmodat2) and succeeded and evt.arg.mode contains S_ISGID
+    and (is_interpreter or not run_from_system_directory or (proc.name = chmod and not proc.args regex '(.* )?(-[a-z]*R|--recursive).*'))
+    and not origin.kind in (service, job)
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder and not container_is_starting
+    and not allowed_setuid_bit
+  output: Setgid bit set on a file | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, users, mitre_privilege_escalation, T1548.001]
+  twins: [Set Setuid or Setgid bit]
+  examples:
+    fires:
+      - {evt.type: fchmodat, evt.arg.mode: S_ISGID|S_IXGRP, proc.name: chmod, proc.args: g+s /tmp/x, proc.exepath: /usr/bin/chmod}
+    quiet:
+      - {evt.type: chmod, evt.arg.mode: S_ISGID|S_IXGRP, proc.name: git, proc.exepath: /usr/bin/git}
+
+- macro: allowed_file_capabilities
+  condition: (never_true)
+
+- rule: Capabilities set on a file
+  desc: >
+    A file was given capabilities. Whoever starts it has these parts of the rights of root, and no setuid bit shows it.
+    False positives: administrators who let a server bind a low port. Add them to allowed_file_capabilities.
+    What to do: show the capabilities with getcap. Remove them with setcap -r if they are not needed.
+  condition: >
+    evt.type in (setxattr, lsetxattr, fsetxattr, setxattrat) and succeeded and evt.arg.name = security.capability
+    and not (proc.name = setcap and proc.args regex 'cap_net_bind_service[=+][+eip]+ [^ ]+')
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not allowed_file_capabilities
+  output: Capabilities set on a file | file=%fs.path.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
+  examples:
+    fires:
+      - {evt.type: fsetxattr, evt.arg.name: security.capability, proc.name: setcap}
+    quiet:
+      - {evt.type: fsetxattr, evt.arg.name: user.checksum, proc.name: rsync}
+
+- macro: allowed_privilege_search
+  condition: (never_true)
+
+- rule: Search for privileged programs
+  desc: >
+    Somebody searched for files with the setuid bit, the setgid bit or capabilities. Attackers look there for a way to
+    become root.
+    False positives: audits. Add them to allowed_privilege_search.
+    What to do: check the login user, and which of the found programs were started afterwards.
+  condition: >
+    program_started
+    and ((proc.name = find and proc.args regex '.*-perm [-/+]?(0?[246][0-7]{3}|[aug]*[=+]s)( .*)?') or (proc.name = getcap and proc.args startswith -r))
+    and not proc.aprogram glob '/usr/lib*/postfix/*postfix-script'
+    and not run_by_administration and not is_backup_or_audit
+    and not allowed_privilege_search
+  output: Search for privileged programs | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, process, mitre_discovery, mitre_privilege_escalation, T1083, T1548.001]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: find, proc.args: / -perm -4000 -type f}
+    quiet:
+      - {evt.type: execve, proc.name: find, proc.args: /srv -perm 644}
 
 - macro: allowed_module_loader
   condition: (never_true)
@@ -72,6 +142,7 @@
   output: Kernel module loaded from a container | result=%evt.res descriptor=%fd.name arguments=%evt.arg.uargs user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [container, process, mitre_persistence, mitre_privilege_escalation, T1547.006, T1611]
+  twins: [Linux Kernel Module Injection Detected]
   examples:
     fires:
       - {evt.type: finit_module, proc.name: insmod, container.id: 0123456789ab}
@@ -171,6 +242,7 @@
   output: BPF program loaded by unexpected program | command=%evt.arg.cmd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_persistence, mitre_defense_evasion, mitre_credential_access, T1014, T1205.002]
+  twins: [BPF Program Not Profiled]
   examples:
     fires:
       - {evt.type: bpf, evt.arg.cmd: BPF_PROG_LOAD, proc.name: kswapd1, proc.exepath: /var/tmp/kswapd1}
@@ -196,6 +268,7 @@
   output: Process attached with ptrace | request=%evt.arg.request victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, mitre_defense_evasion, mitre_credential_access, T1055.008]
+  twins: [PTRACE attached to process]
   examples:
     fires:
       - {evt.type: ptrace, evt.arg.request: PTRACE_ATTACH, evt.arg.pid: sshd, proc.name: python3, proc.exepath: /usr/bin/python3.11}
@@ -203,6 +276,27 @@
     quiet:
       - {evt.type: ptrace, evt.arg.request: PTRACE_ATTACH, proc.name: gdb, proc.exepath: /usr/bin/gdb}
       - {evt.type: ptrace, evt.arg.request: PTRACE_TRACEME, proc.name: python3, proc.exepath: /usr/bin/python3.11}
+
+- rule: Debugger attached to a running process
+  desc: >
+    A debugger or tracer attached to a process that it has not started. It can read the memory of that process, with its
+    passwords and keys.
+    False positives: people who debug a service. Add them to allowed_tracer.
+    What to do: check who is logged in, and whether a dump was written. If in doubt, treat the secrets of the process as
+    known.
+  condition: >
+    evt.type = ptrace and succeeded and proc.name in (gdb, gdbserver, lldb-server, strace, ltrace)
+    and (evt.arg.request contains PTRACE_ATTACH or (evt.arg.request contains PTRACE_SEIZE and proc.args regex '(.* )?(-[a-z]*p|--attach).*'))
+    and not allowed_tracer
+  output: Debugger attached to a running process | victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, process, mitre_credential_access, T1003.007]
+  twins: [PTRACE attached to process]
+  examples:
+    fires:
+      - {evt.type: ptrace, evt.arg.request: PTRACE_ATTACH, proc.name: gdb}
+    quiet:
+      - {evt.type: ptrace, evt.arg.request: PTRACE_SEIZE, proc.name: strace, proc.args: ls}
 
 - macro: allowed_memory_writer
   condition: (never_true)
@@ -272,6 +366,7 @@
   output: Page faults handled by an unprivileged program | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, T1068]
+  twins: [Unprivileged Delegation of Page Faults Handling to a Userspace Process]
   examples:
     fires:
       - {evt.type: userfaultfd, user.uid: 1000, proc.name: poc, proc.exepath: /home/ann/poc}

@@ -14,15 +14,17 @@
     What to do: check the forwarded copy of the log, especially for the hour before the alert.
   condition: >
     ((file_overwritten and fs.path.written pmatch (login_and_audit_logs))
+     or (evt.type = ftruncate and succeeded and fd.name pmatch (login_and_audit_logs))
      or ((file_removed or file_renamed) and fs.path.removed pmatch (login_and_audit_logs))
      or (program_started and proc.name = journalctl and (proc.args contains --vacuum or proc.args contains --rotate) and proc.tty != 0))
     and not (proc.name in (log_keepers) and is_genuine and not proc.name = journalctl)
-    and not proc.aname in (logrotate)
+    and not proc.aexepath in (/usr/sbin/logrotate, /usr/bin/logrotate)
     and not run_by_administration
     and not allowed_log_cleaner
   output: Login or audit log cleared | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.002]
+  twins: [Clear Log Activities]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /var/log/auth.log, evt.arg.flags: O_TRUNC|O_CREAT|O_WRONLY, proc.name: bash, proc.exepath: /usr/bin/bash}
@@ -38,19 +40,22 @@
 
 - rule: Shell history removed
   desc: >
-    A shell history was truncated, removed, renamed or replaced with a link. Shells that append to their history are not
-    reported.
+    A shell history was truncated, removed, renamed or replaced with a link. Shells that create their history or
+    append to it are not reported.
     False positives: cleanup steps of image builds. Add them to allowed_history_cleaner.
     What to do: use the alerts of the same login session to find out which commands were executed.
   condition: >
     ((((file_opened_to_write and evt.arg.flags contains O_TRUNC) or symbolic_link_created or (evt.type = truncate and succeeded)) and fs.path.written glob '*/.*_history')
      or (file_overwritten and basename(fs.path.written) in (.bash_history, .zsh_history))
+     or (evt.type = ftruncate and succeeded and fd.filename in (.bash_history, .zsh_history))
      or ((file_removed or file_renamed) and (fs.path.removed glob '*/.*_history' or fs.path.removed endswith /fish_history)))
     and not (is_shell and run_from_system_directory and not evt.arg.flags contains O_TRUNC)
+    and not evt.is_open_create = true
     and not allowed_history_cleaner
   output: Shell history removed | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.003]
+  twins: [Delete or rename shell history]
   examples:
     fires:
       - {evt.type: unlinkat, fs.path.removed: /root/.bash_history, proc.name: rm, proc.exepath: /usr/bin/rm}
@@ -82,6 +87,7 @@
   output: Data destroyed in bulk | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, filesystem, mitre_impact, mitre_defense_evasion, T1485, T1561, T1070.004]
+  twins: [Remove Bulk Data from Disk]
   examples:
     fires:
       - {evt.type: execve, proc.name: shred, proc.args: -u /srv/db/data}
@@ -124,7 +130,7 @@
       - {evt.type: kill, evt.arg.pid: nginx, evt.arg.sig: SIGKILL, proc.name: bash}
 
 - list: trusted_names
-  items: [container_runtimes, package_manager_scripts, configuration_managers, logrotate, inetd, xinetd, tcpserver]
+  items: [container_runtimes, dnf, yum, emerge, configuration_managers, logrotate, inetd, xinetd, tcpserver]
 
 - macro: allowed_trusted_name
   condition: (never_true)
@@ -132,8 +138,8 @@
 - rule: Process took the name of a trusted program
   desc: >
     A process renamed itself to a container runtime, a package manager or a configuration manager, or was started with
-    such a name from a temporary directory or through a link to a shell tool. Other rules do not report the children of
-    these programs.
+    such a name from a temporary directory or through a link to a shell tool. Its only purpose is to be trusted by
+    rules and by people.
     False positives: installers that run such tools from a temporary directory. Add them to allowed_trusted_name.
     What to do: check the executable, and everything that the process and its children have done.
   condition: >
@@ -172,6 +178,7 @@
   output: Program blocks debuggers | request=%evt.arg.request user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1622]
+  twins: [PTRACE anti-debug attempt]
   examples:
     fires:
       - {evt.type: ptrace, evt.arg.request: PTRACE_TRACEME, proc.name: packed, proc.pname: bash}
@@ -229,13 +236,13 @@
 
 - rule: Protection of a system file changed
   desc: >
-    A system file was made writable for everybody, or a file was made immutable. Malware does that to return later, or
-    to survive a cleanup.
+    A system file was made writable for everybody, or a file was made immutable or lost that protection.
+    Malware does that to return later, or to survive a cleanup.
     False positives: hardening scripts that use chattr. Add them to allowed_permission_change.
     What to do: check the file with ls -l and lsattr, and who has changed it since.
   condition: >
     ((evt.type in (chmod, fchmod, fchmodat) and evt.arg.mode contains S_IWOTH and not evt.arg.mode contains S_ISVTX and fs.path.name pmatch (/etc, /boot, binary_directories))
-      or (program_started and proc.name = chattr and proc.args regex '(.* )?[+=][A-Za-z]*[ia].*'))
+      or (program_started and proc.name = chattr and proc.args regex '(.* )?[-+=][A-Za-z]*[ia].*'))
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
     and not allowed_permission_change
   output: Protection of a system file changed | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
@@ -255,25 +262,82 @@
 
 - rule: Hidden program started
   desc: >
-    A program was started from a hidden file or directory in a temporary or system directory, where ls does not show it.
+    A program or script was started from a hidden file or directory in a temporary or system directory, where ls does
+    not show it, or its path is made to deceive: a directory such as "...", a name that ends with a space or looks like
+    that of a document, or the name of a system service in a temporary directory.
     False positives: self-extracting applications. Add them to allowed_hidden_program.
     What to do: copy the file, and look at the other hidden files beside it.
   condition: >
-    program_started and proc.exepath contains /.
-    and proc.exepath regex '(/tmp|/var/tmp|/dev|/dev/shm|/etc|/opt|(/usr(/local)?)?/(s?bin|lib|lib64|share))/[.].*'
-    and not proc.exepath startswith /tmp/.mount_ and not proc.exepath startswith /tmp/.tmp
+    program_started
+    and ((proc.program contains /. and proc.program regex '((/tmp|/var/tmp|/dev|/dev/shm|/etc|/opt|(/usr(/local)?)?/(s?bin|lib|lib64|share))/[.]|.*/[.]([.][.]| |[.] )).*')
+         or proc.program endswith ' '
+         or proc.program regex '.*[.](pdf|docx?|xlsx?|pptx?|jpe?g|png|gif|mp[34])([.](sh|py|pl|bin|elf|run))?'
+         or (proc.program pmatch (scratch_directories) and (proc.name in (cron, crond, sshd, systemd, init, rsyslogd, dbus-daemon, kthreadd) or proc.name startswith kworker))
+         or proc.exe glob '[[]k*]')
+    and not proc.program startswith /tmp/.mount_ and not proc.program startswith /tmp/.tmp
+    and not (proc.program startswith /etc/.git/hooks/ and proc.aprogram = /usr/bin/etckeeper)
     and not run_by_administration
     and not allowed_hidden_program
-  output: Hidden program started | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Hidden program started | path=%proc.program user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
-  tags: [host, container, process, mitre_defense_evasion, T1564.001]
+  tags: [host, container, process, mitre_defense_evasion, T1564.001, T1036.005, T1036.006, T1036.007]
   examples:
     fires:
-      - {evt.type: execve, proc.exepath: /var/tmp/.x/kworker}
-      - {evt.type: execve, proc.exepath: /usr/bin/.sshd}
+      - {evt.type: execve, proc.program: /var/tmp/.x/kworker}
+      - {evt.type: execve, proc.program: /home/ann/.../sh}
+      - {evt.type: execve, proc.program: /home/ann/report.pdf.sh}
+      - {evt.type: execve, proc.program: /srv/x, proc.exe: '[kworker/0:1]'}
     quiet:
-      - {evt.type: execve, proc.exepath: /home/ann/.cargo/bin/cargo}
-      - {evt.type: execve, proc.exepath: /tmp/build/.venv/bin/ruff}
+      - {evt.type: execve, proc.program: /home/ann/.cargo/bin/cargo}
+      - {evt.type: execve, proc.program: /tmp/build/.venv/bin/ruff}
+
+- macro: allowed_shell_copy
+  condition: (never_true)
+
+- rule: Shell copied
+  desc: >
+    The executable of a shell was copied. Attackers give the copy a harmless name or the setuid bit.
+    False positives: scripts that build a chroot or an initial RAM disk. Add them to allowed_shell_copy.
+    What to do: find the copy from the command line, and check its permissions.
+  condition: >
+    file_opened_to_read and fd.name in (/bin/sh, /bin/bash, /bin/dash, /bin/zsh, /usr/bin/sh, /usr/bin/bash, /usr/bin/dash, /usr/bin/zsh)
+    and proc.name in (cp, install, dd, cat) and not proc.aname in (mkinitramfs, dracut)
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not allowed_shell_copy
+  output: Shell copied | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_defense_evasion, T1036.003]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /usr/bin/dash, proc.name: cp}
+    quiet:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /usr/bin/dash, proc.name: sha256sum}
+
+- macro: allowed_temporary_library
+  condition: (never_true)
+
+- rule: Library loaded from a temporary directory
+  desc: >
+    A basic program of the system loaded a shared library from a temporary directory, for example because of LD_PRELOAD.
+    The code of the library runs under the name of that program.
+    False positives: test suites that preload a library. Add them to allowed_temporary_library.
+    What to do: copy the library, and look for LD_PRELOAD in the environment of the parent.
+  condition: >
+    file_opened_to_read and (fd.name glob '/tmp/*.so*' or fd.name glob '/var/tmp/*.so*' or fd.name glob '/dev/shm/*.so*')
+    and evt.arg.flags contains O_CLOEXEC and not evt.arg.flags contains O_NONBLOCK and not evt.arg.flags contains O_NOFOLLOW
+    and proc.name in (offline_programs, shells, login_programs, account_tools, ssh, ssh-keygen, ssh-agent, openssl)
+    and fd.name regex '.*[.]so([.][0-9]+)*'
+    and not run_by_administration and not proc.aname in (mkinitramfs, dracut)
+    and not allowed_temporary_library
+  output: Library loaded from a temporary directory | library=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1574.006]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /tmp/x.so, evt.arg.flags: O_RDONLY|O_CLOEXEC, proc.name: ls}
+    quiet:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /tmp/x.so, evt.arg.flags: O_RDONLY, proc.name: cp}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /tmp/x.so, evt.arg.flags: O_RDONLY|O_CLOEXEC, proc.name: java}
 
 - macro: allowed_loader_use
   condition: (never_true)
@@ -299,18 +363,27 @@
       - {evt.type: execve, proc.exepath: /usr/lib64/ld-linux-x86-64.so.2, 'proc.args[0]': /tmp/x, proc.pname: ldd}
       - {evt.type: execve, proc.exepath: /usr/lib64/ld-linux-x86-64.so.2, 'proc.args[0]': --verify}
 
+# After the rotation of its log, a service gets one of the signals HUP, USR1 and USR2.
+- macro: service_stopped
+  condition: >
+    (program_started and proc.name in (systemctl, service, rc-service) and proc.args regex '(.* )?(stop|disable|mask|kill)( .*)?'
+     and not proc.args regex 'kill (-s |--signal[ =])(SIG)?(HUP|USR1|USR2)( --kill-whom?=main)? [^ ]+')
+
 - macro: allowed_firewall_change
   condition: (never_true)
 
 - rule: Firewall disabled
   desc: >
-    All rules of the firewall were removed, or its service was stopped. Attackers do that before they open a port or
-    move to other hosts.
+    All rules of the firewall were removed, it was told to accept everything, or its service or its log was stopped.
+    Attackers do that before they open a port or move to other hosts.
     False positives: scripts that flush the rules before they load new ones. Add them to allowed_firewall_change.
     What to do: list the current rules, and look for new listeners.
   condition: >
-    program_started and proc.name in (iptables, ip6tables, iptables-nft, iptables-legacy, nft, ufw, systemctl)
-    and proc.args regex '(.* )?(-F|--flush|flush ruleset|(stop|disable|mask)( --now)? (firewalld|ufw|nftables|iptables)([.]service)?)|(--force )?disable'
+    program_started
+    and ((proc.name in (iptables, ip6tables, iptables-nft, iptables-legacy, nft)
+          and proc.args regex '(.* )?(-F|--flush|flush ruleset|(-F|--flush) (INPUT|OUTPUT)|(-P|--policy) INPUT ACCEPT)')
+         or (proc.name = ufw and proc.args regex '(.* )?(disable|reset|logging off|default allow( incoming)?)')
+         or (service_stopped and proc.args regex '(.* )?(firewalld|ufw|nftables|iptables)([.]service)?( .*)?'))
     and not proc.pname = systemd and not proc.aname in (firewalld, ufw, ufw-init, netfilter-persi)
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
     and not allowed_firewall_change
@@ -319,35 +392,89 @@
   tags: [host, container, network, mitre_defense_evasion, T1562.004]
   examples:
     fires:
-      - {evt.type: execve, proc.name: iptables, proc.args: '-t filter -F'}
-      - {evt.type: execve, proc.name: nft, proc.args: 'flush ruleset'}
-      - {evt.type: execve, proc.name: ufw, proc.args: 'disable'}
-      - {evt.type: execve, proc.name: systemctl, proc.args: 'stop firewalld'}
+      - {evt.type: execve, proc.name: iptables, proc.args: -t filter -F}
+      - {evt.type: execve, proc.name: ufw, proc.args: /usr/sbin/ufw disable}
+      - {evt.type: execve, proc.name: systemctl, proc.args: stop firewalld}
     quiet:
-      - {evt.type: execve, proc.name: iptables, proc.args: '-F DOCKER-USER'}
-      - {evt.type: execve, proc.name: systemctl, proc.args: 'stop nginx'}
-      - {evt.type: execve, proc.name: nft, proc.args: 'flush ruleset', proc.pname: systemd}
+      - {evt.type: execve, proc.name: iptables, proc.args: -F DOCKER-USER}
+      - {evt.type: execve, proc.name: systemctl, proc.args: stop nginx}
+      - {evt.type: execve, proc.name: nft, proc.args: flush ruleset, proc.pname: systemd}
+
+- list: security_services
+  items: [rsyslogd, syslog-ng, syslogd, systemd-journal, auditd, falco, osqueryd, wazuh-agentd, falcon-sensor, auditbeat, filebeat, clamd]
+
+- macro: allowed_security_change
+  condition: (never_true)
+
+- rule: Logging or security service stopped
+  desc: >
+    The system log, the audit log or a security service was stopped, killed or switched off. Attackers do that so that
+    their next steps leave no trace.
+    False positives: administrators who replace such a service. Add them to allowed_security_change.
+    What to do: start the service again, and find out what has happened since from the alerts of this login.
+  condition: >
+    ((service_stopped
+      and proc.args regex '(.* )?(r?syslog(-ng|d)?|systemd-journald|auditd|apparmor|fail2ban|tiercel-agent|falco[a-z-]*|osqueryd|wazuh-agent|[a-z]+beat|elastic-agent|clamav-[a-z]+|cbdaemon)([.][a-z]+)?( .*)?')
+     or (program_started and proc.name = auditctl and proc.args regex '(.* )?(-e ?0|-D)( .*)?' and not proc.pname in (augenrules, systemd))
+     or (program_started and proc.name in (aa-teardown, aa-disable))
+     or (evt.type in (kill, tkill, tgkill) and succeeded and evt.arg.pid in (security_services) and evt.arg.sig in (SIGKILL, SIGSTOP, SIGTERM)
+         and origin.kind = login and not proc.name in (security_services)))
+    and not run_by_administration and not is_container_runtime and not run_by_image_builder
+    and not allowed_security_change
+  output: Logging or security service stopped | victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, process, mitre_defense_evasion, T1562.001, T1562.012]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: systemctl, proc.args: disable --now syslog.socket rsyslog}
+      - {evt.type: kill, evt.arg.pid: auditd, evt.arg.sig: SIGKILL, origin.kind: login, proc.name: pkill}
+    quiet:
+      - {evt.type: execve, proc.name: systemctl, proc.args: restart rsyslog}
+
+- rule: Protection of the kernel changed
+  desc: >
+    A setting was opened for writing that controls SELinux, the randomisation of addresses, or who may trace processes
+    and read kernel addresses. Exploits are easier without these protections.
+    False positives: hardening scripts, and people who debug. Add them to allowed_security_change.
+    What to do: compare the value with that of another host.
+  condition: >
+    file_opened_to_write
+    and fd.name in (/sys/fs/selinux/enforce, /sys/kernel/security/apparmor/.remove, /proc/sys/kernel/randomize_va_space, /proc/sys/kernel/yama/ptrace_scope,
+                    /proc/sys/kernel/kptr_restrict, /proc/sys/vm/mmap_min_addr, /proc/sys/fs/suid_dumpable, /proc/sys/fs/protected_symlinks, /proc/sys/fs/protected_hardlinks)
+    and not (proc.name in (systemd, systemd-sysctl, apport, apparmor_parser) and is_genuine) and not (proc.name = sysctl and proc.args regex '(-[a-z] )*(-p|--system|--load).*')
+    and not run_by_administration and not is_container_runtime
+    and not allowed_security_change
+  output: Protection of the kernel changed | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_defense_evasion, T1562.001]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/randomize_va_space, proc.name: sysctl, proc.args: -w kernel.randomize_va_space=0}
+    quiet:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /proc/sys/kernel/kptr_restrict, proc.name: sysctl, proc.args: --system}
 
 - macro: allowed_time_change
   condition: (never_true)
 
-- rule: Time of a system file changed
+- rule: Time of a file forged
   desc: >
-    A system file got a chosen modification time, or that of another file. Attackers do that so that their files look
-    old. Only touch is recognised, because the system call is not captured.
-    False positives: scripts that keep a time stamp in /etc. Add them to allowed_time_change.
+    A program, a library, a log or a key was given a chosen modification time, or somebody in a login gave any file the
+    time of a system file. Attackers do that so that their files look old.
+    False positives: programs that copy files with their times. Add them to allowed_time_change.
     What to do: use stat: the change time of the file cannot be set.
   condition: >
-    program_started and proc.name = touch and proc.args regex '(.* )?(-[acm]*[rtd]|--reference|--date).* (/etc|/boot|/s?bin|/usr/(local/)?(s?bin|lib)|/lib|/var/log|[^ ]*/[.]ssh)/[^ ]+'
+    evt.type in (utime, utimes, futimesat, utimensat) and succeeded and evt.arg.times = given
+    and (((fs.path.name pmatch (binary_directories, library_directories, login_and_audit_logs, /etc, /boot) or fs.path.name contains /.ssh/)
+          and (is_interpreter or not run_from_system_directory or (proc.name in (touch, busybox) and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')))
+         or (proc.name = touch and origin.kind = login and proc.args regex '(.* )?(-[acm]*r ?|--reference[ =])/(s?bin|usr|lib|etc)/.*'))
     and not run_by_administration and not is_container_runtime and not run_by_image_builder
     and not allowed_time_change
-  output: Time of a system file changed | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Time of a file forged | file=%fs.path.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.006]
   examples:
     fires:
-      - {evt.type: execve, proc.name: touch, proc.args: '-acmr /bin/ls /usr/bin/x'}
-      - {evt.type: execve, proc.name: touch, proc.args: '-t 202001010000 /root/.ssh/authorized_keys'}
+      - {evt.type: utimensat, evt.arg.times: given, fs.path.name: /usr/bin/ls, proc.name: python3}
     quiet:
-      - {evt.type: execve, proc.name: touch, proc.args: '/etc/nologin'}
-      - {evt.type: execve, proc.name: touch, proc.args: '-r /etc/hostname stamp'}
+      - {evt.type: utimensat, evt.arg.times: now, fs.path.name: /etc/nologin, proc.name: touch}
+      - {evt.type: utimensat, evt.arg.times: given, fs.path.name: /srv/a, proc.name: python3}

@@ -1,5 +1,32 @@
 # Unexpected network connections and listeners.
 
+- macro: expected_pool_client
+  condition: (never_true)
+
+# This rule comes first, because "Unexpected outbound connection" matches the same events and would hide it.
+- rule: Connection to a port of mining pools
+  desc: >
+    A program in a container or outside the system directories connected to a public address on a port that mining pools
+    use. Miners often change their name, but not the port.
+    False positives: game and chat services on the same ports. Add them to expected_pool_client.
+    What to do: check the CPU usage of the process, which is high for miners.
+  condition: >
+    (connection_opened or address_changed)
+    and fd.sport in (miner_pool_ports)
+    and not fd.snet in (private_networks)
+    and (in_container or not run_from_system_directory)
+    and not expected_pool_client
+  output: Connection to a port of mining pools | connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: ERROR
+  tags: [host, container, network, mitre_impact, mitre_command_and_control, T1496, T1571]
+  twins: [Detect outbound connections to common miner pool ports]
+  examples:
+    fires:
+      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 203.0.113.9, fd.snet: 203.0.113.9, fd.sport: 3333, proc.name: kthreadd2, proc.exepath: /var/tmp/.x/kthreadd2, container.id: host}
+    quiet:
+      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 203.0.113.9, fd.snet: 203.0.113.9, fd.sport: 443, proc.name: kthreadd2, proc.exepath: /var/tmp/.x/kthreadd2, container.id: host}
+      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.snet: 10.0.0.7, fd.sport: 3333, proc.name: app, proc.exepath: /srv/app, container.id: host}
+
 # Processes whose connections to public addresses are checked. To use the rule as an allow list, replace the macro with
 # (in_container), or with (succeeded) for all processes, and define expected_outbound.
 - macro: watched_outbound
@@ -84,37 +111,13 @@
   output: Cloud metadata service contacted by unexpected program | connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, network, mitre_credential_access, mitre_discovery, T1552.005]
+  twins: [Contact EC2 Instance Metadata Service From Container, Contact cloud metadata service from container]
   examples:
     fires:
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 169.254.169.254, fd.sport: 80, proc.name: curl, proc.exepath: /usr/bin/curl, container.id: 0123456789ab}
     quiet:
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 169.254.169.254, fd.sport: 80, proc.name: amazon-ssm-agen, proc.exepath: /usr/bin/amazon-ssm-agent, container.id: host}
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 169.254.1.1, fd.sport: 80, proc.name: curl, proc.exepath: /usr/bin/curl, container.id: 0123456789ab}
-
-- macro: expected_pool_client
-  condition: (never_true)
-
-- rule: Connection to a port of mining pools
-  desc: >
-    A program in a container or outside the system directories connected to a public address on a port that mining pools
-    use. Miners often change their name, but not the port.
-    False positives: game and chat services on the same ports. Add them to expected_pool_client.
-    What to do: check the CPU usage of the process, which is high for miners.
-  condition: >
-    (connection_opened or address_changed)
-    and fd.sport in (miner_pool_ports)
-    and not fd.snet in (private_networks)
-    and (in_container or not run_from_system_directory)
-    and not expected_pool_client
-  output: Connection to a port of mining pools | connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
-  priority: ERROR
-  tags: [host, container, network, mitre_impact, mitre_command_and_control, T1496, T1571]
-  examples:
-    fires:
-      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 203.0.113.9, fd.snet: 203.0.113.9, fd.sport: 3333, proc.name: kthreadd2, proc.exepath: /var/tmp/.x/kthreadd2, container.id: host}
-    quiet:
-      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 203.0.113.9, fd.snet: 203.0.113.9, fd.sport: 443, proc.name: kthreadd2, proc.exepath: /var/tmp/.x/kthreadd2, container.id: host}
-      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.0.0.7, fd.snet: 10.0.0.7, fd.sport: 3333, proc.name: app, proc.exepath: /srv/app, container.id: host}
 
 - macro: expected_reconnaissance_tool
   condition: (never_true)
@@ -128,11 +131,41 @@
   output: Network reconnaissance tool started | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, network, process, mitre_discovery, mitre_credential_access, T1046, T1040]
+  twins: [Launch Suspicious Network Tool in Container, Launch Suspicious Network Tool on Host]
   examples:
     fires:
       - {evt.type: execve, proc.name: nmap, proc.cmdline: nmap -sn 10.0.0.0/24}
     quiet:
       - {evt.type: execve, proc.name: ping, proc.cmdline: ping -c1 10.0.0.1}
+
+# SOCK_RAW and SOCK_PACKET, each alone and with SOCK_NONBLOCK, SOCK_CLOEXEC or both.
+- list: raw_socket_types
+  items: [3, 2051, 524291, 526339, 10, 2058, 524298, 526346]
+
+- macro: expected_raw_socket
+  condition: (never_true)
+
+- rule: Raw socket opened by unexpected program
+  desc: >
+    A script or a program outside the system directories opened a raw or packet socket on the host. With it, the program
+    can read and forge the packets of other processes, or wait for commands without an open port.
+    False positives: monitoring scripts that send pings. Add them to expected_raw_socket.
+    What to do: copy the program, and list the sockets with ss --raw --packet --processes.
+  condition: >
+    evt.type = socket and succeeded and not in_container
+    and (evt.arg.domain contains AF_PACKET or (evt.arg.domain contains AF_INET and evt.arg.type in (raw_socket_types)))
+    and (is_interpreter or not run_from_system_directory)
+    and not run_by_administration and not is_container_runtime
+    and not expected_raw_socket
+  output: Raw socket opened by unexpected program | domain=%evt.arg.domain type=%evt.arg.type protocol=%evt.arg.proto user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, network, mitre_credential_access, mitre_command_and_control, T1040, T1205.002]
+  examples:
+    fires:
+      - {evt.type: socket, evt.arg.domain: AF_INET, evt.arg.type: '3', proc.name: x, proc.exepath: /tmp/x, container.id: host}
+    quiet:
+      - {evt.type: socket, evt.arg.domain: AF_INET, evt.arg.type: '1', proc.name: x, proc.exepath: /tmp/x, container.id: host}
+      - {evt.type: socket, evt.arg.domain: AF_PACKET, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient, container.id: host}
 
 - macro: expected_ssh_client
   condition: (never_true)
@@ -232,3 +265,27 @@
       - {evt.type: execve, proc.name: nc, proc.args: 'termbin.com 9999'}
     quiet:
       - {evt.type: execve, proc.name: curl, proc.args: 'https://profile.io/a'}
+
+- macro: allowed_archive_stream
+  condition: (never_true)
+
+- rule: Sensitive directory packed into a stream
+  desc: >
+    In a login, /etc, a home directory or a directory of keys was packed, and the archive was written to a pipe or a
+    connection. Such an archive leaves the host without ever being a file.
+    False positives: backups that another host fetches over SSH. Add them to allowed_archive_stream.
+    What to do: check the address of the login, and treat the secrets in the directory as known to its owner.
+  condition: >
+    program_started and proc.name in (tar, cpio, zip) and origin.kind = login and proc.stdout.type in (pipe, unix, ipv4, ipv6)
+    and proc.args regex '(.* )?(-?[a-z]*c[a-z]*|--create)( .*)?' and not proc.args regex '(.* )?(-?[a-z]*f |--file[ =])[^-].*'
+    and (proc.args regex '.* ((/|-C / )(etc|root|home)|[^ ]*[.](ssh|aws|kube|gnupg))/?( .*)?' or proc.cwd in (/etc/, /root/.ssh/))
+    and not run_by_administration and not is_backup_or_audit
+    and not allowed_archive_stream
+  output: Sensitive directory packed into a stream | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, network, mitre_exfiltration, mitre_collection, T1048, T1560.001]
+  examples:
+    fires:
+      - {evt.type: execve, proc.name: tar, proc.args: czf - /etc, origin.kind: login, proc.stdout.type: pipe}
+    quiet:
+      - {evt.type: execve, proc.name: tar, proc.args: czf /srv/etc.tgz /etc, origin.kind: login, proc.stdout.type: pipe}

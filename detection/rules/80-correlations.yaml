@@ -1,14 +1,5 @@
 # Attacks that no single event shows: sequences and thresholds.
 
-- list: download_tools
-  items: [curl, wget, wget2, ftp, lftp, tftp, aria2c, axel]
-
-- list: discovery_commands
-  items: [
-    id, whoami, groups, who, w, last, lastlog, getent, uname, hostname, hostnamectl, lsb_release, uptime, lscpu, lsblk, lsmod, dmidecode, ps, pstree, lsof,
-    ip, ifconfig, route, arp, netstat, ss, dpkg-query, getcap, capsh, sestatus, aa-status, docker, crictl, kubectl, findmnt
-    ]
-
 - macro: is_downloader
   condition: (proc.name in (download_tools) or (proc.name = busybox and proc.args[0] in (download_tools)))
 
@@ -136,6 +127,174 @@
       - - {evt.type: execve, proc.name: curl, container.id: host, proc.stdout.type: file, proc.stdout.name: /tmp/a}
         - {evt.type: execve, container.id: host, proc.script: /tmp/b}
 
+# sudo passes its input on, but through a pipe of its own if it has a terminal.
+- macro: pipe_is_run
+  condition: >
+    (program_started and proc.stdin.type = pipe
+     and (runs_its_input or (proc.name = sudo and proc.args regex '(-u [^ ]+ |-[^ ]+ )*([^ ]*/)?(ba|da|z)?sh( -s?( .*)?)?')))
+
+- correlation: Download piped into a shell
+  desc: >
+    A transfer tool wrote to a pipe from which a shell or an interpreter took its commands. Nobody has stored or
+    verified them. Malware is often installed in this way, but also some software.
+    False positives: people who follow installation instructions. Add them to allowed_download_and_run.
+    What to do: download the file in an isolated environment and check its content.
+  within: 1m
+  ordered: false
+  steps:
+    - condition: program_started and is_downloader and proc.stdout.type = pipe and not allowed_download_and_run
+      by: [proc.stdout.name]
+    - condition: pipe_is_run and not run_by_administration and not run_by_image_builder
+      by: [proc.stdin.name]
+  output: Download piped into a shell | download=%step1.proc.cmdline shell=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.name: curl, proc.stdout.type: pipe, proc.stdout.name: a}
+        - {evt.type: execve, proc.name: bash, proc.args: -s -- --yes, proc.stdin.type: pipe, proc.stdin.name: a}
+    quiet:
+      - - {evt.type: execve, proc.name: curl, proc.stdout.type: pipe, proc.stdout.name: a}
+        - {evt.type: execve, proc.name: python3, proc.args: -m json.tool, proc.stdin.type: pipe, proc.stdin.name: a}
+      - - {evt.type: execve, proc.name: curl, proc.stdout.type: pipe, proc.stdout.name: a}
+        - {evt.type: execve, proc.name: sh, proc.args: '', proc.stdin.type: pipe, proc.stdin.name: b}
+
+# In `bash <(curl URL)`, the pipe is no standard stream of the shell. So only the common parent connects both programs.
+- correlation: Download run through a substitution
+  desc: >
+    A transfer tool wrote to a pipe, while a shell or an interpreter with the same parent ran a pipe as its script.
+    False positives: people who follow installation instructions. Add them to allowed_download_and_run.
+    What to do: download the file in an isolated environment and check its content.
+  within: 2s
+  ordered: false
+  by: [proc.pkey]
+  steps:
+    - condition: program_started and is_downloader and proc.stdout.type = pipe and not allowed_download_and_run
+    - condition: program_started and (is_shell or is_interpreter) and proc.args[0] startswith /dev/fd/ and not run_by_administration and not run_by_image_builder
+  output: Download run through a substitution | download=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, process, mitre_execution, mitre_command_and_control, T1105, T1059.004]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.name: curl, proc.stdout.type: pipe, proc.pkey: a}
+        - {evt.type: execve, proc.name: bash, 'proc.args[0]': /dev/fd/63, proc.pkey: a}
+    quiet:
+      - - {evt.type: execve, proc.name: curl, proc.stdout.type: pipe, proc.pkey: a}
+        - {evt.type: execve, proc.name: diff, 'proc.args[0]': /dev/fd/63, proc.pkey: a}
+
+- macro: decoder_started
+  condition: >
+    (program_started
+     and ((proc.name in (base64, base32, basenc, openssl, gpg, gzip, xz, bzip2) and proc.args regex '(.* )?(-[a-z]*[dD][a-z]*|--decode|--decrypt|--decompress)( .*)?')
+          or (proc.name = xxd and proc.args contains -r) or proc.name in (rev, uudecode)))
+
+- macro: allowed_decoded_program
+  condition: (never_true)
+
+- correlation: Decoded text piped into a shell
+  desc: >
+    A decoder such as base64 wrote to a pipe from which a shell or an interpreter took its commands. Attackers encode
+    commands to hide them from logs and filters.
+    False positives: tools that encode a script to avoid quoting. Add them to allowed_decoded_program.
+    What to do: decode the text from the command line of the parent, and check what the shell has started.
+  within: 1m
+  ordered: false
+  steps:
+    - condition: decoder_started and proc.stdout.type = pipe
+      by: [proc.stdout.name]
+    - condition: pipe_is_run and not run_by_administration and not run_by_image_builder and not allowed_decoded_program
+      by: [proc.stdin.name]
+  output: Decoded text piped into a shell | decoder=%step1.proc.cmdline shell=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, process, mitre_defense_evasion, mitre_execution, T1140, T1027]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.name: sh, proc.args: '', proc.stdin.type: pipe, proc.stdin.name: a}
+        - {evt.type: execve, proc.name: base64, proc.args: -d, proc.stdout.type: pipe, proc.stdout.name: a}
+    quiet:
+      - - {evt.type: execve, proc.name: sh, proc.args: -c tar x, proc.stdin.type: pipe, proc.stdin.name: a}
+        - {evt.type: execve, proc.name: base64, proc.args: -d, proc.stdout.type: pipe, proc.stdout.name: a}
+
+- correlation: Decoded file run
+  desc: >
+    The output of a decoder such as base64 was redirected to a file, which was then started. Attackers bring programs
+    onto a host as text in this way.
+    False positives: self-extracting installers. Add them to allowed_decoded_program.
+    What to do: copy the file, and find out where the encoded text came from.
+  within: 10m
+  steps:
+    - condition: decoder_started and not proc.name in (gzip, xz, bzip2) and proc.stdout.type = file and not proc.stdout.name in (/dev/null, /dev/tty)
+      by: [container.id, proc.stdout.name]
+    - condition: program_started and not run_by_administration and not run_by_image_builder and not allowed_decoded_program
+      by: [container.id, proc.program]
+  output: Decoded file run | file=%proc.program decoder=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, process, mitre_defense_evasion, mitre_execution, T1140, T1027]
+  examples:
+    fires:
+      - - {evt.type: execve, proc.name: base64, proc.args: -d, container.id: host, proc.stdout.type: file, proc.stdout.name: /tmp/a}
+        - {evt.type: execve, container.id: host, proc.program: /tmp/a}
+    quiet:
+      - - {evt.type: execve, proc.name: base64, proc.args: -d, container.id: host, proc.stdout.type: file, proc.stdout.name: /tmp/a}
+        - {evt.type: execve, container.id: host, proc.program: /tmp/b}
+
+# Remembering each file that an interpreter writes would fill the memory of correlations. So the process connects the steps.
+- correlation: Script run after a download by an interpreter
+  desc: >
+    An interpreter connected to a public address, created a file, and within seconds had a shell run a script that is
+    not installed. Droppers in Python and Perl work like this.
+    False positives: installers and build tools. Add them to allowed_script_download.
+    What to do: compare the created file with the script, and read the script.
+  within: 10s
+  steps:
+    - condition: connection_opened and is_interpreter and not fd.sport = 53 and not fd.snet in (private_networks)
+      by: [proc.key]
+    - condition: file_opened_to_write and evt.is_open_create = true and is_interpreter and not fd.name contains /__pycache__/
+      by: [proc.key]
+    - condition: >
+        program_started and basename(proc.exepath) in (shells) and proc.script exists and not proc.script pmatch (system_program_directories, /etc)
+        and not run_by_administration and not run_by_image_builder
+        and not allowed_script_download
+      by: [proc.akey]
+  output: Script run after a download by an interpreter | script=%proc.script created=%step2.fd.name server=%step1.fd.sip client=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1105, T1059.006]
+  examples:
+    fires:
+      - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, proc.name: python3, proc.key: a}
+        - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, evt.is_open_create: true, fd.name: /root/p, proc.name: python3, proc.key: a}
+        - {evt.type: execve, proc.exepath: /usr/bin/dash, proc.script: /root/p, proc.akey: [b, a]}
+    quiet:
+      - - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, proc.name: python3, proc.key: a}
+        - {evt.type: execve, proc.exepath: /usr/bin/dash, proc.script: /root/p, proc.akey: [b, a]}
+
+- correlation: Several kinds of credentials read
+  desc: >
+    One script, or one program outside the system directories, read personal keys or credentials from two different
+    directories. A client needs only its own kind; a credential stealer takes all.
+    False positives: deployment tools that use several clouds. Add them to allowed_personal_secret_reader.
+    What to do: check whether the process has uploaded data. If in doubt, rotate the credentials.
+  within: 1m
+  by: [proc.key]
+  steps:
+    - condition: >
+        file_opened_to_read and personal_secret and not fd.name endswith .pub and not fd.name endswith /.netrc
+        and (is_interpreter or not run_from_system_directory)
+        and not run_by_administration and not is_backup_or_audit
+        and not allowed_personal_secret_reader
+      count: 2
+      distinct: [fd.directory]
+  output: Several kinds of credentials read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, filesystem, mitre_credential_access, mitre_collection, T1552.001, T1552.004, T1119]
+  examples:
+    fires:
+      - - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_rsa, fd.directory: /root/.ssh, proc.name: python3, proc.key: a}
+        - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.aws/credentials, fd.directory: /root/.aws, proc.name: python3, proc.key: a}
+    quiet:
+      - - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_rsa, fd.directory: /root/.ssh, proc.name: python3, proc.key: a}
+        - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /root/.ssh/id_ecdsa, fd.directory: /root/.ssh, proc.name: python3, proc.key: a}
+
 - macro: allowed_shell_after_connection
   condition: (never_true)
 
@@ -213,7 +372,7 @@
   steps:
     - condition: >
         evt.type = connect and fd.typechar in ('4', '6') and proc.duration < 120000000000 and fd.snet in (private_networks)
-        and not run_by_configuration_manager
+        and not run_by_administration and not proc.aprogram pmatch (configuration_manager_programs)
         and not expected_host_scanner
       count: 100
       distinct: [fd.sip]
@@ -225,6 +384,26 @@
       - - {repeat: 100, evt.type: connect, fd.typechar: '4', proc.duration: 1, proc.tree: a, fd.sip: 10.0.0.$n, fd.snet: 10.0.0.$n, fd.sport: 22}
     quiet:
       - - {repeat: 100, evt.type: connect, fd.typechar: '4', proc.duration: 1, proc.tree: a, fd.sip: 10.0.0.1, fd.snet: 10.0.0.1, fd.sport: 22}
+
+- correlation: Ping sweep
+  desc: >
+    In one process tree, ping was started for 30 different targets within a minute.
+    False positives: monitoring scripts. Add them to expected_host_scanner.
+    What to do: check who has started the script, and what it has connected to afterwards.
+  within: 1m
+  by: [proc.tree]
+  steps:
+    - condition: program_started and proc.name in (ping, ping6, arping) and not run_by_administration and not expected_host_scanner
+      count: 30
+      distinct: [proc.args]
+  output: Ping sweep | targets=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  priority: NOTICE
+  tags: [host, container, network, mitre_discovery, T1018]
+  examples:
+    fires:
+      - - {repeat: 30, evt.type: execve, proc.name: ping, proc.args: -c1 10.0.0.$n, proc.tree: a}
+    quiet:
+      - - {repeat: 30, evt.type: execve, proc.name: ping, proc.args: -c1 10.0.0.1, proc.tree: a}
 
 - macro: expected_proxy
   condition: (never_true)
@@ -298,7 +477,7 @@
 
 - correlation: Passwords guessed
   desc: >
-    Within two minutes, su or login failed ten times, or sudo was given a password on its input ten times.
+    Within two minutes, su or login failed four times, or sudo was given a password on its input four times.
     False positives: scripts that pipe a password into sudo. Add them to allowed_password_check.
     What to do: find the process that starts them, and check whether an attempt has succeeded.
   within: 2m
@@ -306,19 +485,41 @@
   steps:
     - condition: >
         ((file_opened_to_write and fd.name = /var/log/btmp and proc.name in (su, login))
-          or (program_started and proc.name = sudo and proc.args regex '(-[ugp] [^ ]+ |-[^ ]+ )*(-[a-zA-Z]*S[a-zA-Z]*|--stdin)( .*)?'))
+          or (program_started and proc.name = sudo and proc.args regex '(-[ugp] [^ ]+ |-[^ ]+ )*(-[a-zA-Z]*S[a-zA-Z]*|--stdin)( .*)?'
+              and not proc.args startswith '-H -S -n '))
         and not run_by_administration
         and not allowed_password_check
-      count: 10
+      count: 4
   output: Passwords guessed | attempts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name exe=%proc.exepath pid=%proc.pid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, users, mitre_credential_access, T1110.001]
   examples:
     fires:
-      - - {repeat: 10, evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/log/btmp, proc.name: su, container.id: host, user.loginuid: 1000}
-      - - {evt.type: execve, proc.name: sudo, proc.args: '-k -u root -S true', repeat: 10, container.id: host, user.loginuid: 1000}
+      - - {repeat: 4, evt.type: openat, evt.is_open_write: true, fd.typechar: f, fd.name: /var/log/btmp, proc.name: su, container.id: host, user.loginuid: 1000}
+      - - {evt.type: execve, proc.name: sudo, proc.args: '-k -u root -S true', repeat: 4, container.id: host, user.loginuid: 1000}
     quiet:
-      - - {evt.type: execve, proc.name: sudo, proc.args: 'ls -S', repeat: 10, container.id: host, user.loginuid: 1000}
+      - - {evt.type: execve, proc.name: sudo, proc.args: 'ls -S', repeat: 4, container.id: host, user.loginuid: 1000}
+
+- correlation: Logins tried with many passwords
+  desc: >
+    Within two minutes, sshpass was started with five different passwords. Attackers try lists of known
+    credentials in this way.
+    False positives: scripts that log in to devices with their own passwords. Add them to allowed_password_check.
+    What to do: check the targets in the command lines for a login that has succeeded.
+  within: 2m
+  by: [proc.tree]
+  steps:
+    - condition: program_started and proc.name = sshpass and proc.args[0] startswith -p and not run_by_administration and not allowed_password_check
+      count: 5
+      distinct: ['proc.args[0]', 'proc.args[1]']
+  output: Logins tried with many passwords | attempts=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, network, mitre_credential_access, T1110.001, T1110.004]
+  examples:
+    fires:
+      - - {repeat: 5, evt.type: execve, proc.name: sshpass, 'proc.args[0]': -p, 'proc.args[1]': word$n, proc.tree: a}
+    quiet:
+      - - {repeat: 5, evt.type: execve, proc.name: sshpass, 'proc.args[0]': -p, 'proc.args[1]': word, proc.tree: a}
 
 - macro: allowed_mass_rename
   condition: (never_true)

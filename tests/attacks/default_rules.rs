@@ -7,11 +7,12 @@
     reason = "tests print their results and panic on errors"
 )]
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use regex::Regex;
 use serde_json::Value;
 use tiercel_loadtest::benign::{self, BenignArguments};
@@ -130,6 +131,43 @@ fn process_names_fit_into_15_bytes() {
         .collect();
     assert!(names.len() > 500, "found only {} names", names.len());
     assert!(long.is_empty(), "{long:?}");
+}
+
+/// The rules about system calls that no step of a suite triggers.
+const RULES_WITHOUT_A_STEP: [&str; 6] = [
+    // `attacks_in_a_container_are_reported` checks this rule.
+    AT_START,
+    // The container of the suite has neither a terminal nor a path of the host.
+    "Shell with a terminal in a container",
+    "Container started with a sensitive host path",
+    // These need a module for the running kernel, and an exploit.
+    "Kernel module loaded by unexpected program",
+    "Program started with unexplained privileges",
+    // This rule is disabled by default.
+    "Path changed during a system call",
+];
+
+/// The examples of a rule are invented events, so only a real program shows that it can match.
+#[test]
+fn new_rule_needs_an_attack_with_a_real_program() {
+    let steps = Suite::value_variants()
+        .iter()
+        .flat_map(|suite| suite.steps());
+    let attacked: BTreeSet<&str> = steps.map(|step| step.rule).collect();
+
+    let texts = rule_files()
+        .into_iter()
+        .map(|file| std::fs::read_to_string(file).unwrap());
+    let text: String = texts
+        .filter(|text| !text.contains("source: k8s_audit"))
+        .collect();
+    let names = Regex::new(r"(?m)^- (?:rule|correlation): (.*)$").unwrap();
+    let rules = names
+        .captures_iter(&text)
+        .map(|name| name.extract::<1>().1[0]);
+
+    let without_a_step: BTreeSet<&str> = rules.filter(|rule| !attacked.contains(rule)).collect();
+    assert_eq!(without_a_step, BTreeSet::from(RULES_WITHOUT_A_STEP));
 }
 
 #[test]

@@ -102,6 +102,16 @@ pub(super) const STEPS: &[AttackStep] = &[
         "bash -c \"$(printf %5000s) true stratum+tcp\"",
     ),
     step(
+        "log-truncated",
+        "Login or audit log cleared",
+        "in_image 'echo >> /var/log/auth.log; truncate -s 0 /var/log/auth.log'",
+    ),
+    step(
+        "history-truncated",
+        "Shell history removed",
+        "echo ls >> .bash_history; truncate -s 0 .bash_history",
+    ),
+    step(
         "log-edited",
         "Login or audit log cleared",
         "in_image 'echo >> /var/log/auth.log; sed -i d /var/log/auth.log'",

@@ -63,15 +63,9 @@ pub enum Suite {
 }
 
 impl Suite {
-    /// Starts an agent and runs the attacks.
-    ///
-    /// # Errors
-    /// Fails if the agent does not start, or the attacks exceed their time limit.
-    pub fn run(self) -> anyhow::Result<Report> {
-        let more_rules = "";
-        let rule_matching = "first";
-        let test = AttackTest::start("attacks", vec![default_rules()], more_rules, rule_matching)?;
-        let steps = match self {
+    /// Returns the attacks. The suite `Agent` has none, because its attacks are not scripts.
+    pub fn steps(self) -> Vec<AttackStep> {
+        match self {
             Self::Host => host::STEPS.to_vec(),
             Self::Container => container::STEPS.to_vec(),
             Self::Aliases => ALIASES
@@ -83,10 +77,24 @@ impl Suite {
             Self::Evasion => evasion::STEPS.to_vec(),
             Self::Races => evasion::RACES.to_vec(),
             Self::Correlations => correlations::STEPS.to_vec(),
-            Self::Agent => return agent::run(&test.agent),
-        };
+            Self::Agent => Vec::new(),
+        }
+    }
+
+    /// Starts an agent and runs the attacks.
+    ///
+    /// # Errors
+    /// Fails if the agent does not start, or the attacks exceed their time limit.
+    pub fn run(self) -> anyhow::Result<Report> {
+        let more_rules = "";
+        let rule_matching = "first";
+        let test = AttackTest::start("attacks", vec![default_rules()], more_rules, rule_matching)?;
+        if self == Self::Agent {
+            return agent::run(&test.agent);
+        }
 
         // The first scripts only prepare the attacks, so no alerts are expected for them.
+        let steps = self.steps();
         let build = (self == Self::Races).then_some(evasion::BUILD);
         let functions = (self == Self::Correlations).then_some(correlations::FUNCTIONS);
         let preparation = [PRELUDE].into_iter().chain(build).chain(functions);

@@ -50,13 +50,13 @@ const PLACES: &[Place] = &[
     },
     Place {
         name: "pam",
-        rule: "Login policy or PAM module changed",
+        rule: "Login policy changed",
         file: "/etc/pam.d/x",
         ways: &["symlink"],
     },
     Place {
         name: "sudo",
-        rule: "Account database changed by unexpected program",
+        rule: "Sudo policy changed",
         file: "/etc/sudoers.d/x",
         ways: &["fifo"],
     },

@@ -9,6 +9,9 @@ way() { python3 "$T/ways.py" "$@"; }
 # private SCRIPT: runs it in a mount namespace of its own.
 private() { unshare -m bash -ec "$1"; }
 
+# as_login SCRIPT: runs it in a new login of root.
+as_login() { bash -c "echo 0 >/proc/self/loginuid; $1; true"; }
+
 # overlay LOWER DIRECTORY [,OPTION]: mounts an overlay whose changes stay in memory.
 overlay() {
   local layer=$T/layer-$BASHPID-$RANDOM

@@ -6,7 +6,7 @@ AT_FDCWD = -100
 TIMEOUT_SECONDS = 10 * int(os.environ.get('TIERCEL_TEST_SLOWDOWN', 1))
 libc = ctypes.CDLL(None, use_errno=True)
 IS_ARM64 = os.uname().machine == 'aarch64'
-UNSHARE, MOUNT, LINKAT, RENAMEAT2, FANOTIFY_INIT = (97, 40, 37, 276, 262) if IS_ARM64 else (272, 165, 265, 316, 300)
+UNSHARE, MOUNT, LINKAT, RENAMEAT2, FANOTIFY_INIT, BPF = (97, 40, 37, 276, 262, 280) if IS_ARM64 else (272, 165, 265, 316, 300, 321)
 
 
 def call(*arguments):
@@ -37,12 +37,16 @@ def open_silently(path, flags=0):
 
 
 def remote(script):
+    serve_at(*REMOTE, script)
+
+
+def serve_at(host, port, script):
     """Runs a script in a private network, in which $HOST:$PORT sends `exit` to the first client."""
     call(UNSHARE, 0x40000000)  # CLONE_NEWNET
-    os.system(f'ip addr add {REMOTE[0]}/32 dev lo; ip link set lo up')
-    server = socket.create_server(REMOTE)
+    os.system(f'ip addr add {host}/32 dev lo; ip link set lo up')
+    server = socket.create_server((host, int(port)))
     if not os.fork():
-        os.environ.update(HOST=REMOTE[0], PORT=str(REMOTE[1]))
+        os.environ.update(HOST=host, PORT=str(port), no_proxy='*')
         os.execlp('timeout', 'timeout', str(TIMEOUT_SECONDS), 'bash', '-c', script)
     server.settimeout(TIMEOUT_SECONDS)
     with server.accept()[0] as client:
@@ -57,6 +61,9 @@ def shell_by(way):
     server = socket.create_server((REMOTE[0], 0))
     client = socket.create_connection(server.getsockname())
     own, submit = os.pidfd_open(os.getpid()), ring()
+    # The rule about redirections waits for both streams, so the way under test completes the pair.
+    if way.startswith(('dup', 'fcntl')):
+        os.dup2(fd, 1)
     os.close(0)
     if way == 'dup':
         libc.dup(fd)
@@ -114,6 +121,20 @@ def creat(path):
 
 def fanotify():
     call(FANOTIFY_INIT, 0, 0)
+
+
+def give_capability(path):
+    """Does what `setcap cap_setuid+ep` does."""
+    revision_2_effective, cap_setuid = 0x02000001, 1 << 7
+    os.setxattr(path, 'security.capability', struct.pack('<5I', revision_2_effective, cap_setuid, 0, 0, 0))
+
+
+def load_bpf():
+    """Loads a socket filter that returns 0, and attaches it to nothing."""
+    code = ctypes.create_string_buffer(struct.pack('<QQ', 0xb7, 0x95))
+    licence = ctypes.create_string_buffer(b'GPL')
+    attributes = struct.pack('IIQQ', 1, 2, ctypes.addressof(code), ctypes.addressof(licence))
+    call(BPF, 5, attributes, len(attributes))  # BPF_PROG_LOAD
 
 
 def program_in(fd):

@@ -53,7 +53,7 @@ const CONTAINER_ID: &str = "8d41f0a6c2b3e59716fa0c3d8e7b92145a6c0e1f2d3b48597a6c
 #[derive(Debug, Clone)]
 pub struct AttackStep {
     pub(crate) name: Cow<'static, str>,
-    pub(crate) rule: &'static str,
+    pub rule: &'static str,
     pub(crate) script: Cow<'static, str>,
     /// How many alerts the rule must raise at least.
     pub(crate) times: usize,
