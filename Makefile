@@ -24,7 +24,7 @@ chaos: SEEDS ?= 20
 sim: SEEDS ?= 1000
 mutants: SEEDS ?= 300
 
-.PHONY: help setup build docs packages demo demo-stop lab lab-stop lab-record lifecycle test test-all test-unit test-packages test-kernels test-pod test-cluster test-falco-values test-benign chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-format check-dependencies check-web fix
+.PHONY: help setup build docs packages demo demo-stop lab lab-stop lab-record lifecycle test test-all test-unit test-packages test-kernels test-pod test-cluster test-falco-values test-benign test-workloads bench-detection chaos sim mutants bench bench-load bench-flood bench-sensor bench-cluster bench-web fuzz check check-format check-dependencies check-web fix
 
 help: ## list targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 15
@@ -142,6 +142,17 @@ test-benign: ## run benign workloads for BENIGN_MINUTES (60), which add a user a
 	@dev/setup.sh benign
 	$(CARGO) build --locked -p tiercel-agent -p tiercel-loadtest
 	target/debug/tiercel-loadtest benign --minutes $(BENIGN_MINUTES)
+
+test-workloads: ## run common tools of servers in throw-away machines; fails if the default rules are not quiet (as root)
+	@dev/setup.sh detection
+	$(CARGO) build --locked -p tiercel-agent
+	/usr/bin/python3 -B dev/detection/workloads.py
+
+bench-detection: ## score the default rules and Falco's with the tests in ATOMICS, a checkout of Atomic Red Team (as root)
+	@: $${ATOMICS:?see dev/detection/README.md}
+	@dev/setup.sh detection
+	$(CARGO) build --locked -p tiercel-agent
+	/usr/bin/python3 -B dev/detection/atomics.py "$$ATOMICS" $(addprefix --falco-rules ,$(wildcard $(TIERCEL_COMPAT_DIR)/rules))
 
 chaos: ## inject faults into a real cluster, with SEEDS (20) from SEED (1); fails if an alert is lost or notified twice
 	@dev/setup.sh test

@@ -1,0 +1,154 @@
+"""Runs the reviewed tests of Atomic Red Team, and scores each set of rules.
+
+    atomics.py CHECKOUT [--only ID...] [--falco-rules DIRECTORY] [--verbose]
+
+`atomics.yaml` lists the tests. Each one runs in a machine of its own, in an SSH login of root.
+"""
+
+import argparse
+import hashlib
+import re
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+import yaml
+
+from machine import HERE, RuleSet, boot
+
+# The tests of this commit were read. Those of another commit could do anything.
+COMMIT = "9f85cf3e54b0cbdd6c702375c555273913eff442"
+
+FALCO_FILES = ["falco_rules.yaml", "falco-incubating_rules.yaml", "falco-sandbox_rules.yaml"]
+
+
+@dataclass
+class Outcome:
+    test: dict
+    has_effect: bool
+    output: str
+    alerts: dict
+
+    def rules(self, rule_set):
+        alerts = self.alerts[rule_set.name]
+        return sorted({alert["rule"] for alert in alerts if not is_about_the_login(alert)})
+
+    def is_detected(self, rule_set):
+        """Returns whether an alert is about the point of the test, and not about a side effect."""
+        return any(rule in self.test.get("about", []) for rule in self.rules(rule_set))
+
+
+def is_about_the_login(alert):
+    """Some rules report the SSH login in which each test runs, which is not part of the test."""
+    program = alert["output_fields"].get("proc.exepath") or ""
+    return program.startswith(("/usr/lib/openssh/", "/usr/sbin/sshd", "/usr/lib/systemd/systemd-"))
+
+
+def is_for_development(test_id):
+    """Rules may be developed with one half of the tests. The other half shows if they generalise."""
+    return hashlib.sha256(test_id.encode()).digest()[-1] % 2 == 0
+
+
+def script_of(test, atomics):
+    """Returns the shell and the commands of a test, with the values of its arguments."""
+    technique, number = test["id"].split("#")
+    text = (atomics / technique / f"{technique}.yaml").read_text()
+    definition = yaml.safe_load(text)["atomic_tests"][int(number) - 1]
+
+    defaults = definition.get("input_arguments", {})
+    arguments = {name: argument["default"] for name, argument in defaults.items()}
+    arguments |= test.get("arguments", {})
+
+    executor = definition["executor"]
+    commands = re.sub(r"#\{(\w+)\}", lambda name: str(arguments[name[1]]), executor["command"])
+    commands = re.sub(r"\$?PathToAtomicsFolder", "/srv/atomics", commands)
+    return test.get("shell", executor["name"]), commands
+
+
+def run(test, atomics, rule_sets):
+    if not is_for_development(test["id"]):
+        raise RuntimeError(f"{test['id']} belongs to the half that is not for development")
+    shell, commands = script_of(test, atomics)
+    technique = test["id"].split("#")[0]
+
+    with boot(atomics) as machine:
+        machine.write("/srv/test", commands)
+        machine.must_run(f"mkdir /srv/atomics; cp -r /mnt/{technique} /srv/atomics")
+        machine.must_run(test.get("prepare", "true"))
+
+        machine.start_agents(rule_sets)
+        output = machine.log_in(f"{shell} /srv/test; sleep 0.3").stdout
+        alerts = machine.stop_agents()
+
+        requests = machine.directory / "requests"
+        machine.write("/run/requests", requests.read_text() if requests.exists() else "")
+        has_effect = machine.run(test["effect"]).returncode == 0
+    return Outcome(test, has_effect, output, alerts)
+
+
+def print_outcome(outcome, rule_sets, is_verbose):
+    marks = []
+    for rule_set in rule_sets:
+        other = "other" if outcome.rules(rule_set) else "-"
+        marks.append("DETECTED" if outcome.is_detected(rule_set) else other)
+
+    label = outcome.test["label"] if outcome.has_effect else "NO EFFECT"
+    print(f"{outcome.test['id']:14} {label:15}", *(f"{mark:14}" for mark in marks), flush=True)
+    if is_verbose:
+        for rule_set in filter(outcome.rules, rule_sets):
+            print(f"    {rule_set.name}: {'; '.join(outcome.rules(rule_set))}")
+    if not outcome.has_effect:
+        print("    " + outcome.output[-600:].strip().replace("\n", "\n    "))
+
+
+def print_scores(outcomes, rule_sets):
+    attacks = [outcome for outcome in outcomes if outcome.test["label"] == "alert"]
+    others = [outcome for outcome in outcomes if outcome.test["label"] != "alert"]
+
+    for rule_set in rule_sets:
+        missed = [outcome.test["id"] for outcome in attacks if not outcome.is_detected(rule_set)]
+        reported = [outcome.test["id"] for outcome in others if outcome.rules(rule_set)]
+        print(f"\n{rule_set.name}")
+        print(f"  detects {len(attacks) - len(missed)} of {len(attacks)} tests that deserve an alert")
+        print(f"  misses: {' '.join(missed)}")
+        print(f"  reports {len(reported)} of {len(others)} that look benign: {' '.join(reported)}")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("checkout", type=Path)
+    parser.add_argument("--only", nargs="+", metavar="ID")
+    parser.add_argument("--falco-rules", type=Path, metavar="DIRECTORY")
+    parser.add_argument("--verbose", action="store_true", help="print the rules that have matched")
+    options = parser.parse_args()
+
+    git = ["git", "-C", options.checkout, "rev-parse", "HEAD"]
+    if subprocess.run(git, capture_output=True, text=True).stdout.strip() != COMMIT:
+        sys.exit(f"{options.checkout} must be a checkout of Atomic Red Team at the commit {COMMIT}")
+    atomics = options.checkout.resolve() / "atomics"
+
+    rule_sets = [RuleSet("default", True)]
+    if options.falco_rules:
+        files = [options.falco_rules / name for name in FALCO_FILES]
+        rule_sets += [RuleSet("falco-stable", False, files[:1]), RuleSet("falco-all", False, files)]
+
+    tests = yaml.safe_load((HERE / "atomics.yaml").read_text())
+    tests = [test for test in tests if not options.only or test["id"] in options.only]
+    if not tests:
+        sys.exit("atomics.yaml lists none of these tests")
+
+    print(f"{'test':14} {'label':15}", *(f"{rule_set.name:14}" for rule_set in rule_sets))
+    outcomes = []
+    with ThreadPoolExecutor(max_workers=3) as pool:
+        for outcome in pool.map(lambda test: run(test, atomics, rule_sets), tests):
+            print_outcome(outcome, rule_sets, options.verbose)
+            outcomes.append(outcome)
+
+    print_scores([outcome for outcome in outcomes if outcome.has_effect], rule_sets)
+    if not all(outcome.has_effect for outcome in outcomes):
+        sys.exit("some tests had no effect, and were not counted")
+
+
+main()

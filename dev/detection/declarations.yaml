@@ -1,0 +1,13 @@
+# The automation of the workloads, declared as docs/automation.md describes.
+
+- list: automation_accounts
+  items: [ansible]
+  override: {items: append}
+
+- list: backup_and_audit_jobs
+  items: [nightly-backup.timer]
+  override: {items: append}
+
+- list: backup_and_audit_programs
+  items: [/usr/bin/restic, /usr/sbin/lynis, /usr/bin/aide, /usr/bin/debsums, /usr/bin/rkhunter]
+  override: {items: append}

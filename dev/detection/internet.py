@@ -1,0 +1,92 @@
+"""Stands in for all hosts that a throw-away machine can reach.
+
+    internet.py DIRECTORY ATOMICS
+
+Every name has the same address. The web server answers requests for the files of Atomic Red Team
+from the directory ATOMICS, and all other requests with a harmless script. Each request is appended
+to DIRECTORY/requests, so that a test can check what has left the machine.
+
+The servers listen on all addresses, so they must run in a network namespace of their own.
+"""
+
+import socket
+import ssl
+import struct
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+DIRECTORY = Path(sys.argv[1])
+ATOMICS = Path(sys.argv[2])
+
+ADDRESS = "203.0.113.80"
+RESOLVERS = ["10.77.0.1", "8.8.8.8"]
+SCRIPT = b"#!/bin/sh\ntouch /tmp/payload-ran\n"
+TYPE_A = 1
+HEADER_BYTES = 12
+
+
+def note(request):
+    with open(DIRECTORY / "requests", "a") as requests:
+        print(request, file=requests)
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        _, is_atomic, path = self.path.partition("/atomics/")
+        is_served = is_atomic and ".." not in path and (ATOMICS / path).is_file()
+        self.respond((ATOMICS / path).read_bytes() if is_served else SCRIPT)
+
+    def do_POST(self):
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.respond(b"")
+
+    def respond(self, body):
+        note(f"{self.command} {self.headers['Host']}{self.path}")
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+def serve_web(port):
+    server = ThreadingHTTPServer(("", port), Handler)
+    if port == 443:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(DIRECTORY / "internet.pem", DIRECTORY / "internet.key")
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+    server.serve_forever()
+
+
+def serve_names(address):
+    server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    server.bind((address, 53))
+    while True:
+        query, client = server.recvfrom(4096)
+        server.sendto(answer(query), client)
+
+
+def answer(query):
+    """Returns the response to a DNS query with one question."""
+    labels, end = [], HEADER_BYTES
+    while length := query[end]:
+        labels.append(query[end + 1 : end + 1 + length].decode(errors="replace"))
+        end += 1 + length
+    note(f"DNS {'.'.join(labels)}")
+
+    # The name ends with a zero byte. Its type and its class follow.
+    question = query[HEADER_BYTES : end + 5]
+    is_for_address = struct.unpack("!H", question[-4:-2])[0] == TYPE_A
+    header = query[:2] + struct.pack("!5H", 0x8180, 1, int(is_for_address), 0, 0)
+    record = struct.pack("!3HIH", 0xC000 | HEADER_BYTES, TYPE_A, 1, 60, 4) + socket.inet_aton(ADDRESS)
+    return header + question + (record if is_for_address else b"")
+
+
+# The web server would look up its own name when it starts.
+socket.getfqdn = lambda _: "internet"
+
+for resolver in RESOLVERS:
+    threading.Thread(target=serve_names, args=[resolver]).start()
+threading.Thread(target=serve_web, args=[443]).start()
+serve_web(80)

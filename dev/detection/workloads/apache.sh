@@ -1,0 +1,19 @@
+# Apache serves a CGI program in shell and a site with TLS, and its logs are rotated.
+prepare() {
+  printf '#!/bin/bash\nread -r host\nprintf "Content-Type: text/plain\\n\\n"\neval "getent hosts $host"\n' |
+    install /dev/stdin /usr/lib/cgi-bin/lookup
+  a2enmod --quiet cgid ssl
+  a2ensite --quiet default-ssl
+  add_secrets
+  sed -i 's/ssl-cert-snakeoil/site/' /etc/apache2/sites-available/default-ssl.conf
+}
+
+work() {
+  systemctl start apache2
+  curl --silent --fail --data localhost http://localhost/cgi-bin/lookup | grep localhost
+  curl --silent --fail --insecure --output /dev/null https://localhost/
+  logrotate --force /etc/logrotate.conf
+}
+
+reported=('Command run by a web server')
+intrude() { curl --silent --data 'localhost; id' http://localhost/cgi-bin/lookup; }
