@@ -270,6 +270,49 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
     detect(&web, "Second", &scope);
 }
 
+#[test]
+fn push_removes_rules_only_when_told_to() {
+    if let Some(reason) = missing_kernel_support() {
+        return skip("push_removes_rules_only_when_told_to", &reason);
+    }
+    let scope = Scope::create("removals").unwrap();
+    let fleet = Fleet::start("removals", 1);
+    let agent = fleet.agent("web", 0, json!({}), &scope);
+    let wait_for_rule = |name: &str| {
+        let path = format!("/api/v1/rules/{name}");
+        wait_for(name, LIMIT, || {
+            fleet
+                .cluster
+                .get(0, &path)
+                .ok()
+                .filter(|it| it["definitions"][0].is_object())
+        })
+        .unwrap();
+    };
+
+    // The agent has the rule `Local` in its configuration. A dry run fails as the push would.
+    wait_for_rule("Local");
+    let push = "tiercelctl rules push --trial 0s";
+    fleet.run("rule First > a.yaml");
+    for options in ["", "--builtin", "--dry-run", "--selector pool=gpu"] {
+        fleet.check(
+            &format!("! {push} a.yaml {options}"),
+            "rules: Local\n  nodes: web",
+        );
+    }
+    fleet.check(&format!("{push} local.yaml a.yaml"), "pushed version 1");
+
+    // The rules of a bundle are protected in the same way.
+    wait_for_rule("First");
+    fleet.run("rule Second > a.yaml");
+    fleet.check(&format!("! {push} a.yaml"), "rules: First, Local");
+    fleet.check(
+        &format!("{push} a.yaml --remove-rules"),
+        "rules: First, Local",
+    );
+    detect(&agent, "Second", &scope);
+}
+
 /// `fleet.check` runs shell commands and expects a text in their output; `!` expects a failure. The
 /// shell function `rule NAME [CONDITION [KEYS]]` prints a rule.
 #[test]
@@ -368,7 +411,10 @@ fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
         &format!("{files}; tiercel-agent rules check rules"),
         "ok, 2 rules",
     );
-    fleet.check("tiercelctl rules push rules", "pushed version 1");
+    fleet.check(
+        "tiercelctl rules push rules --remove-rules",
+        "pushed version 1",
+    );
 
     // `detect` runs `env NAME` until the agent has an alert of that rule.
     ["Sigma", "Twice"]

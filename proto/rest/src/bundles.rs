@@ -79,6 +79,9 @@ pub struct NewRuleBundle {
     /// Only validate the bundle, without adding it.
     #[serde(default)]
     pub dry_run: bool,
+    /// Add the bundle even if it lacks rules that agents of its pool run now.
+    #[serde(default)]
+    pub remove_rules: bool,
 }
 
 /// Result of adding a rule bundle.

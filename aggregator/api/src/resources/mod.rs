@@ -4,6 +4,7 @@ pub(crate) mod alerts;
 pub(crate) mod audit;
 pub(crate) mod components;
 pub(crate) mod fair_share;
+pub(crate) mod fleet_rules;
 pub(crate) mod incidents;
 pub(crate) mod notes;
 pub(crate) mod origin_silences;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
-use serde::Deserialize;
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::Priority;
 use tiercel_history::History;
 use tiercel_rest as rest;
-use tiercel_state::{AgentState, Classification, Incident, RuleSet, UnixMillis, rfc3339};
+use tiercel_state::{Classification, Incident, UnixMillis, rfc3339};
 use tokio::task::spawn_blocking;
 
+use crate::resources::fleet_rules::{DescribedMacro, DescribedRule, Fleet, UsedSet};
+use crate::resources::incidents;
 use crate::resources::search::STOPPING;
-use crate::resources::{incidents, rule_sets};
 use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
@@ -21,79 +21,6 @@ const AGENTS_MAX: usize = 100;
 
 /// The verdicts about a rule are counted for incidents whose latest alert is at most this old.
 const VERDICTS_MS: u64 = 30 * 24 * 3_600_000;
-
-/// A rule set as agents describe it.
-#[derive(Debug, Default, Deserialize)]
-struct Description {
-    rules: Vec<DescribedRule>,
-    macros: Vec<DescribedMacro>,
-}
-
-#[derive(Debug, Deserialize)]
-struct DescribedRule {
-    info: Info,
-    details: Details,
-    position: Position,
-}
-
-#[derive(Debug, PartialEq, Eq, Deserialize)]
-struct Info {
-    name: String,
-    condition: String,
-    priority: rest::Priority,
-    output: String,
-    description: String,
-    enabled: bool,
-    source: String,
-    tags: Vec<String>,
-}
-
-#[derive(Debug, PartialEq, Eq, Deserialize)]
-struct Details {
-    macros: Vec<String>,
-    condition_compiled: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct Position {
-    file: String,
-    line: usize,
-}
-
-#[derive(Debug, Deserialize)]
-struct DescribedMacro {
-    info: MacroInfo,
-    details: MacroDetails,
-}
-
-#[derive(Debug, Deserialize)]
-struct MacroInfo {
-    name: String,
-    condition: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct MacroDetails {
-    macros: Vec<String>,
-}
-
-/// The rule sets of all agents that have not stopped.
-#[derive(Debug, Default)]
-struct Fleet {
-    /// The set that most agents use comes first.
-    sets: Vec<UsedSet>,
-    /// Whether the rule set of every agent is known.
-    complete: bool,
-}
-
-/// A rule set and the agents that use it.
-#[derive(Debug)]
-struct UsedSet {
-    sha256: Text,
-    rules: BTreeMap<String, DescribedRule>,
-    macros: BTreeMap<String, DescribedMacro>,
-    agents: Vec<Text>,
-}
 
 pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Rules>, ApiError> {
     let list = move || {
@@ -145,78 +72,6 @@ pub(crate) async fn show(
         });
     }
     Ok(Json(details))
-}
-
-impl Fleet {
-    /// Reads the rule sets of all agents that are connected or offline, the most used set first. The result
-    /// is incomplete if a set is not stored or cannot be parsed.
-    fn read(api: &Api) -> Self {
-        let mut found: Vec<(RuleSet, Vec<Text>)> = Vec::new();
-        let mut complete = true;
-        api.view.read(&mut |cluster| {
-            let mut used: BTreeMap<(&Text, &Text), Vec<Text>> = BTreeMap::new();
-            for (name, agent) in cluster.agents().iter().filter(|(_, agent)| {
-                matches!(agent.state, AgentState::Connected | AgentState::Offline)
-            }) {
-                let report = &agent.report;
-                used.entry((&report.rules_sha256, &report.rules_description_sha256))
-                    .or_default()
-                    .push(name.clone());
-            }
-
-            // People know a set by the digest of its files, and not by that of its description.
-            for ((sha256, description_sha256), agents) in used {
-                match cluster.rule_sets().get(description_sha256) {
-                    Some(set) => {
-                        let sha256 = sha256.clone();
-                        found.push((
-                            RuleSet {
-                                sha256,
-                                ..set.clone()
-                            },
-                            agents,
-                        ));
-                    }
-                    None => complete = false,
-                }
-            }
-        });
-
-        let mut sets = Vec::new();
-        for (set, agents) in found {
-            match UsedSet::parse(&set, agents) {
-                Ok(used) => sets.push(used),
-                Err(error) => {
-                    tracing::warn!(
-                        sha256 = &*set.sha256,
-                        %error,
-                        "failed to read the rules of an agent"
-                    );
-                    complete = false;
-                }
-            }
-        }
-        sets.sort_by_key(|set| std::cmp::Reverse(set.agents.len()));
-        Self { sets, complete }
-    }
-}
-
-impl UsedSet {
-    fn parse(set: &RuleSet, agents: Vec<Text>) -> serde_json::Result<Self> {
-        let Description { rules, macros } = rule_sets::parse(set)?;
-        Ok(Self {
-            sha256: set.sha256.clone(),
-            rules: rules
-                .into_iter()
-                .map(|rule| (rule.info.name.clone(), rule))
-                .collect(),
-            macros: macros
-                .into_iter()
-                .map(|described| (described.info.name.clone(), described))
-                .collect(),
-            agents,
-        })
-    }
 }
 
 /// Returns the different definitions of a rule in the rule sets that agents use. The definition

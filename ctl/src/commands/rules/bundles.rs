@@ -76,6 +76,10 @@ pub(crate) struct PushArguments {
     #[arg(long, value_name = "TEXT")]
     comment: Option<String>,
 
+    /// Push the bundle even if it lacks rules that nodes run now.
+    #[arg(long)]
+    remove_rules: bool,
+
     /// Only validate the rules and show the changes.
     #[arg(long)]
     dry_run: bool,
@@ -141,6 +145,7 @@ pub(super) async fn push(
         signature: BASE64_STANDARD.encode(signed.signature),
         comment: arguments.comment.clone().unwrap_or_default(),
         dry_run: arguments.dry_run,
+        remove_rules: arguments.remove_rules,
     };
 
     let added: RuleBundleAdded = client.post(BUNDLES, &new).await?;

@@ -18,9 +18,16 @@ static BUILTIN: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../detection/rule
 /// than necessary.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Loads the rules and runs their examples, as the agents will. Returns the number of rules, the
-/// number of examples and the warnings, or else all errors.
-pub(super) fn check(bundle: &Bundle) -> Result<RuleBundleAdded, Vec<String>> {
+/// A bundle whose rules load and pass their examples.
+pub(super) struct Checked {
+    /// The number of rules, the number of examples and the warnings.
+    pub(super) results: RuleBundleAdded,
+    /// The names of all rules, including disabled ones.
+    pub(super) rule_names: BTreeSet<String>,
+}
+
+/// Loads the rules and runs their examples, as the agents will. Returns all errors if that fails.
+pub(super) fn check(bundle: &Bundle) -> Result<Checked, Vec<String>> {
     let mut names = BTreeSet::new();
     if let Some(file) = bundle.files.iter().find(|file| !names.insert(&file.name)) {
         return Err(vec![format!("two files have the name {}", file.name)]);
@@ -45,6 +52,11 @@ pub(super) fn check(bundle: &Bundle) -> Result<RuleBundleAdded, Vec<String>> {
         return Err(vec!["no rule is enabled".to_owned()]);
     }
 
+    let rule_names = rules
+        .rules()
+        .iter()
+        .map(|rule| rule.name.to_string())
+        .collect();
     let context = OutputContext::new("".into(), TimeZone::UTC);
     let (examples, failures) = Engine::new(rules, context).check_examples();
     if !failures.is_empty() {
@@ -52,11 +64,15 @@ pub(super) fn check(bundle: &Bundle) -> Result<RuleBundleAdded, Vec<String>> {
     }
 
     let warnings = report.warnings().map(ToString::to_string).collect();
-    Ok(RuleBundleAdded {
+    let results = RuleBundleAdded {
         rules: report.rules_enabled,
         examples,
         warnings,
         ..RuleBundleAdded::default()
+    };
+    Ok(Checked {
+        results,
+        rule_names,
     })
 }
 

@@ -1,6 +1,7 @@
 //! `/api/v1/rule-bundles`: the rules that the cluster distributes to its agents.
 
 mod content;
+mod removals;
 
 use std::sync::Arc;
 
@@ -174,7 +175,7 @@ fn validate(
     new: &rest::NewRuleBundle,
 ) -> Result<(Bundle, rest::RuleBundleAdded), ApiError> {
     let (bundle, content) = parse(new)?;
-    let test_results = content::check(&content).map_err(|errors| ApiError::InvalidParameter {
+    let mut checked = content::check(&content).map_err(|errors| ApiError::InvalidParameter {
         message: format!("the bundle is invalid:\n{}", errors.join("\n")),
         hint: "the rules of the agents have not changed; files that extend the built-in rules \
                need --builtin"
@@ -191,6 +192,22 @@ fn validate(
         renumbered == content
     });
 
+    if same_as_latest.is_none()
+        && let Some(removal) =
+            removals::describe(api, &bundle, content.builtin, &checked.rule_names)
+    {
+        if !new.remove_rules {
+            return Err(ApiError::Rejected {
+                message: removal,
+                hint:
+                    "add the files of these rules to the sources, and --builtin for the built-in \
+                       rules; or confirm the removal with --remove-rules"
+                        .into(),
+            });
+        }
+        checked.results.warnings.push(removal);
+    }
+
     // The diff is against the pool's current bundle, or against an empty one if there is none.
     let current =
         stored_content(api, |bundles| bundles.current(&bundle.selector)).unwrap_or_default();
@@ -198,7 +215,7 @@ fn validate(
         version: same_as_latest.as_ref().unwrap_or(&content).version,
         unchanged: same_as_latest.is_some(),
         diff: content::diff(&current, &content),
-        ..test_results
+        ..checked.results
     };
     Ok((bundle, added))
 }

@@ -1,0 +1,162 @@
+//! The rules that the agents run now, as the agents describe them.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use tiercel_alert::Text;
+use tiercel_rest as rest;
+use tiercel_state::{AgentState, RuleSet};
+
+use super::rule_sets;
+use crate::Api;
+
+/// A rule set as agents describe it.
+#[derive(Debug, Default, Deserialize)]
+struct Description {
+    rules: Vec<DescribedRule>,
+    macros: Vec<DescribedMacro>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct DescribedRule {
+    pub(crate) info: Info,
+    pub(crate) details: Details,
+    pub(crate) position: Position,
+}
+
+#[derive(Debug, PartialEq, Eq, Deserialize)]
+pub(crate) struct Info {
+    pub(crate) name: String,
+    pub(crate) condition: String,
+    pub(crate) priority: rest::Priority,
+    pub(crate) output: String,
+    pub(crate) description: String,
+    pub(crate) enabled: bool,
+    pub(crate) source: String,
+    pub(crate) tags: Vec<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, Deserialize)]
+pub(crate) struct Details {
+    pub(crate) macros: Vec<String>,
+    pub(crate) condition_compiled: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Position {
+    pub(crate) file: String,
+    pub(crate) line: usize,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct DescribedMacro {
+    pub(crate) info: MacroInfo,
+    pub(crate) details: MacroDetails,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct MacroInfo {
+    pub(crate) name: String,
+    pub(crate) condition: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct MacroDetails {
+    pub(crate) macros: Vec<String>,
+}
+
+/// The rule sets of all agents that have not stopped.
+#[derive(Debug, Default)]
+pub(crate) struct Fleet {
+    /// The set that most agents use comes first.
+    pub(crate) sets: Vec<UsedSet>,
+    /// Whether the rule set of every agent is known.
+    pub(crate) complete: bool,
+}
+
+/// A rule set and the agents that use it.
+#[derive(Debug)]
+pub(crate) struct UsedSet {
+    pub(crate) sha256: Text,
+    pub(crate) rules: BTreeMap<String, DescribedRule>,
+    pub(crate) macros: BTreeMap<String, DescribedMacro>,
+    pub(crate) agents: Vec<Text>,
+}
+
+impl Fleet {
+    /// Reads the rule sets of all agents that are connected or offline, the most used set first. The result
+    /// is incomplete if a set is not stored or cannot be parsed.
+    pub(crate) fn read(api: &Api) -> Self {
+        let mut found: Vec<(RuleSet, Vec<Text>)> = Vec::new();
+        let mut complete = true;
+        api.view.read(&mut |cluster| {
+            let mut used: BTreeMap<(&Text, &Text), Vec<Text>> = BTreeMap::new();
+            for (name, agent) in cluster.agents().iter().filter(|(_, agent)| {
+                matches!(agent.state, AgentState::Connected | AgentState::Offline)
+            }) {
+                let report = &agent.report;
+                used.entry((&report.rules_sha256, &report.rules_description_sha256))
+                    .or_default()
+                    .push(name.clone());
+            }
+
+            // People know a set by the digest of its files, and not by that of its description.
+            for ((sha256, description_sha256), agents) in used {
+                match cluster.rule_sets().get(description_sha256) {
+                    Some(set) => {
+                        let sha256 = sha256.clone();
+                        found.push((
+                            RuleSet {
+                                sha256,
+                                ..set.clone()
+                            },
+                            agents,
+                        ));
+                    }
+                    None => complete = false,
+                }
+            }
+        });
+
+        let mut sets = Vec::new();
+        for (set, agents) in found {
+            match UsedSet::parse(&set, agents) {
+                Ok(used) => sets.push(used),
+                Err(error) => {
+                    tracing::warn!(
+                        sha256 = &*set.sha256,
+                        %error,
+                        "failed to read the rules of an agent"
+                    );
+                    complete = false;
+                }
+            }
+        }
+        sets.sort_by_key(|set| std::cmp::Reverse(set.agents.len()));
+        Self { sets, complete }
+    }
+}
+
+impl UsedSet {
+    /// Returns the name and the file of each enabled rule.
+    pub(crate) fn enabled_rules(&self) -> impl Iterator<Item = (&str, &str)> {
+        let enabled = self.rules.values().filter(|rule| rule.info.enabled);
+        enabled.map(|rule| (&*rule.info.name, &*rule.position.file))
+    }
+
+    fn parse(set: &RuleSet, agents: Vec<Text>) -> serde_json::Result<Self> {
+        let Description { rules, macros } = rule_sets::parse(set)?;
+        Ok(Self {
+            sha256: set.sha256.clone(),
+            rules: rules
+                .into_iter()
+                .map(|rule| (rule.info.name.clone(), rule))
+                .collect(),
+            macros: macros
+                .into_iter()
+                .map(|described| (described.info.name.clone(), described))
+                .collect(),
+            agents,
+        })
+    }
+}
