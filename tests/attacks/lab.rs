@@ -284,8 +284,10 @@ fn intrusion_on_two_hosts_is_three_linked_rows() {
     assert_eq!(related(&login), [id(&web_server), id(&job)].into());
     assert_eq!(related(&web_server), [id(&login)].into());
 
+    // Each incident pages. Those of the web server and of the login begin with a warning, and page
+    // again when a more severe alert follows.
     let pages = count_pages(&lab);
-    assert!((3..=4).contains(&pages), "{pages} pages");
+    assert!((3..=5).contains(&pages), "{pages} pages");
 }
 
 #[test]

@@ -5,8 +5,12 @@ pub(crate) use libc::*;
 #[cfg(target_arch = "aarch64")]
 pub(crate) use older::*;
 
+/// The number is the same on both architectures, but libc lacks it.
+#[expect(non_upper_case_globals, reason = "named as in libc")]
+pub(crate) const SYS_setxattrat: i64 = 463;
+
 /// Each older call with the one that replaces it.
-const REPLACED: [(&str, &str); 13] = [
+const REPLACED: [(&str, &str); 16] = [
     ("open", "openat"),
     ("creat", "openat"),
     ("dup2", "dup3"),
@@ -20,6 +24,9 @@ const REPLACED: [(&str, &str); 13] = [
     ("chmod", "fchmodat"),
     ("chown", "fchownat"),
     ("lchown", "fchownat"),
+    ("utime", "utimensat"),
+    ("utimes", "utimensat"),
+    ("futimesat", "utimensat"),
 ];
 
 /// Returns the name of the call that this architecture makes.
@@ -66,6 +73,9 @@ mod older {
     pub(crate) const SYS_chmod: i64 = -11;
     pub(crate) const SYS_chown: i64 = -12;
     pub(crate) const SYS_lchown: i64 = -13;
+    pub(crate) const SYS_utime: i64 = -14;
+    pub(crate) const SYS_utimes: i64 = -15;
+    pub(crate) const SYS_futimesat: i64 = -16;
     pub(crate) const SYS_poll: i64 = libc::SYS_ppoll;
     // arm64 has this call, but libc lacks its number.
     pub(crate) const SYS_fchmodat2: i64 = 452;
@@ -96,6 +106,8 @@ mod older {
                 libc::SYS_fchownat,
                 [AT_FDCWD, a, b, c, libc::AT_SYMLINK_NOFOLLOW as usize, 0],
             ),
+            SYS_utime | SYS_utimes => (libc::SYS_utimensat, [AT_FDCWD, a, b, 0, 0, 0]),
+            SYS_futimesat => (libc::SYS_utimensat, [a, b, c, 0, 0, 0]),
             _ => (number, arguments),
         }
     }

@@ -10,7 +10,7 @@
 use tiercel_detection::event::flags::{CHMOD_MODE, FILE_FLAGS, ppm_open_flags, ppm_ptrace_request};
 use tiercel_detection::event::{EventKind, FdKind, kinds};
 use tiercel_detection::kernel_filter::{
-    DESCRIPTOR_KINDS, KernelTest, KindFilter, PathPatterns, PathSubject, Quantity, Ranges,
+    DESCRIPTOR_KINDS, KernelTest, KindFilter, PathSubject, Quantity, Ranges,
 };
 use tiercel_ebpf::abi::{
     ARGUMENT_NONE, BIT_NO_DIRECTORY, BitTest, CHOICE_MESSAGE_ADDRESS, CHOICE_RESULT, HANDLER_DUP,
@@ -82,6 +82,9 @@ pub(super) fn compile(
         let alternative = ((1 << bits_per_alternative) - 1) << (index * bits_per_alternative);
         for test in term.tests() {
             builder.add(alternative, test);
+        }
+        if is_open(call) {
+            builder.require_paths(alternative, term.tests());
         }
     }
     builder.finish()
@@ -193,11 +196,7 @@ impl<'a> FilterBuilder<'a> {
                     self.require_bits(alternative, position, any);
                 }
             }
-            KernelTest::Path(PathSubject::Given | PathSubject::Descriptor, patterns)
-                if is_open(self.call) =>
-            {
-                self.require_path(alternative, patterns);
-            }
+            // `require_paths` handles all tests of paths together.
             KernelTest::Number(..) | KernelTest::Bits { .. } | KernelTest::Path(..) => {}
         }
     }
@@ -356,13 +355,16 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
-    /// Restricts an alternative to paths that contain the trigrams of one of the patterns. Only the
-    /// first usable path test of an alternative is applied.
-    fn require_path(&mut self, alternative: u32, patterns: &PathPatterns) {
-        if self.by_path & alternative != 0 {
-            return;
-        }
-        let Some(pairs) = trigrams::of_patterns(patterns) else {
+    /// Restricts an alternative to paths that contain the trigrams of its tests. At most two tests of
+    /// paths are applied.
+    fn require_paths(&mut self, alternative: u32, tests: &[KernelTest]) {
+        let patterns = tests.iter().filter_map(|test| match test {
+            KernelTest::Path(PathSubject::Given | PathSubject::Descriptor, patterns) => {
+                Some(patterns)
+            }
+            KernelTest::Number(..) | KernelTest::Bits { .. } | KernelTest::Path(..) => None,
+        });
+        let Some(pairs) = trigrams::of_all(patterns) else {
             return;
         };
         self.by_path |= alternative;
