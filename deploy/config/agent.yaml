@@ -8,10 +8,10 @@
 #   labels: {pool: web}             # select the rule bundle; `kubernetes_labels: true` adds those of the Kubernetes node
 
 rules:
-  # files: [/etc/tiercel/rules.d]   # files or directories, instead of the built-in rules
+  # files: [/etc/tiercel/rules.d]   # your own files or directories
   skip_missing: false               # run without files that do not exist, and report them
-  builtin: false                    # load the built-in rules too, before the files
-  # pull: {artifacts: ["falco-rules:5"], interval: 168h}    # rules from a registry instead, see docs/fleet-rules.md
+  builtin: true                     # false: only `files` and `pull`, as in Falco
+  # pull: {artifacts: ["falco-rules:5"], interval: 168h}    # rules from a registry, see docs/fleet-rules.md
   switches: []                      # such as [{disable: {tag: network}}, {enable: {rule: "Sensitive file *"}}]
   append_output: []                 # such as [{source: syscall, text: "cwd=%proc.cwd", fields: [proc.exepath]}]
   matching: first                   # first: one alert per event, as in Falco; all: one per matching rule

@@ -29,7 +29,7 @@ END
 
 # The files that the chapters expect a reader to have.
 create_files() {
-  cp "$root/detection/rules/00-lists-macros.yaml" falco_rules.yaml
+  cat "$root"/detection/rules/{00-lists-macros,03-declarations}.yaml >falco_rules.yaml
   cp "$root/detection/rules/10-credentials.yaml" falco_rules.local.yaml
   cp "$root/tests/operations/import/falcosidekick.yaml" config.yaml
   cp "$root/tests/operations/import/alertmanager.yml" .

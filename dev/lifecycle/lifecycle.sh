@@ -90,7 +90,7 @@ start_agent() {
 YAML
   cat >web-1/agent.yaml <<YAML
 node: {name: web-1}
-rules: {files: [web-1/rules.yaml]}
+rules: {builtin: false, files: [web-1/rules.yaml]}
 kubernetes_audit: {file: web-1/audit.log}
 capture: {source: recording, recording: $root/dev/demo/demo.tcap}    # no BPF programs, so that root is not required
 uplink:

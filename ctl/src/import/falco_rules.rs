@@ -82,7 +82,9 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
             }
         }
     } else {
-        set(target, "rules", "falco".into());
+        let is_only_falco = values.value["rules"] == "falco";
+        let rules = if is_only_falco { "falco" } else { "both" };
+        set(target, "rules", rules.into());
         set(target, "agent.config.rules.pull", pull);
     }
 }

@@ -79,7 +79,7 @@ falcoctl: {artifact: {install: {enabled: false}}}
                       - /run/k3s/containerd/containerd.sock
                       - /run/crio/crio.sock
                       - /run/host-containerd/containerd.sock
-            rules: falco
+            rules: both
             aggregator:
               config:
                 api:
@@ -139,7 +139,7 @@ falcosidekick:
                       - falco-rules:5
                     files:
                       - falco_rules.yaml
-            rules: falco
+            rules: both
             ---
             Not imported:
               falcosidekick.webui.ingress.hosts: the web UI is at / of the first host

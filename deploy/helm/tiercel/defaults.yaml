@@ -15,8 +15,8 @@ imagePullSecrets: []
 fullnameOverride: ""
 namespaceOverride: ""
 
-# `builtin`, or `falco` for the rules of the Falco project, which agents pull from ghcr.io (see `rules.pull` in agent.yaml).
-# `auto` is `falco` if there are `customRules` or other values of Falco's chart.
+# `builtin`; `falco` for only the rules of the Falco project, which agents pull from ghcr.io (see `rules.pull` in agent.yaml); or `both`.
+# `auto` is `both` if there are `customRules` or other values of Falco's chart, and otherwise `builtin`.
 rules: auto
 
 # Rule files by name, loaded after these:

@@ -793,3 +793,16 @@ fn aliases_cannot_multiply_a_file() {
         .collect();
     assert!(load(&format!("- &a0 [x]\n{levels}")).starts_with("LOAD_ERR_YAML_PARSE"));
 }
+
+#[test]
+fn value_that_is_not_utf8_gets_a_warning() {
+    let rule = r#"- {rule: R, desc: d, output: o, priority: INFO, condition: 'evt.type = open and fd.name contains "\xff"'}"#;
+    let (_, report) = RuleSet::load(
+        &[RuleFile {
+            name: "a.yaml".into(),
+            text: rule.into(),
+        }],
+        &LoadOptions::default(),
+    );
+    assert!(report.to_string().contains("are not UTF-8"), "{report}");
+}

@@ -186,3 +186,20 @@ fn builtin_warning_does_not_hide_a_builtin_error() {
     let reported = rules_for_read(&load(&files, Matching::First), "cat", "/etc/shadow");
     assert_eq!(reported.len(), 2, "{reported:?}");
 }
+
+#[test]
+fn list_or_macro_that_replaces_a_builtin_one_by_accident_gets_a_warning() {
+    let own = "- {list: shells, items: [sh]}
+- {macro: in_container, condition: container.id != host}
+- {list: interpreters, items: [perl], override: {items: replace}}
+- {macro: spawned_process, condition: evt.type = execve}";
+    let official = official_files().unwrap_or_default();
+    let files = [builtin_files(), official, vec![file("own.yaml", own)]].concat();
+
+    let (_, report) = RuleSet::load(&files, &LoadOptions::default());
+    let clashes = report
+        .warnings()
+        .filter(|it| it.code == Code::ReplacesBuiltin);
+    let names = Vec::from_iter(clashes.map(|it| it.message.split(' ').next().unwrap()));
+    assert_eq!(names, ["'shells'", "'in_container'"]);
+}

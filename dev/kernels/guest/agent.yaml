@@ -1,4 +1,4 @@
 # Configuration of the agents in the virtual machine.
-rules: {builtin: true, files: [/guest/rules.yaml]}
+rules: {files: [/guest/rules.yaml]}
 outputs: {stdout: {enabled: true, format: json}}
 uplink: {aggregators: []}

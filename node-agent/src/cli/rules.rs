@@ -27,6 +27,9 @@ pub(super) enum Command {
         /// Rule files and directories
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
+        /// Load the built-in rules before the files, as an agent does by default
+        #[arg(long)]
+        builtin: bool,
         /// Print the result as JSON, in Falco's format
         #[arg(long)]
         json: bool,
@@ -38,6 +41,9 @@ pub(super) enum Command {
         /// Rule files and directories [default: the default rules]
         #[arg(value_name = "FILE")]
         files: Vec<PathBuf>,
+        /// Load the built-in rules before the files, as an agent does by default
+        #[arg(long)]
+        builtin: bool,
     },
     /// Evaluate events from a file with one JSON object of fields per line, at the time in
     /// evt.rawtime. Print alerts as JSON, as in Falco
@@ -83,7 +89,11 @@ struct What {
 /// Runs a command. Returns false if a rule is invalid or a test failed.
 pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
     match command {
-        Command::Check { files, json } => check(files, *json),
+        Command::Check {
+            files,
+            builtin,
+            json,
+        } => check(&read(files, *builtin)?, *json),
         Command::List(ListArguments { what, files }) => {
             if what.fields {
                 list_fields(&mut stdout())?;
@@ -95,21 +105,20 @@ pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
                 list_rules(files)
             }
         }
-        Command::Test { files } => test(files),
+        Command::Test { files, builtin } => test(&read(files, *builtin)?),
         Command::Eval { rules, events, all } => eval(rules, events, *all),
         Command::Profile(arguments) => profile::profile(arguments),
     }
 }
 
 /// Prints the errors, warnings and lints of rule files. Returns false if a rule is invalid.
-fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
+fn check(files: &[RuleFile], json: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
-    let files = rules::read_with_sigma(files)?;
     let options = LoadOptions {
         recorded: Some(recorded_kinds()),
         ..LoadOptions::default()
     };
-    let (report, lints) = RuleSet::check(&files, &options);
+    let (report, lints) = RuleSet::check(files, &options);
 
     if json {
         let mut result = report.to_json();
@@ -143,7 +152,7 @@ fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
 /// invalid.
 fn list_rules(files: &[PathBuf]) -> anyhow::Result<bool> {
     let out = &mut stdout();
-    let (set, report) = RuleSet::load(&files_or_builtin(files)?, &LoadOptions::default());
+    let (set, report) = RuleSet::load(&read(files, false)?, &LoadOptions::default());
 
     for rule in set.rules() {
         let state = if rule.enabled { "" } else { " (disabled)" };
@@ -215,7 +224,7 @@ fn list_events(out: &mut impl Write) -> io::Result<()> {
 }
 
 /// Runs the examples of all rules. Returns false if a rule is invalid or an example fails.
-fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
+fn test(files: &[RuleFile]) -> anyhow::Result<bool> {
     let out = &mut stdout();
     // Disabled rules are tested too. They cannot interfere, because each example runs only against
     // its own rule.
@@ -227,7 +236,7 @@ fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
         switches,
         ..LoadOptions::default()
     };
-    let (set, report) = RuleSet::load(&files_or_builtin(files)?, &options);
+    let (set, report) = RuleSet::load(files, &options);
 
     // Warnings are printed too, because a misspelt key of an example is only a warning.
     if !report.is_ok() || report.warnings().next().is_some() {
@@ -302,12 +311,16 @@ fn open(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
     Ok(Box::new(BufReader::new(file)))
 }
 
-fn files_or_builtin(files: &[PathBuf]) -> Result<Vec<RuleFile>, rules::ReadError> {
-    if files.is_empty() {
-        Ok(builtin::files())
-    } else {
-        rules::read_with_sigma(files)
+/// Reads rule files. The built-in rules come first if they are wanted, or if there are no files.
+fn read(paths: &[PathBuf], with_builtin: bool) -> Result<Vec<RuleFile>, rules::ReadError> {
+    let mut files = Vec::new();
+    if with_builtin || paths.is_empty() {
+        files = builtin::files();
     }
+    if !paths.is_empty() {
+        files.extend(rules::read_with_sigma(paths)?);
+    }
+    Ok(files)
 }
 
 /// Returns a fixed context, so that the output is the same on every machine.

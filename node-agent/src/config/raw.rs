@@ -45,13 +45,14 @@ pub(super) struct RawNode {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawRules {
-    /// Rule files, or directories of them. Default: the built-in rules.
+    /// Rule files, or directories of them. Default: none.
     pub(super) files: Vec<PathBuf>,
     /// Run without those of `files` that do not exist, as Falco does, and report them as degraded.
     /// Default: false.
     pub(super) skip_missing: bool,
-    /// Load the built-in rules before `files`. Default: false.
-    pub(super) builtin: bool,
+    /// Load the built-in rules beside `files` and `pull`. Without other rules, they are loaded
+    /// regardless. Default: true.
+    pub(super) builtin: Option<bool>,
     pub(super) pull: Option<Located<RawPull>>,
     /// Enables and disables rules after all files are loaded. The last entry that selects a rule
     /// counts.
@@ -87,8 +88,7 @@ pub(super) struct RawSigma {
     pub(super) minimum_level: Option<Located<String>>,
 }
 
-/// Rules from OCI registries, as with falcoctl. They replace the built-in rules, and are loaded
-/// before `rules.files`.
+/// Rules from OCI registries, as with falcoctl. They are loaded before `rules.files`.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawPull {

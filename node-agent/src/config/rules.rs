@@ -40,7 +40,7 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
     RulesConfig {
         files: raw.files,
         sigma_files: raw.sigma.files,
-        builtin: raw.builtin,
+        builtin: raw.builtin.unwrap_or(true),
         pull: raw.pull.and_then(|raw| pull(&raw, document)),
         options: LoadOptions {
             matching: match raw.matching {

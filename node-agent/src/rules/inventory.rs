@@ -135,6 +135,13 @@ impl RuleChanges {
         }
     }
 
+    /// Returns the other changes, if there are any.
+    pub(super) fn without_removals(mut self) -> Option<Self> {
+        self.removed.clear();
+        let has_changes = self.lists().next().is_some();
+        has_changes.then_some(self)
+    }
+
     /// Returns the numbers, such as `1 added, 25 removed`.
     pub(super) fn summary(&self) -> String {
         self.lists()

@@ -189,10 +189,16 @@ impl RuleLoader {
             Pulled::Unused | Pulled::Files(_) => return self.reload(),
             // Changes are reported against the previous run, not against the stand-in rules.
             Pulled::Pending => self.status.inventory = Inventory::default(),
+            // The stand-in rules were reported, but it is no loss that they make way now.
             Pulled::Missing => {}
         }
         match self.start() {
-            Ok(loaded) => Outcome::Loaded(Box::new(loaded)),
+            Ok(loaded) => {
+                if previous == Pulled::Missing {
+                    self.changes = self.changes.take().and_then(RuleChanges::without_removals);
+                }
+                Outcome::Loaded(Box::new(loaded))
+            }
             Err(error) => self.reject(read_errors(error)),
         }
     }

@@ -5,7 +5,9 @@ use std::process::Command;
 
 use tempfile::TempDir;
 use tiercel_alert::Priority;
+use tiercel_detection::RuleFile;
 
+use super::files::Pulled;
 use super::loader::{Outcome, RuleLoader};
 use crate::capture::syscall::recorded_kinds;
 use crate::config::{Config, RulesConfig};
@@ -27,6 +29,7 @@ impl Node {
         fs::create_dir(&rules).unwrap();
         let config = RulesConfig {
             files: vec![rules],
+            builtin: false,
             ..Config::parse("", "", [], "host").unwrap().rules
         };
         let node = Self { folder, config };
@@ -265,4 +268,20 @@ fn configuration_that_omits_rules_is_a_change() {
         before.status().inventory.sha256,
         after.status().inventory.sha256
     );
+}
+
+#[test]
+fn first_pull_after_a_failed_one_is_no_loss_of_rules() {
+    let node = Node::new();
+    node.run("rule A 'evt.type = open' >a.yaml; rm b.yaml");
+    let mut loader = node.loader().with_pulled(Pulled::Missing);
+    loader.start().unwrap();
+
+    let text = "- {rule: Pulled, desc: d, condition: evt.type = execve, output: o, priority: INFO}";
+    let pulled = RuleFile {
+        name: "pulled.yaml".into(),
+        text: text.into(),
+    };
+    loader.use_pulled(Pulled::Files(vec![pulled]));
+    assert_eq!(changes(&mut loader), "Warning: added Pulled");
 }

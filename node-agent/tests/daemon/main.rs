@@ -111,7 +111,7 @@ impl Agent {
         fs::write(folder.path().join("rules.d/shadow.yaml"), SHADOW_RULE).unwrap();
         let shown = folder.path().display();
         let config = format!(
-            "rules: {{files: [{shown}/rules.d]}}\n\
+            "rules: {{builtin: false, files: [{shown}/rules.d]}}\n\
              capture: {{ring_buffer_size: 1MiB, scope: {{process_tree: {process_tree}}}}}\n\
              outputs: {{file: {{enabled: true, path: {shown}/alerts.jsonl}}}}\n\
              webserver: {{listen: 127.0.0.1:{port}}}\n\

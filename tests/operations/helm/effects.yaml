@@ -14,7 +14,9 @@
   DaemonSet/falco-agent: [not initContainers, "values: [linux]", "values: [fargate]"]
   Service/falco: ["prometheus.io/scrape: 'true'"]
 - values: {customRules: {a.yaml: "[]"}}
-  agent: ["artifacts: ['falco-rules:5']", "builtin: false", "files: [/etc/tiercel/rules.d]"]
+  agent: ["artifacts: ['falco-rules:5']", "builtin: true", "files: [/etc/tiercel/rules.d]"]
+- {values: {enabled: true}, agent: ["builtin: true"]}
+- {values: {rules: falco, tty: true}, agent: ["artifacts: ['falco-rules:5']", "builtin: false"]}
 - {values: {rules: builtin, tty: true, customRules: {a.yaml: "[]"}}, agent: ["builtin: true", not pull]}
 - values:
     customRules: {a.yaml: "[]"}
@@ -36,7 +38,7 @@
     - "switches: [{disable: {tag: network}}]"
     - "append_output: [{fields: [proc.cwd], formatted_fields: {a: '%b'}, source: syscall, text: on %evt.cpu}]"
   aggregator: ["falco.rules_files[/no/c.yaml]: no volume has this path"]
-- {values: {customRules: {a.yaml: "[]"}, falco: {rules_files: [/etc/falco/rules.d]}}, agent: ["artifacts: []", "builtin: false"]}
+- {values: {customRules: {a.yaml: "[]"}, falco: {rules_files: [/etc/falco/rules.d]}}, agent: ["artifacts: []", "builtin: true"]}
 - values:
     driver: {enabled: false}
     services: [{name: k8saudit-webhook, type: NodePort, ports: [{port: 9000, nodePort: 30007}]}]

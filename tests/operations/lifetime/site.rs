@@ -204,7 +204,7 @@ impl Site {
         let member = &self.members[0];
         let config = json!({
             "node": {"name": name},
-            "rules": {"files": [file("rules.yaml")]},
+            "rules": {"builtin": false, "files": [file("rules.yaml")]},
             "capture": {"source": "none"},
             "kubernetes_audit": {"webhook": {"listen": free_address().unwrap()}},
             "webserver": {"listen": free_address().unwrap()},

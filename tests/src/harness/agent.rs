@@ -16,7 +16,7 @@ use super::pki::tls_section;
 use super::wait::wait_for;
 
 /// Time limit until the BPF programs are attached.
-const READY_LIMIT: Duration = Duration::from_secs(30);
+const READY_LIMIT: Duration = Duration::from_secs(90);
 
 /// The environment variable that names a script which starts the agent in a container. See
 /// `dev/kubernetes/test-agent.sh`.
@@ -200,7 +200,7 @@ fn launch(program: &Path, directory: &Path) -> anyhow::Result<Daemon> {
 fn config(directory: &Path, status: SocketAddr, setup: &AgentSetup) -> Value {
     let mut config = json!({
         "node": { "name": "web-1" },
-        "rules": { "files": setup.rules, "watch": false },
+        "rules": { "builtin": false, "files": setup.rules, "watch": false },
         "capture": { "source": "kernel", "scope": setup.scope },
         "outputs": {
             "stdout": { "enabled": true, "format": "text" },

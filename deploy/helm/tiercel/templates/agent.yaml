@@ -219,13 +219,13 @@ spec: {{ set (omit . "name") "selector" (include "tiercel.selector" $agent | fro
 {{- define "tiercel.agentConfig" -}}
 {{- $name := include "tiercel.name" . }}
 {{- $falco := (.Values.ofFalco.falco).grpc | default dict }}
-{{- $pulls := or (eq .Values.rules "falco") (and (eq .Values.rules "auto") (or .Values.ofFalco .Values.customRules)) -}}
+{{- $pulls := or (has .Values.rules (list "both" "falco")) (and (eq .Values.rules "auto") (or .Values.ofFalco .Values.customRules)) -}}
 {{- if .Values.ruleBundles.publicKeys }}
 node: {kubernetes_labels: true}
 {{- end }}
 rules:
   public_keys: {{ toJson .Values.ruleBundles.publicKeys }}
-  builtin: {{ not $pulls }}
+  builtin: {{ ne .Values.rules "falco" }}
   files: [{{ if .Values.customRules }}/etc/tiercel/rules.d{{ end }}]
   {{- if $pulls }}
   pull: {artifacts: ["falco-rules:5"], interval: 168h}

@@ -163,8 +163,8 @@ fn deprecated(name: &str, offset: usize, found: &mut Vec<LintWarning>) {
     }
 }
 
-/// Warns about a constant that looks like a field or a transformer, and about a regular expression
-/// that a faster operator can replace.
+/// Warns about a constant that looks like a field or a transformer or is not UTF-8, and about a
+/// regular expression that a faster operator can replace.
 fn literal_warnings(operator: Operator, literal: &Literal, found: &mut Vec<LintWarning>) {
     let text = literal.text();
     let mut messages = Vec::new();
@@ -177,6 +177,11 @@ fn literal_warnings(operator: Operator, literal: &Literal, found: &mut Vec<LintW
     } else if is_transformed_field(&text) {
         messages.push(format!(
             "'{text}' may be a valid field transformer misused as a const string value"
+        ));
+    }
+    if std::str::from_utf8(&literal.bytes).is_err() {
+        messages.push(format!(
+            "'{text}' has bytes that are not UTF-8; unlike Falco 0.45, the agent replaces such bytes in names, paths and arguments with U+FFFD, so compare with that character"
         ));
     }
     if operator == Operator::Regex

@@ -11,6 +11,7 @@ use super::sigma_documents::SigmaItems;
 use super::source::{File, Scalar, SourceText, Subject};
 use crate::condition::is_identifier;
 use crate::rule::report::{Code, Diagnostic, FileReport, Location};
+use crate::rule::{BUILTIN_DIRECTORY, COMMON_MACROS_FILE};
 use tiercel_config::yaml::{self, Node, NodeValue};
 
 const LIST_KEYS: [&str; 4] = ["list", "items", "append", "override"];
@@ -301,6 +302,10 @@ impl MergedItems {
         let items = Arc::new(items_of(required(item, "items")?)?);
         let located_name = Scalar::new(subject.file, item.get("list").unwrap_or(item));
 
+        if !append && let Some(index) = self.names.lists.get(&name) {
+            self.warn_of_name_clash(subject, &self.lists[*index].name.clone());
+        }
+
         // A changed list keeps the position of its first definition (`index`). It can refer to the
         // items that are defined before this change (`visibility`).
         match (self.names.lists.get(&name), append) {
@@ -363,6 +368,10 @@ impl MergedItems {
         let condition = self.text(subject, "condition")?;
         let located_name = Scalar::new(subject.file, item.get("macro").unwrap_or(item));
 
+        if !append && let Some(index) = self.names.macros.get(&name) {
+            self.warn_of_name_clash(subject, &self.macros[*index].name.clone());
+        }
+
         // A changed macro keeps the position of its first definition (`index`). It can refer to the
         // items that are defined before this change (`visibility`).
         match (self.names.macros.get(&name), append) {
@@ -400,6 +409,24 @@ impl MergedItems {
             }
         }
         Ok(())
+    }
+
+    /// Warns if an item replaces a list or a macro of the built-in rules without saying so. Its author
+    /// has probably written it for Falco, and does not know that the name is taken.
+    fn warn_of_name_clash(&mut self, subject: &Subject<'_>, existing: &Scalar) {
+        let (name, file) = (existing.value(), &existing.file.name);
+        let is_builtin = file.starts_with(BUILTIN_DIRECTORY) && !file.ends_with(COMMON_MACROS_FILE);
+        // Falco defines `never_true` in the same way.
+        let is_meant_to_be_replaced =
+            name == "never_true" || name.starts_with("allowed_") || name.starts_with("expected_");
+
+        if is_builtin && !is_meant_to_be_replaced && subject.node.get("override").is_none() {
+            let message = format!(
+                "'{name}' is defined in {file}, so this item changes the built-in rules; rename it, or confirm the change with 'override'"
+            );
+            let warning = ItemError::new(Code::ReplacesBuiltin, subject.node, message);
+            self.report_error(subject, warning);
+        }
     }
 
     /// Returns the text of a required key, with its position in the file.
