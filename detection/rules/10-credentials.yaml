@@ -64,12 +64,16 @@
 - macro: allowed_personal_secret_reader
   condition: (never_true)
 
-- macro: personal_secret
+- macro: hidden_personal_secret
   condition: >
     (fd.name glob '*/.ssh/id_*' or fd.name glob '*/.aws/credentials' or fd.name glob '*/.config/gcloud/*credentials*' or fd.name glob '*/.azure/*Token*'
      or fd.name glob '*/.kube/config' or fd.name glob '*/.docker/config.json' or fd.name glob '*/.git-credentials' or fd.name glob '*/.gnupg/private-keys*'
      or fd.name glob '*/.pgpass' or fd.name glob '*/.my.cnf' or fd.name glob '*/.netrc' or fd.name glob '*/.oci/*' or fd.name glob '*/.vault-token'
-     or fd.name glob '*/.mozilla/*/logins.json' or fd.name glob '*/.mozilla/*/key4.db' or fd.name glob '*/Login Data' or fd.name = /etc/kubernetes/admin.conf or fd.name = /etc/rancher/k3s/k3s.yaml)
+     or fd.name glob '*/.mozilla/*/logins.json' or fd.name glob '*/.mozilla/*/key4.db' or fd.name glob '*/.*/Login Data')
+
+# The test for "/." changes no result. It spares most events all the other tests.
+- macro: personal_secret
+  condition: ((hidden_personal_secret and fd.name contains /.) or fd.name in (/etc/kubernetes/admin.conf, /etc/rancher/k3s/k3s.yaml))
 
 - rule: Personal keys or cloud credentials read by unexpected program
   desc: >
@@ -180,7 +184,7 @@
     False positives: debuggers and profilers written in scripting languages. Add them to allowed_process_memory_reader.
     What to do: find the process with the PID in the file name, and treat its secrets as compromised.
   condition: >
-    ((file_opened_to_read and ((fd.name glob '/proc/[0-9]*/mem' and not evt.is_open_write = true) or fd.name glob '/proc/[0-9]*/environ'))
+    ((file_opened_to_read and ((fd.name endswith /mem and not evt.is_open_write = true) or fd.name endswith /environ) and fd.name regex '/proc/[0-9].*')
      or (evt.type = process_vm_readv and succeeded and not in_container))
     and (proc.name in (offline_programs) or is_shell or is_interpreter or proc.exepath pmatch (scratch_directories) or (fd.name endswith /mem and not run_from_system_directory))
     and not run_by_administration and not is_backup_or_audit and not (proc.program = /usr/sbin/needrestart and user.uid = 0)
@@ -208,7 +212,7 @@
     False positives: people who search their own history. Add them to allowed_history_reader.
     What to do: check whose history it is, and where the output of the program went.
   condition: >
-    file_opened_to_read and (fd.name glob '*/.bash_history' or fd.name glob '*/.zsh_history' or fd.name glob '*/.sh_history')
+    file_opened_to_read and fd.name endswith _history and fd.filename in (.bash_history, .zsh_history, .sh_history)
     and (proc.name in (offline_programs, file_transfer_tools, relay_tools, logger, rg) or proc.exepath pmatch (scratch_directories))
     and not run_by_administration and not is_backup_or_audit
     and not allowed_history_reader
@@ -217,9 +221,9 @@
   tags: [host, container, filesystem, mitre_credential_access, T1552.003]
   examples:
     fires:
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bash_history, proc.name: grep}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bash_history, fd.filename: .bash_history, proc.name: grep}
     quiet:
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bash_history, proc.name: bash}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /home/ann/.bash_history, fd.filename: .bash_history, proc.name: bash}
 
 - macro: allowed_file_monitor
   condition: (never_true)

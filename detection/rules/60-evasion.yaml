@@ -316,7 +316,6 @@
 - macro: allowed_temporary_library
   condition: (never_true)
 
-# The tests of the path come first, so that the filter in the kernel has both.
 - rule: Library loaded from a temporary directory
   desc: >
     A basic program of the system loaded a shared library from a temporary directory, for example because of LD_PRELOAD.
@@ -324,7 +323,7 @@
     False positives: test suites that preload a library. Add them to allowed_temporary_library.
     What to do: copy the library, and look for LD_PRELOAD in the environment of the parent.
   condition: >
-    fd.name contains .so and fd.name pmatch (/tmp, /var/tmp, /dev/shm) and file_opened_to_read
+    file_opened_to_read and fd.name pmatch (/tmp, /var/tmp, /dev/shm) and fd.name contains .so
     and evt.arg.flags contains O_CLOEXEC and not evt.arg.flags contains O_NONBLOCK and not evt.arg.flags contains O_NOFOLLOW
     and proc.name in (offline_programs, shells, login_programs, account_tools, ssh, ssh-keygen, ssh-agent, openssl)
     and fd.name regex '.*[.]so([.][0-9]+)*'

@@ -10,6 +10,9 @@ const TEXTS_MAX: usize = 1_024;
 /// filters are merged.
 const SCANS_MAX: usize = 128;
 
+/// A substring with fewer bytes, such as `.so`, occurs in too many paths.
+const SELECTIVE_BYTES_MIN: usize = 4;
+
 /// Patterns of which one must match. Redundant patterns are removed and each list is sorted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PathPatterns {
@@ -115,6 +118,13 @@ impl PathPatterns {
         }
         .reduced();
         union.is_small().then_some(union)
+    }
+
+    /// Returns whether a substring is so short that the patterns exclude few paths.
+    pub(crate) fn is_vague(&self) -> bool {
+        self.parts
+            .iter()
+            .any(|text| text.len() < SELECTIVE_BYTES_MIN)
     }
 
     /// Returns whether the number of texts is within the limits.

@@ -32,6 +32,17 @@ impl Term {
         }
         self.0.retain(|known| !test.implies(known));
 
+        // The kernel applies only one test of a path, which should not be a vague one.
+        let is_path = |test: &KernelTest| matches!(test, KernelTest::Path(..));
+        let is_vague =
+            |test: &KernelTest| matches!(test, KernelTest::Path(_, paths) if paths.is_vague());
+        if is_vague(&test) && self.0.iter().any(is_path) {
+            return;
+        }
+        if is_path(&test) {
+            self.0.retain(|known| !is_vague(known));
+        }
+
         // Two tests of the same quantity are merged by intersecting their ranges. Ports are exempt:
         // a socket has two ports, and each may satisfy a different test.
         for known in &mut self.0 {
@@ -51,7 +62,7 @@ impl Term {
         // path. The descriptor test rejects only failed calls, which are rare, so the path test
         // filters far more events.
         if self.0.len() == TESTS_MAX
-            && matches!(test, KernelTest::Path(..))
+            && is_path(&test)
             && let Some(at) = self
                 .0
                 .iter()

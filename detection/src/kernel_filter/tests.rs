@@ -507,3 +507,24 @@ fn terms_that_differ_in_one_test_are_merged() {
         "{names:?}"
     );
 }
+
+#[test]
+fn vague_test_of_a_path_does_not_displace_a_selective_one() {
+    for paths in [
+        "fd.name contains .so and fd.name startswith /srv/",
+        "fd.name startswith /srv/ and fd.name contains .so",
+    ] {
+        let text = format!(
+            "- {{rule: R, desc: d, output: o, priority: INFO, condition: evt.type = openat and \
+             evt.is_open_read = true and fd.typechar = f and evt.rawres >= 0 and {paths}}}"
+        );
+        let name = "rules.yaml".into();
+        let (rules, _) = RuleSet::load(&[RuleFile { name, text }], &LoadOptions::default());
+
+        let filter = format!("{:?}", rules.value_filters().of(kinds::OPENAT));
+        assert!(
+            filter.contains("/srv/") && !filter.contains(".so"),
+            "{filter}"
+        );
+    }
+}

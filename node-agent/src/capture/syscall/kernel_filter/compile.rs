@@ -17,7 +17,7 @@ use tiercel_ebpf::abi::{
     HANDLER_NETWORK, HANDLER_OPEN, PLAN_TASK, PathTrigrams, PortRange, ValueFilter,
 };
 
-use super::trigrams;
+use super::trigrams::{self, Trigram};
 use crate::capture::kernel_event::CONNECT_CONTINUES;
 use crate::capture::syscall::call::Call;
 
@@ -71,23 +71,58 @@ pub(super) fn compile(
         return None;
     }
 
-    let bits_per_alternative = BITS_MAX / filter.terms().len();
+    let pairs = Vec::from_iter(
+        filter
+            .terms()
+            .iter()
+            .map(|term| path_trigrams(call, term.tests())),
+    );
+    let widths = divide_bits(&Vec::from_iter(pairs.iter().map(Vec::len)));
     let mut builder = FilterBuilder::new(
         call,
-        bits_per_alternative * filter.terms().len(),
+        widths.iter().sum(),
         updates_state(call, tracks_sockets),
     );
 
-    for (index, term) in filter.terms().iter().enumerate() {
-        let alternative = ((1 << bits_per_alternative) - 1) << (index * bits_per_alternative);
+    let mut first_bit = 0;
+    for ((term, pairs), width) in filter.terms().iter().zip(pairs).zip(widths) {
+        let alternative = ((1 << width) - 1) << first_bit;
+        first_bit += width;
+
         for test in term.tests() {
             builder.add(alternative, test);
         }
-        if is_open(call) {
-            builder.require_paths(alternative, term.tests());
-        }
+        builder.require_path(alternative, pairs);
     }
     builder.finish()
+}
+
+/// Returns the pairs of trigrams of which a path must contain one to pass the first usable test of a
+/// path. Returns none if there is no such test.
+fn path_trigrams(call: &Call, tests: &[KernelTest]) -> Vec<[Trigram; 2]> {
+    let mut patterns = tests.iter().filter_map(|test| match test {
+        KernelTest::Path(PathSubject::Given | PathSubject::Descriptor, patterns)
+            if is_open(call) =>
+        {
+            Some(patterns)
+        }
+        KernelTest::Number(..) | KernelTest::Bits { .. } | KernelTest::Path(..) => None,
+    });
+    patterns.find_map(trigrams::of_patterns).unwrap_or_default()
+}
+
+/// Returns how many bits of a mask each alternative owns, given the number of its path patterns. Each
+/// gets one, and each further bit goes to the alternative in which most patterns share a bit.
+fn divide_bits(pattern_counts: &[usize]) -> Vec<usize> {
+    let mut widths = vec![1; pattern_counts.len()];
+    for _ in widths.len()..BITS_MAX {
+        let sharing = |index: &usize| pattern_counts[*index].div_ceil(widths[*index]);
+        match (0..widths.len()).max_by_key(sharing) {
+            Some(index) if sharing(&index) > 1 => widths[index] += 1,
+            Some(_) | None => break,
+        }
+    }
+    widths
 }
 
 impl<'a> FilterBuilder<'a> {
@@ -196,7 +231,7 @@ impl<'a> FilterBuilder<'a> {
                     self.require_bits(alternative, position, any);
                 }
             }
-            // `require_paths` handles all tests of paths together.
+            // `require_path` handles all tests of paths together.
             KernelTest::Number(..) | KernelTest::Bits { .. } | KernelTest::Path(..) => {}
         }
     }
@@ -355,18 +390,11 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
-    /// Restricts an alternative to paths that contain the trigrams of its tests. At most two tests of
-    /// paths are applied.
-    fn require_paths(&mut self, alternative: u32, tests: &[KernelTest]) {
-        let patterns = tests.iter().filter_map(|test| match test {
-            KernelTest::Path(PathSubject::Given | PathSubject::Descriptor, patterns) => {
-                Some(patterns)
-            }
-            KernelTest::Number(..) | KernelTest::Bits { .. } | KernelTest::Path(..) => None,
-        });
-        let Some(pairs) = trigrams::of_all(patterns) else {
+    /// Restricts an alternative to paths that contain one of these pairs of trigrams, if there are any.
+    fn require_path(&mut self, alternative: u32, pairs: Vec<[Trigram; 2]>) {
+        if pairs.is_empty() {
             return;
-        };
+        }
         self.by_path |= alternative;
 
         // If two patterns share a bit, a path also passes with one trigram from each of them. So

@@ -26,30 +26,11 @@ static BYTE_COUNTS: LazyLock<[usize; 256]> = LazyLock::new(|| {
 
 /// Three bytes within one path component and its slashes. BPF programs read the components from the
 /// leaf to the root, so a trigram cannot span two of them.
-type Trigram = [u8; 3];
-
-/// Limit for the pairs that two tests of a path are combined into.
-const COMBINATIONS_MAX: usize = 16;
-
-/// Returns pairs of trigrams for tests that a path must all pass; it then contains one of the pairs.
-/// Two small tests contribute one trigram each, so that a library in /tmp needs both `.so` and `tmp`.
-pub(super) fn of_all<'a>(
-    tests: impl Iterator<Item = &'a PathPatterns>,
-) -> Option<Vec<[Trigram; 2]>> {
-    let mut usable = tests.filter_map(of_patterns);
-    let first = usable.next()?;
-    let Some(second) = usable.find(|second| first.len() * second.len() <= COMBINATIONS_MAX) else {
-        return Some(first);
-    };
-
-    let with_second =
-        |left: &[Trigram; 2]| Vec::from_iter(second.iter().map(|right| [left[0], right[0]]));
-    Some(first.iter().flat_map(with_second).collect())
-}
+pub(super) type Trigram = [u8; 3];
 
 /// Returns two trigrams for each pattern; every path that matches the pattern contains them. `None`
 /// if a pattern is too short, or is not a text comparison.
-fn of_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>> {
+pub(super) fn of_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>> {
     if patterns.has_top_level() {
         return None;
     }
@@ -87,9 +68,13 @@ fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
     Some([first.try_into().ok()?, second.try_into().ok()?])
 }
 
-/// Returns how common a trigram is: how often it occurs in [`COMMON`], and how often its bytes do.
+/// Returns how common a trigram is: how often it or another with its hash occurs in [`COMMON`], and
+/// how often its bytes do.
 fn frequency(trigram: &[u8]) -> (usize, usize) {
-    let occurrences = COMMON.windows(3).filter(|known| *known == trigram).count();
+    let collides = |known: &&[u8]| {
+        hash([known[0], known[1], known[2]]) == hash([trigram[0], trigram[1], trigram[2]])
+    };
+    let occurrences = COMMON.windows(3).filter(collides).count();
     let byte_occurrences = trigram
         .iter()
         .map(|byte| BYTE_COUNTS[usize::from(*byte)])
