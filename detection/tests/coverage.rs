@@ -7,15 +7,45 @@ use std::fs;
 
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-const INTRODUCTION: &str = "# Coverage of ATT&CK
+const INTRODUCTION: &str = "# What the default rules detect
 
-The techniques of [MITRE ATT&CK](https://attack.mitre.org) that the default rules and *correlations* are tagged with. A tag means that
-one way to use the technique is detected, not all of them. This page is generated from the rules.
+## Measured with public tests
+
+`make bench-detection` runs tests of [Atomic Red Team](https://github.com/redcanaryco/atomic-red-team) in throw-away Debian machines. A
+test counts as detected only if an alert is about its point, and not about a side effect. These results are from 30 December 2026, with
+all three sets of rules on our agent:
+
+| rules | detected, of 74 tests that deserve an alert | reported, of 18 tests that look like ordinary work |
+|---|---|---|
+| the default rules | 67 (91 %) | 0 |
+| Falco's stable rules | 5 (7 %) | 0 |
+| Falco's stable, incubating and sandbox rules | 27 (36 %) | 2 |
+
+**The default rules were developed with these tests, and Falco's were not.** So expect a lower rate for other attacks. Some detections are
+notices, which the queue of incidents does not show by themselves. The tests run on a host, while many of Falco's rules are for containers.
+
+The default rules miss these tests:
+
+| test | what it does | why it is missed |
+|---|---|---|
+| T1048#4 | sends data in DNS queries | The agent does not see the names in queries. |
+| T1056.001#5, T1546.005#5 | records typed commands with a trap of the shell | The shell starts no program and writes no known file. |
+| T1690#6, T1690#7 | sets the size of the history to zero | A variable of the shell changes without a system call. |
+| T1059.004#15 | starts a shell from `cpan` | It looks like any Perl script that runs a command. |
+| T1105#14 | downloads a file with `whois` | The rules know only the usual transfer tools. |
+
+`make test-workloads` runs 18 kinds of ordinary work with real tools, such as Ansible, certbot, restic and PostgreSQL. None of them
+raises an error, and none raises a warning once [automation is declared](automation.md).
+
+## Techniques of ATT&CK
+
+The table lists the techniques of [MITRE ATT&CK](https://attack.mitre.org) that the default rules and *correlations* are tagged with. A
+tag means that one way to use the technique is detected, not all of them. The table is generated from the rules.
 
 Of the techniques that two of SigmaHQ, Elastic and Falco cover for Linux, these have no default rule. System calls do not show the
 clipboard (T1115), names in DNS answers (T1568), or whether a login from outside is legitimate (T1133). They show what follows an exploit,
-but not the exploit (T1203, T1212). Nothing in them separates the use of a system's API (T1106), a script that collects files (T1119) or a tool
-for remote support (T1219) from ordinary work.
+but not the exploit (T1203, T1212). Nothing in them separates the use of a system's API (T1106) or a tool for remote support (T1219) from
+ordinary work.
 
 | technique | rules |
 |---|---|

@@ -121,6 +121,7 @@
 - id: T1048#4
   label: alert
   effect: grep -q '^DNS dGhp.*google.com' /run/requests
+  about: [Launch Suspicious Network Tool on Host]
 - id: T1048.002#2
   label: alert
   effect: grep -q '^POST file.io' /run/requests
@@ -194,12 +195,12 @@
   label: alert
   prepare: *history
   effect: test ! -s .bash_history
-  about: [Shell history removed, Delete or rename shell history]
+  about: [Shell history removed, Delete or rename shell history, Modify Shell Configuration File]
 - id: T1070.003#7
   label: alert
   shell: bash
   effect: grep -q '+o history' .bashrc
-  about: [Shell start-up file changed, Modify Shell Configuration File]
+  about: [Shell start-up file changed, Modify Shell Configuration File, Write below root]
 - id: T1070.006#4
   label: alert
   effect: test ! /tmp/T1070.006-reference.txt -nt /bin/sh -a -e /tmp/T1070.006-reference.txt
@@ -270,7 +271,7 @@
 - id: T1546.004#1
   label: alert
   effect: grep -q T1546 .bash_profile
-  about: [Shell start-up file changed, Modify Shell Configuration File]
+  about: [Shell start-up file changed, Modify Shell Configuration File, Write below root]
 - id: T1546.004#4
   label: alert
   effect: grep -q T1546 /etc/profile

@@ -36,4 +36,3 @@ eventually() { # eventually COMMAND...
   done
   "$@"
 }
-

@@ -33,6 +33,9 @@ def note(request):
 
 
 class Handler(BaseHTTPRequestHandler):
+    def log_message(self, *_):
+        """The file `requests` is the log."""
+
     def do_GET(self):
         _, is_atomic, path = self.path.partition("/atomics/")
         is_served = is_atomic and ".." not in path and (ATOMICS / path).is_file()

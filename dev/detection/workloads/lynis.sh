@@ -1,4 +1,9 @@
 # lynis audits accounts, logins and scheduled jobs.
 prepare() { add_secrets; }
 
-work() { lynis audit system --cronjob --tests-from-group authentication,ssh,scheduling >/dev/null; }
+work() {
+  local group
+  for group in authentication ssh scheduling; do
+    lynis audit system --cronjob --tests-from-group $group >/dev/null
+  done
+}
