@@ -91,7 +91,7 @@ test: ## test every feature (as root)
 	$(BUILD_TESTS)
 	$(CARGO) nextest run --workspace --locked --no-fail-fast
 
-test-all: ## run the same tests, and more seeds, an upgrade, two kernels and those with large servers of others (as root)
+test-all: ## run the same tests, and more seeds, an upgrade, the workloads, two kernels and those with large servers of others (as root)
 	@dev/setup.sh test-all
 	$(BUILD_TESTS)
 	TIERCEL_SIMULATION_SEEDS=16 $(CARGO) nextest run --workspace --locked --no-fail-fast --profile all

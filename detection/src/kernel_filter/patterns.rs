@@ -120,11 +120,11 @@ impl PathPatterns {
         union.is_small().then_some(union)
     }
 
-    /// Returns whether a substring is so short that the patterns exclude few paths.
+    /// Returns whether a substring is so short that the patterns exclude few paths. `../`, which the
+    /// official rules search for, is short but rare.
     pub(crate) fn is_vague(&self) -> bool {
-        self.parts
-            .iter()
-            .any(|text| text.len() < SELECTIVE_BYTES_MIN)
+        let is_vague = |text: &Text| text.len() < SELECTIVE_BYTES_MIN && **text != *"../";
+        self.parts.iter().any(is_vague)
     }
 
     /// Returns whether the number of texts is within the limits.

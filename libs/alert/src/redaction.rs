@@ -262,9 +262,11 @@ fn is_name_of_a_secret(field: &str) -> bool {
 }
 
 fn texts_of(fields: &[(Text, FieldValue)]) -> HashSet<&str> {
-    let texts = fields.iter().filter_map(|(_, value)| match value {
-        FieldValue::Text(text) => Some(&**text),
-        _ => None,
+    let texts = fields.iter().filter_map(|(_, value)| {
+        let FieldValue::Text(text) = value else {
+            return None;
+        };
+        Some(&**text)
     });
     texts.collect()
 }

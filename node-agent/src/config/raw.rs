@@ -92,8 +92,8 @@ pub(super) struct RawSigma {
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawPull {
-    /// Such as `falco-rules:5`, `HOST/NAME:TAG` or `HOST/NAME@DIGEST`. The built-in rules are
-    /// active until there is a copy of the first one. Required; with `[]`, nothing is pulled.
+    /// Such as `falco-rules:5`, `HOST/NAME:TAG` or `HOST/NAME@DIGEST`. Even with `builtin: false`,
+    /// the built-in rules are active until there is a copy of the first one. Required; with `[]`, nothing is pulled.
     pub(super) artifacts: Option<Vec<Located<String>>>,
     /// Names of the files in them to load, in this order. Default: all.
     pub(super) files: Vec<String>,

@@ -17,6 +17,7 @@ use tiercel_state::{
 };
 use tokio::task::spawn_blocking;
 
+use self::removals::Removals;
 use crate::auth::Principal;
 use crate::resources::search::STOPPING;
 use crate::server::consistency::Consistency;
@@ -192,20 +193,10 @@ fn validate(
         renumbered == content
     });
 
-    if same_as_latest.is_none()
-        && let Some(removal) =
-            removals::describe(api, &bundle, content.builtin, &checked.rule_names)
-    {
-        if !new.remove_rules {
-            return Err(ApiError::Rejected {
-                message: removal,
-                hint:
-                    "add the files of these rules to the sources, and --builtin for the built-in \
-                       rules; or confirm the removal with --remove-rules"
-                        .into(),
-            });
-        }
-        checked.results.warnings.push(removal);
+    if same_as_latest.is_none() {
+        let removals = Removals::find(api, &bundle, content.builtin, &checked.rule_names);
+        let warnings = removals.permit(new.remove_rules)?;
+        checked.results.warnings.extend(warnings);
     }
 
     // The diff is against the pool's current bundle, or against an empty one if there is none.

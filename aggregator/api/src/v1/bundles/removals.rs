@@ -4,53 +4,89 @@ use std::collections::BTreeSet;
 
 use tiercel_alert::Text;
 use tiercel_detection::rule::BUILTIN_DIRECTORY;
-use tiercel_state::{Bundle, RuleBundles};
+use tiercel_state::{AgentState, Bundle, RuleBundles};
 
-use crate::Api;
 use crate::resources::fleet_rules::Fleet;
+use crate::{Api, ApiError};
 
 /// How many rules and how many agents a message names.
 const NAMES_MAX: usize = 10;
 
-/// Returns a sentence about the enabled rules that agents would lose, or `None` if there are none.
-/// `kept` are the rules of the bundle. With `keeps_builtin`, each agent keeps the built-in rules of
-/// its own release, whose names can differ from those of this one.
-pub(super) fn describe(
-    api: &Api,
-    bundle: &Bundle,
-    keeps_builtin: bool,
-    kept: &BTreeSet<String>,
-) -> Option<String> {
-    let mut receivers = BTreeSet::new();
-    api.view.read(&mut |state| {
-        let names = state.agents().iter().map(|(name, _)| name);
-        let names = names.filter(|name| may_receive(name, bundle, state.rule_bundles()));
-        receivers = names.cloned().collect();
-    });
+const HINT: &str = "add the files of these rules to the sources, and --builtin for the built-in \
+                    rules; or confirm the removal with --remove-rules";
 
-    let fleet = Fleet::read(api);
-    let mut lost_rules = BTreeSet::new();
-    let mut losing_agents = BTreeSet::new();
-    for set in &fleet.sets {
+/// What the agents that may get a bundle would lose.
+#[derive(Debug, Default)]
+pub(super) struct Removals {
+    /// Enabled rules that the bundle lacks, and the agents that have them.
+    rules: BTreeSet<String>,
+    agents: BTreeSet<String>,
+    /// Agents whose rules the cluster does not know, for example because they have just changed.
+    unknown_agents: BTreeSet<String>,
+}
+
+impl Removals {
+    /// `kept` are the rules of the bundle. With `keeps_builtin`, each agent keeps the built-in rules
+    /// of its own release, whose names can differ from those of this one.
+    pub(super) fn find(
+        api: &Api,
+        bundle: &Bundle,
+        keeps_builtin: bool,
+        kept: &BTreeSet<String>,
+    ) -> Self {
+        // Each receiver is unknown until a rule set names it.
+        let mut found = Self::default();
+        api.view.read(&mut |state| {
+            let receivers = state.agents().iter().filter(|(name, agent)| {
+                matches!(agent.state, AgentState::Connected | AgentState::Offline)
+                    && may_receive(name, bundle, state.rule_bundles())
+            });
+            found.unknown_agents = receivers.map(|(name, _)| name.to_string()).collect();
+        });
+
         let is_kept = |name: &str, file: &str| {
             kept.contains(name) || (keeps_builtin && file.starts_with(BUILTIN_DIRECTORY))
         };
-        let lost = set
-            .enabled_rules()
-            .filter(|(name, file)| !is_kept(name, file));
-        let lost = Vec::from_iter(lost.map(|(name, _)| name));
-        let agents = Vec::from_iter(set.agents.iter().filter(|name| receivers.contains(*name)));
+        for set in Fleet::read(api).sets {
+            let agents = set.agents.iter();
+            let agents =
+                Vec::from_iter(agents.filter_map(|name| found.unknown_agents.take(&**name)));
+            let lost = set
+                .enabled_rules()
+                .filter(|(name, file)| !is_kept(name, file));
+            let lost = Vec::from_iter(lost.map(|(name, _)| name.to_owned()));
 
-        if !lost.is_empty() && !agents.is_empty() {
-            lost_rules.extend(lost);
-            losing_agents.extend(agents.into_iter().map(|name| &**name));
+            if !lost.is_empty() && !agents.is_empty() {
+                found.rules.extend(lost);
+                found.agents.extend(agents);
+            }
         }
+        found
     }
 
-    (!lost_rules.is_empty()).then(|| {
-        let (rules, agents) = (some_of(&lost_rules), some_of(&losing_agents));
-        format!("the bundle removes rules that nodes run now\n  rules: {rules}\n  nodes: {agents}")
-    })
+    /// Returns the warnings for the operator. Fails if rules would be lost without a confirmation.
+    pub(super) fn permit(&self, is_confirmed: bool) -> Result<Vec<String>, ApiError> {
+        let mut warnings = Vec::new();
+        if !self.rules.is_empty() {
+            let (rules, agents) = (some_of(&self.rules), some_of(&self.agents));
+            let message = format!(
+                "the bundle removes rules that nodes run now\n  rules: {rules}\n  nodes: {agents}"
+            );
+            if !is_confirmed {
+                let hint = HINT.into();
+                return Err(ApiError::Rejected { message, hint });
+            }
+            warnings.push(message);
+        }
+
+        if !self.unknown_agents.is_empty() {
+            let agents = some_of(&self.unknown_agents);
+            warnings.push(format!(
+                "the cluster does not know the rules of these nodes, which may lose some: {agents}"
+            ));
+        }
+        Ok(warnings)
+    }
 }
 
 /// Returns whether an agent may get the bundle. The cluster does not store the labels of agents. So
@@ -66,8 +102,8 @@ fn may_receive(agent: &Text, bundle: &Bundle, bundles: &RuleBundles) -> bool {
     }
 }
 
-fn some_of(names: &BTreeSet<&str>) -> String {
-    let shown = Vec::from_iter(names.iter().copied().take(NAMES_MAX)).join(", ");
+fn some_of(names: &BTreeSet<String>) -> String {
+    let shown = Vec::from_iter(names.iter().map(String::as_str).take(NAMES_MAX)).join(", ");
     match names.len().saturating_sub(NAMES_MAX) {
         0 => shown,
         more => format!("{shown}, and {more} more"),
