@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn rarest_trigrams_are_selected() {
-        assert_eq!(rarest(b"/etc/shadow"), Some([*b"dow", *b"had"]));
+        // "had" is as rare, but has the hash of a common trigram.
+        assert_eq!(rarest(b"/etc/shadow"), Some([*b"dow", *b"ado"]));
         assert_eq!(rarest(b"../"), Some([*b"../"; 2]));
         assert_eq!(
             rarest(b"a/b"),
